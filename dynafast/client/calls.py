@@ -313,7 +313,7 @@ class Call(Caller):
         """Return what `change` would read of each atomic key, or the error of its read."""
         requests: list[tuple[Any, ...]] = [(key, "get", None, {}) for key in keys]
         found = yield from self._in_parts(
-            self._changing, requests, lambda done: len(done.result[0] or b""), timeout, count=TOGETHER_COUNT
+            self._changing, requests, lambda done: len(self._changed_to(done)[0] or b""), timeout, count=TOGETHER_COUNT
         )
         return [answer if isinstance(answer, DynafastError) else self._changed_to(answer) for answer in found]
 
@@ -423,28 +423,23 @@ class Call(Caller):
         options = write_options(w, pw, dw, sloppy)
         read = yield from self._get_all(keys, read_options(None, None, sloppy), timeout)
         _note_failures(failed, keys, read)
-        there = [key for key, found in zip(keys, read, strict=True) if isinstance(found, GetResult) and found.found]
-        contexts = [found.context for found in read if isinstance(found, GetResult) and found.found]
-        self._limit_anew(timeout)
-        deleted: list[PutResult | DynafastError | None] = [
-            *(
-                yield from self._together(
-                    self._writing,
-                    [
-                        (PutResult, key, None, context, {**options, "only": True}, None)
-                        for key, context in zip(there, contexts, strict=True)
-                    ],
-                )
-            )
+        only = {**options, "only": True}
+        writes = [
+            (PutResult, key, None, found.context, only, None)
+            for key, found in zip(keys, read, strict=True)
+            if isinstance(found, GetResult) and found.found
         ]
-        for number, answer in enumerate(deleted):
+        self._limit_anew(timeout)
+        answers = yield from self._together(self._writing, writes)
+        deleted: list[PutResult | DynafastError | None] = list(answers)
+        for number, answer in enumerate(answers):
             if isinstance(answer, RefusedError) and answer.code == "conflict":  # written since it was read
                 self._limit_anew(timeout)
                 try:
-                    deleted[number] = yield from self.delete(there[number], w=w, pw=pw, dw=dw, sloppy=sloppy)
+                    deleted[number] = yield from self.delete(writes[number][1], w=w, pw=pw, dw=dw, sloppy=sloppy)
                 except DynafastError as error:
                     deleted[number] = error
-        _note_failures(failed, there, deleted)
+        _note_failures(failed, [key for _, key, *_ in writes], deleted)
 
     def restore_many(
         self, items: Sequence[tuple[bytes, Sequence[Version]]], *, origin: bytes | None, replace: bool
