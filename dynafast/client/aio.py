@@ -214,8 +214,8 @@ class AsyncClient:
         """Delete a key. With the context of a read, delete what that read found; without one, what is there now.
 
         Return None if there was nothing to delete. The options are those of `put`. Without a context the key is read
-        first, and *r* and *pr* are the options of that read, as for `get`. If the key is written meanwhile, the delete
-        begins again, so that no `touch` or `update` at the same time brings the value back.
+        first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it also
+        takes the value of a `touch` or `update` that came in between.
         """
         return await self._run(
             lambda call: call.delete(

@@ -143,25 +143,18 @@ class Call(Caller):
         timeout: float | None = None,
         sloppy: bool | None = None,
     ) -> Generator[Step, Any, PutResult | None]:
-        """Delete what *context* covers; without one, what a read finds. Return None if there was nothing to delete.
+        """Delete what *context* covers; without one, all values. Return None if there was nothing to delete.
 
-        Without a context the delete begins again if the key is written between its read and its write, so nothing of an
-        update that went on at the same time is left.
+        Without a context the delete is an overwrite, so it also takes what is written between its read and its write.
         """
-        options = write_options(w, pw, dw, sloppy)
+        options = write_options(w, pw, dw, sloppy, overwrite=context is None)
         self._limit(timeout)
-        if context is not None:
-            return (yield from self._write(key, None, context, options))
-        options["only"] = True
-        reads = read_options(r, pr, sloppy)
-        while True:
-            found = yield from self._reading(GetResult, key, reads)
+        if context is None:
+            found = yield from self._reading(GetResult, key, read_options(r, pr, sloppy))
             if not found.found:
                 return None
-            try:
-                return (yield from self._write(key, None, found.context, options))
-            except RefusedError as error:
-                yield from self._pause_after(error)
+            context = found.context
+        return (yield from self._write(key, None, context, options))
 
     def update(
         self,
@@ -251,16 +244,12 @@ class Call(Caller):
                 try:
                     return (yield from self._write(key, new, found.context, options))
                 except RefusedError as error:
-                    yield from self._pause_after(error)
+                    pause_s = self.random(CONFLICT_PAUSE_S)
+                    if error.code != "conflict" or not self.has_time(pause_s):
+                        raise
+                    yield Wait(self.after(pause_s), None)
         finally:
             self._core.end_turn(key, turn)
-
-    def _pause_after(self, error: RefusedError) -> Generator[Step, Any, None]:
-        """Wait a moment after a conflict. Raises *error* if it is another one, or if there is no time left."""
-        pause_s = self.random(CONFLICT_PAUSE_S)
-        if error.code != "conflict" or not self.has_time(pause_s):
-            raise error
-        yield Wait(self.after(pause_s), None)
 
     def after(self, pause_s: float) -> float:
         """Return the time on the core's clock after a pause."""
@@ -420,25 +409,16 @@ class Call(Caller):
         sloppy: bool | None = None,
     ) -> Generator[Step, Any, None]:
         """Delete several keys at the same time, and add to *failed* the error of each that failed."""
-        options = write_options(w, pw, dw, sloppy)
+        options = write_options(w, pw, dw, sloppy, overwrite=True)
         read = yield from self._get_all(keys, read_options(None, None, sloppy), timeout)
         _note_failures(failed, keys, read)
-        only = {**options, "only": True}
         writes = [
-            (PutResult, key, None, found.context, only, None)
+            (PutResult, key, None, found.context, options, None)
             for key, found in zip(keys, read, strict=True)
             if isinstance(found, GetResult) and found.found
         ]
         self._limit_anew(timeout)
-        answers = yield from self._together(self._writing, writes)
-        deleted: list[PutResult | DynafastError | None] = list(answers)
-        for number, answer in enumerate(answers):
-            if isinstance(answer, RefusedError) and answer.code == "conflict":  # written since it was read
-                self._limit_anew(timeout)
-                try:
-                    deleted[number] = yield from self.delete(writes[number][1], w=w, pw=pw, dw=dw, sloppy=sloppy)
-                except DynafastError as error:
-                    deleted[number] = error
+        deleted = yield from self._together(self._writing, writes)
         _note_failures(failed, [key for _, key, *_ in writes], deleted)
 
     def restore_many(

@@ -82,7 +82,7 @@ def test_request_options_are_sent_as_they_are_given_and_only_then(node: Node, ru
         {name: value for name, value in options.items() if name not in ("time", "timeout")} for options in sent
     ] == [
         {"w": 3, "pw": 2, "dw": 1, "sloppy": False},
-        {"pw": 1, "only": True},
+        {"pw": 1, "overwrite": True},
         {},
     ]
     assert node.requests(GET)[0][3].items() >= {"r": 3, "pr": 1, "sloppy": True}.items()

@@ -3,12 +3,14 @@
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import anyio
 import pytest
 
 from dynafast import AsyncClient, BadRequestError, Client, DynafastError, lww
-from dynafast.client.calls import batches
+from dynafast._ext.client.caller import Caller
+from dynafast.client.calls import Call, batches
 from dynafast.testing import Cluster
 
 
@@ -113,6 +115,26 @@ def test_a_delete_leaves_nothing_of_a_touch_at_the_same_time(cluster: Cluster) -
                 assert client.delete_many([b"session"]) == {}
             touched.result()
             assert client.get(b"session").values == []
+
+
+@pytest.mark.parametrize("many", [False, True])
+def test_a_delete_succeeds_although_the_key_is_written_after_each_of_its_reads(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, many: bool
+) -> None:
+    with cluster.client(timeout=2) as client, cluster.client() as rival:
+
+        def writing(call: Call, result: Any, key: bytes, value: bytes | None, *rest: Any) -> Any:
+            if value is None:
+                rival.put(key, b"in between", overwrite=True)
+            return Caller._writing(call, result, key, value, *rest)
+
+        monkeypatch.setattr(Call, "_writing", writing)
+        client.put(b"busy", b"first", overwrite=True)
+        if many:
+            assert client.delete_many([b"busy"]) == {}
+        else:
+            assert client.delete(b"busy") is not None
+        assert client.get(b"busy").values == []
 
 
 def test_a_delete_takes_away_what_an_expired_newer_value_hides(cluster: Cluster) -> None:
