@@ -117,6 +117,7 @@ bench: build
 	$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
 	$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
 	$(BENCH) peers $(QUICK) --only "atomic keys" --only "3 nodes, group" --only "etcd, 3" --json $(RESULTS)/atomic.json
+	$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
 	$(BENCH) expiry --json $(RESULTS)/expiry.json
 	$(BENCH) listing --keys 1000000 --json $(RESULTS)/listing.json
 	$(BENCH) failover --json $(RESULTS)/failover.json

@@ -60,8 +60,9 @@ def run(arguments: list[str]) -> int:
                     costs[side].append(_cost_us(pair[side], keys))
             ratio = median(a / b for a, b in zip(*costs, strict=True))
             rows.append([name, median(costs[0]), median(costs[1]), ratio, AIMS[name]])
-    print(table(["call", "dynafast µs", "redis-py µs", "ratio", "aim"], rows))
-    save(options.json, "client", arguments, rows=rows)
+    text = table(["call", "dynafast µs", "redis-py µs", "ratio", "aim"], rows)
+    print(text)
+    save(options.json, "client", arguments, rows=rows, text=text)
     return 0
 
 

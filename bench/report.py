@@ -67,6 +67,7 @@ RENDERERS: Mapping[str, Callable[[Sequence[tuple[str, Found]], Path, str], tuple
     "paper": _paper,
     "peers": _text(lambda found: peers.tables(found)),
     "failover": _text(lambda found: failover.tables(found["rows"])),
+    "client": _text(lambda found: str(found["text"])),
     "expiry": _text(lambda found: str(found["text"])),
     "listing": _text(lambda found: str(found["text"])),
     "sla": _text(lambda found: str(found["text"])),

@@ -30,11 +30,12 @@ cpdef check_key(key):
 
 
 cpdef check_value(value):
-    """Raise an error unless *value* can be a value."""
+    """Raise an error unless *value* can be a value. Return its size in bytes."""
     if not isinstance(value, bytes):
         raise TypeError(f"a value must be bytes, not {type(value).__name__}")
     if len(<bytes>value) > _VALUE_MAX:
         raise TooLargeError(f"the value must have at most {VALUE_MAX} bytes, got {len(value)}")
+    return len(<bytes>value)
 
 
 cpdef check_context(context):
@@ -78,7 +79,7 @@ def read_options(r, pr, sloppy, *, newest=False):
     return _add_sloppy(options, sloppy)
 
 
-def write_options(w, pw, dw, sloppy, *, overwrite=False, ttl=None):
+def write_options(w, pw, dw, sloppy, overwrite=False, ttl=None):
     """Return the options of a put, without those that are None."""
     cdef dict options = {}
     if w is not None:

@@ -31,8 +31,9 @@ RING_TIMEOUT_S = 2.0
 BACKOFF_MIN_S = 0.1  # a node that has failed is not asked for so long, and longer after each further failure
 BACKOFF_MAX_S = 1.5
 OPENING_MAX_S = 10.0  # after that, a connection on which no hello has come is opened anew
-PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
-PATIENCE_MIN_S = 0.25
+cdef double PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
+cdef double PATIENCE_MIN_S = 0.25
+cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
 
 __all__ = [
     "RING_AGE_MAX_S",
@@ -377,7 +378,7 @@ cdef class Core:
     cpdef refresh(self):
         """Read the ring in the background if the ring map is missing, old, or known to be out of date."""
         cdef double now = self.now()
-        if not self.ring_stale and now - self.ring_read_at < RING_AGE_MAX_S:
+        if not self.ring_stale and now - self.ring_read_at < _RING_AGE_MAX_S:
             return
         if now - self.ring_asked_at < (RING_TIMEOUT_S if self.ring_ticket is not None else RING_PAUSE_S):
             return

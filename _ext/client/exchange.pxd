@@ -30,7 +30,7 @@ cdef class Exchange(Steps):
     cdef double patience_s
     cdef double look_at
     cdef str address                # of the node that is asked
-    cdef set tried                  # addresses, in this round
+    cdef list tried                 # addresses, in this round
     cdef int rounds
     cdef int asks                   # nodes that have answered in this round
     cdef object failure             # of the last try

@@ -112,7 +112,7 @@ cdef class Exchange(Steps):
     """
 
     def __cinit__(self):
-        self.tried = set()
+        self.tried = []
 
     def __init__(
         self, Core core not None, Request request not None, double deadline, owner, *,
@@ -160,7 +160,7 @@ cdef class Exchange(Steps):
     cdef bint ask(self) except -1:
         """Send the request to the next node; return False if there must be a pause first."""
         cdef Core core = self.core
-        cdef bint unavailable = isinstance(self.failure, RequestError) and self.failure.code == "unavailable"
+        cdef bint unavailable = self.failure is not None and _is_unavailable(self.failure)
         cdef str address = self.next(not unavailable)
         cdef double pause_s, now
         if address is None or (unavailable and self.asks > UNAVAILABLE_ASKS):
@@ -170,7 +170,7 @@ cdef class Exchange(Steps):
             self.until = core.now() + pause_s
             self.ticket = None
             return False
-        self.tried.add(address)
+        self.tried.append(address)
         self.address = address
         now = core.now()
         self.patience_s = core.patience_s(self.deadline - now)
@@ -218,9 +218,9 @@ cdef class Exchange(Steps):
         if self.effect and said.unknown:
             self.lose_track()
         elif error.code == "late" and self.unknown is None and self.send_anew(error):
-            self.tried.discard(self.address)
+            self.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):
-            self.tried.discard(self.address)
+            self.tried.remove(self.address)
         elif said.then is Next.GIVE_UP:
             raise _outcome(self.unknown, error)
         self.asks += 1
@@ -271,7 +271,7 @@ cdef class Exchange(Steps):
             return -1
         if isinstance(failure, NotReachedError):
             passing = passing or self.rounds < UNREACHED_ROUNDS - 1
-        elif isinstance(failure, RequestError) and failure.code == "unavailable":
+        elif _is_unavailable(failure):
             # A seat that changes hands is served again after milliseconds. A full disk stays full for longer.
             passing = passing or (self.rounds < UNAVAILABLE_ROUNDS - 1 and not failure.details.get("full"))
         elif isinstance(failure, RequestError):
@@ -359,6 +359,10 @@ def advance(steps):
     result = <object>next
     Py_DECREF(result)                   # it was handed over, and `result` has a reference of its own
     return result
+
+
+cdef bint _is_unavailable(failure) except -1:
+    return isinstance(failure, RequestError) and failure.code == "unavailable"
 
 
 cdef object _outcome(unknown, failure):

@@ -80,7 +80,7 @@ cdef class Limiter:
         self.count += 1
         self.size += slot.size
 
-    def leave(self, Slot slot, double now, *, bint succeeded):
+    def leave(self, Slot slot, double now, bint succeeded):
         """End a call that is under way or waits. Return the slots that leave the queue because of it."""
         cdef Slot first
         cdef list ready = []

@@ -14,6 +14,7 @@ May not: touch a socket, a clock or a random source.
 from dynafast.errors import DynafastError, InvariantViolation, PeerProtocolError, RefusedError, RequestError
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from cpython.dict cimport PyDict_Values
 
 from dynafast._ext.client.messages cimport PART, PING, Receipted, hello, read_decoded, read_hello, read_receipted
 from dynafast._ext.codec cimport (
@@ -30,6 +31,9 @@ OUTSTANDING_MAX_COUNT = 512  # requests that are handed and have no answer; a no
 OUTSTANDING_MAX_BYTES = 32 * 1024 * 1024  # the frames of these requests; no further one is handed above this size
 OUTPUT_SIZE = 256 * 1024  # about what one call of `output` returns, so that a large write does not delay the loop
 OVERDUE_S = 5.0  # nodes answer before the deadline; so long after it, no answer is expected any more
+
+cdef Py_ssize_t _OUTSTANDING_MAX_COUNT = OUTSTANDING_MAX_COUNT
+cdef Py_ssize_t _OUTSTANDING_MAX_BYTES = OUTSTANDING_MAX_BYTES
 
 __all__ = ["OUTPUT_SIZE", "OUTSTANDING_MAX_BYTES", "OUTSTANDING_MAX_COUNT", "OVERDUE_S", "Link", "State", "Ticket"]
 
@@ -146,8 +150,8 @@ cdef class Link:
         cdef Py_ssize_t before
         cdef double left_s
         if self.state == OPEN and self.queue:
-            for ticket in list(self.queue.values()):
-                if self.out.size >= OUTPUT_SIZE or not self.has_room(now):
+            for ticket in PyDict_Values(self.queue):        # a copy, since the loop takes from the queue
+                if (self.out.size and self.out.size >= OUTPUT_SIZE) or not self.has_room(now):
                     break
                 if ticket.request is None:
                     raise InvariantViolation("a recalled request was still queued")
@@ -263,9 +267,9 @@ cdef class Link:
 
     cdef bint has_room(self, double now):
         cdef Ticket ticket
-        if len(self.handed) >= OUTSTANDING_MAX_COUNT:
+        if len(self.handed) >= _OUTSTANDING_MAX_COUNT:
             for ticket in list(self.handed.values()):
                 if ticket.deadline + OVERDUE_S < now:
                     del self.handed[ticket.number]
                     self.handed_bytes -= ticket.size
-        return len(self.handed) < OUTSTANDING_MAX_COUNT and self.handed_bytes < OUTSTANDING_MAX_BYTES
+        return len(self.handed) < _OUTSTANDING_MAX_COUNT and self.handed_bytes < _OUTSTANDING_MAX_BYTES

@@ -5,19 +5,18 @@ for an event of its own. So cancelling a call touches no socket, and cannot leav
 """
 
 import os
-import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from random import SystemRandom
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
 import anyio
 from anyio.abc import ByteStream, TaskGroup
 
+from dynafast._ext.client.arguments import check_value
 from dynafast._ext.client.core import Close, Core, Open, Wake, Write
 from dynafast._ext.client.exchange import Wait, advance
 from dynafast._ext.client.limiter import Limiter, Slot
@@ -25,6 +24,7 @@ from dynafast._ext.client.link import Link
 from dynafast.address import parse_address
 from dynafast.client.atomic import AsyncAtomic
 from dynafast.client.calls import Call, CallSteps, Run, batches
+from dynafast.client.entropy import Entropy
 from dynafast.client.health import log_changes
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import Token, read_addresses
@@ -101,7 +101,7 @@ class AsyncClient:
         token: Token = None,
     ) -> None:
         plain, self._encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=SystemRandom(), token=token)
+        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token)
         self._resolver = resolver
         self._logged = self._core.down
         self._limiter = Limiter(self._core.timeout_s)
@@ -195,7 +195,7 @@ class AsyncClient:
                 overwrite=overwrite,
                 ttl=ttl,
             ),
-            size=sys.getsizeof(value),
+            size=check_value(value),
         )
 
     async def delete(
@@ -214,8 +214,8 @@ class AsyncClient:
         """Delete a key. With the context of a read, delete what that read found; without one, what is there now.
 
         Return None if there was nothing to delete. The options are those of `put`. Without a context the key is read
-        first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it also
-        takes the value of a `touch` or `update` that came in between.
+        first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it
+        also takes the value of a `touch` or `update` that came in between.
         """
         return await self._run(
             lambda call: call.delete(

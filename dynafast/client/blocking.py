@@ -1,17 +1,17 @@
 """The blocking client: its public methods. The module `sockets` lets threads share the connections."""
 
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from random import SystemRandom
 from types import TracebackType
 from typing import Any, Self
 
+from dynafast._ext.client.arguments import check_value
 from dynafast._ext.client.core import Core
 from dynafast.client.atomic import Atomic
 from dynafast.client.calls import Call, batches
+from dynafast.client.entropy import Entropy
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.sockets import Sockets
@@ -59,7 +59,7 @@ class Client:
         token: Token = None,
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=SystemRandom(), token=token)
+        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token)
         self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._sockets = Sockets(self._core, resolver, encrypt)
         self._run = self._sockets.run
@@ -155,7 +155,7 @@ class Client:
                 overwrite=overwrite,
                 ttl=ttl,
             ),
-            size=sys.getsizeof(value),
+            size=check_value(value),
         )
 
     def delete(
@@ -174,8 +174,8 @@ class Client:
         """Delete a key. With the context of a read, delete what that read found; without one, what is there now.
 
         Return None if there was nothing to delete. The options are those of `put`. Without a context the key is read
-        first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it also
-        takes the value of a `touch` or `update` that came in between.
+        first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it
+        also takes the value of a `touch` or `update` that came in between.
         """
         return self._run(
             lambda call: call.delete(

@@ -11,7 +11,7 @@ May not: touch a socket, a clock or a random source; wait.
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from hashlib import blake2b
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, final
 
 from dynafast._ext.client.arguments import (
     check_key,
@@ -50,6 +50,7 @@ _T = TypeVar("_T")
 _Read = TypeVar("_Read", Done, GetResult)
 
 
+@final
 class Run(Generic[_T]):
     """A function of the user, to be called before the call goes on. `asked` yields it."""
 
@@ -94,6 +95,8 @@ class Call(Caller):
     `Caller` describes the arguments.
     """
 
+    __slots__ = ()
+
     # ---- keys
 
     def get(
@@ -126,9 +129,9 @@ class Call(Caller):
     ) -> CallSteps[PutResult]:
         """Write a key. The write takes effect once, however often it must be sent."""
         check_value(value)
-        options = write_options(w, pw, dw, sloppy, overwrite=overwrite, ttl=ttl)
+        options = write_options(w, pw, dw, sloppy, overwrite, ttl)
         self._limit(timeout)
-        return self._write(key, value, context, options)
+        return self._writing(PutResult, key, value, context, options, None)
 
     def delete(
         self,
@@ -154,7 +157,7 @@ class Call(Caller):
             if not found.found:
                 return None
             context = found.context
-        return (yield from self._write(key, None, context, options))
+        return (yield from self._writing(PutResult, key, None, context, options, None))
 
     def update(
         self,
@@ -242,7 +245,7 @@ class Call(Caller):
                         end = max(version.end for version in found.versions)
                         options["ttl"] = max(1, (end - self._core.time) >> 16)
                 try:
-                    return (yield from self._write(key, new, found.context, options))
+                    return (yield from self._writing(PutResult, key, new, found.context, options, None))
                 except RefusedError as error:
                     pause_s = self.random(CONFLICT_PAUSE_S)
                     if error.code != "conflict" or not self.has_time(pause_s):
@@ -390,7 +393,7 @@ class Call(Caller):
         ttl: float | None = None,
     ) -> Generator[Step, Any, None]:
         """Write several pairs of key and value at the same time, and add to *failed* the error of each that failed."""
-        options = write_options(w, pw, dw, sloppy, overwrite=overwrite, ttl=ttl)
+        options = write_options(w, pw, dw, sloppy, overwrite, ttl)
         self._limit(timeout)
         written = yield from self._together(
             self._writing, [(PutResult, key, value, None, options, None) for key, value in items]
@@ -629,11 +632,6 @@ class Call(Caller):
         return (yield from self._done(at, Request(Op.CHECK)))
 
     # ---- requests
-
-    def _write(
-        self, key: bytes, value: bytes | None, context: bytes | None, options: dict[str, object]
-    ) -> CallSteps[PutResult]:
-        return self._writing(PutResult, key, value, context, options, None)
 
     def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:
         only = None if at is None else at.removeprefix(SCHEME)

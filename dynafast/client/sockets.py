@@ -23,6 +23,7 @@ import struct
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from time import monotonic
 from typing import Any, TypeVar
 from weakref import WeakSet
@@ -140,7 +141,7 @@ class Sockets:
                     self._leave(waiter, succeeded=False)
                     raise
                 outcome = self._drive(steps, waiter)
-            while isinstance(outcome, Run):
+            while type(outcome) is Run:
                 outcome.call()  # without the lock: the function may take long, use this client, or fork
                 with self._lock:
                     self._limiter.resume(waiter)
@@ -166,7 +167,7 @@ class Sockets:
             raise waiter.failure
 
     def _leave(self, waiter: _Waiter, *, succeeded: bool) -> None:
-        for other in self._limiter.leave(waiter, monotonic(), succeeded=succeeded):
+        for other in self._limiter.leave(waiter, monotonic(), succeeded):
             other.wake()
 
     def _drive(self, steps: CallSteps[_T], waiter: _Waiter) -> Run[Any] | _T:
@@ -407,11 +408,12 @@ class Sockets:
         """Send until there is nothing left to send, or the socket takes no more."""
         if wire.socket is None:
             return
-        data = wire.unsent or self._output(wire)
+        output = self._core.output if wire.tls is None else partial(self._encrypted, wire.tls)
+        data = wire.unsent or output(wire.link)
         try:
             while data:
                 count = wire.socket.send(data, socket.MSG_DONTWAIT)
-                data = memoryview(data)[count:] if count < len(data) else self._output(wire)
+                data = memoryview(data)[count:] if count < len(data) else output(wire.link)
         except (BlockingIOError, InterruptedError):
             if self._watcher is not None:
                 self._ring_bell()  # it must wait for room too
@@ -420,11 +422,9 @@ class Sockets:
         wire.unsent = data
         wire.link.full = bool(data)
 
-    def _output(self, wire: _Wire) -> bytes:
-        """Return the next bytes to send."""
-        if wire.tls is None:
-            return self._core.output(wire.link)
-        return wire.tls.seal(self._core.output(wire.link) if wire.tls.ready else b"")
+    def _encrypted(self, tls: Filter, link: Link) -> bytes:
+        """Return the next bytes to send on a connection with TLS."""
+        return tls.seal(self._core.output(link) if tls.ready else b"")
 
     def _end(self, link: Link) -> None:
         """Close the socket of a link. Whoever waits for it is woken."""

@@ -225,13 +225,19 @@ class _ToldCall(Call):
         self.shown = self.client.end_get(self.history, reading, given, result)
         return result
 
-    def _write(
-        self, key: bytes, value: bytes | None, context: bytes | None, options: dict[str, object]
+    def _writing(  # type: ignore[override]  # calls of one key take a generator for an `Exchange`
+        self,
+        kind: type[PutResult],
+        key: bytes,
+        value: bytes | None,
+        context: bytes | None,
+        options: dict[str, object],
+        id: bytes | None,
     ) -> Generator[Step, Any, PutResult]:
         ttl_ns = int(options.get("ttl", 0)) * MS  # type: ignore[call-overload]
         self.client.writing = (self.history, value, self.shown, bool(options.get("overwrite")), ttl_ns)
         try:
-            result = yield from super()._write(key, value, context, options)
+            result = yield from super()._writing(kind, key, value, context, options, id)
         except DynafastError as error:
             self.client.end_write(self.history, error)
             raise

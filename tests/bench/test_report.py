@@ -113,7 +113,7 @@ def test_the_document_has_a_section_for_every_result_that_make_bench_writes() ->
     makefile = (report.ROOT / "Makefile").read_text()
     document = report.DOCUMENT.read_text(encoding="utf-8")
     names = {match["name"] for match in report.SECTION.finditer(document)}
-    loads = {"peers", "load-one", "load-three", "ycsb", "scale"}
+    loads = {"peers", "load-one", "load-three", "ycsb", "scale", "client"}
     assert names == {*loads, "paper", "sla", "cold", "footprint", "atomic", "expiry", "listing", "failover", "micro"}
     for name in names:
         assert f"$(RESULTS)/{name}" in makefile
