@@ -17,14 +17,17 @@ class World:
         self.flying = 0
         self.asked: list[tuple[list[Any], Any]] = []
         self.pieces: list[Callable[[], None]] = []
-        self.node = cast("Any", SimpleNamespace(admission=self, call=self.call, after_gap=self.pieces.append))
+        self.node = cast("Any", SimpleNamespace(admission=self, call=self.call, after_gap=self.pieces.append, now_ns=0))
 
     def start(self, size: int) -> bool:
         if self.budget <= 0:
             return False
+        self.start_anyway(size)
+        return True
+
+    def start_anyway(self, size: int) -> None:
         self.spend(size)
         self.flying += size
-        return True
 
     def end(self, size: int) -> None:
         self.flying -= size
@@ -99,6 +102,23 @@ def test_without_room_questions_wait_for_a_tick_in_their_order() -> None:
         world.answer()
     assert ended == [None, None, None]
     assert world.flying == 0
+
+
+def test_without_room_all_conversations_together_get_their_least_rate_and_no_more() -> None:
+    world = World()
+    world.budget = 0
+    conversations = Conversations(world.node, 5, least_rate=100)
+
+    def conversation() -> Conversation:
+        yield ask(size=150)
+
+    for _ in range(5):
+        conversations.start(conversation(), lambda _error: None)
+    for second in range(5):
+        world.node.now_ns = second * 1_000_000_000
+        conversations.tick()
+        assert len(world.asked) == second // 2
+    assert world.budget == -300
 
 
 def test_urgent_questions_go_at_once_and_are_charged() -> None:

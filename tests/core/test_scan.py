@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from dynafast._ext.data.record import Record
+from dynafast.core.background.admission import CEILING, FLIGHT_MAX
 from dynafast.protocol import Op
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster, Pipe
@@ -124,6 +125,7 @@ def _noted(
 
 
 def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dynafast.core.requests.scan.LEAST_RATE", 0)  # with it, these few keys would fit in one page
     cluster = Cluster(3)
     keys = [b"key-%d" % number for number in range(100)]
     for key in keys:
@@ -143,6 +145,24 @@ def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeyp
     first = cluster.client(0).ask(Op.SCAN, None)
     assert first[0] == Op.OK, first
     assert first[2][CURSOR] is not None
+    assert cluster.now_ns - begun < 1_000_000_000
+    assert sorted(scanned(cluster.client(0))) == sorted(keys)
+
+
+@pytest.mark.parametrize("used_up", ["the rate", "the room for open questions"])
+def test_a_scan_goes_on_while_other_work_leaves_it_no_room_at_all(used_up: str) -> None:
+    """A node that joins has none until it has taken all its partitions."""
+    cluster = Cluster(3)
+    keys = [b"key-%d" % number for number in range(100)]
+    for key in keys:
+        put(cluster.client(0), key, b"value", w=3)
+    admission = cluster.members[0].node.runner.admission
+    if used_up == "the rate":
+        admission.spend(1000 * CEILING)
+    else:
+        assert admission.start(FLIGHT_MAX)
+    begun = cluster.now_ns
+    assert cluster.client(0).ask(Op.SCAN, None)[2][KEYS]
     assert cluster.now_ns - begun < 1_000_000_000
     assert sorted(scanned(cluster.client(0))) == sorted(keys)
 

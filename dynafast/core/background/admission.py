@@ -102,6 +102,11 @@ class Admission:
         self._flying += size
         return True
 
+    def start_anyway(self, size: int) -> None:
+        """As `start`, for a question that can wait no longer. Other work waits until the bucket has made up for it."""
+        self.spend(size + OPERATION)
+        self._flying += size
+
     def end(self, size: int) -> None:
         """A question that `start` has admitted was answered, or never will be."""
         self._flying -= size

@@ -45,15 +45,24 @@ class Conversations:
         urgent: for short conversations that others wait for: their questions are sent at once, without waiting for
             room, and charged nevertheless.
         answer_ms: how long a peer has for each answer.
+        least_rate: bytes per second that these conversations get together, even if other work takes all the room.
     """
 
     def __init__(
-        self, runner: BackgroundRunner, most: int, *, urgent: bool = False, answer_ms: int = ANSWER_MS
+        self,
+        runner: BackgroundRunner,
+        most: int,
+        *,
+        urgent: bool = False,
+        answer_ms: int = ANSWER_MS,
+        least_rate: int = 0,
     ) -> None:
         self._runner = runner
         self._most = most
         self._urgent = urgent
         self._answer_ms = answer_ms
+        self._least_rate = least_rate
+        self._sent_ns = 0  # when a conversation last went on
         self._running = 0
         self._waiting: deque[tuple[Conversation, Step, Callable[[DynafastError | None], None]]] = deque()
 
@@ -71,8 +80,11 @@ class Conversations:
         """Send waiting questions, as far as there is room for them now."""
         while self._waiting:
             conversation, ask, done = self._waiting[0]
-            if not self._runner.admission.start(ask.size):
-                return
+            if not self._runner.admission.start(_uncharged(ask)):
+                earned = self._least_rate * (self._runner.now_ns - self._sent_ns) // 1_000_000_000
+                if earned <= ask.size:
+                    return
+                self._runner.admission.start_anyway(_uncharged(ask))
             self._waiting.popleft()
             self._send(conversation, ask, done)
 
@@ -90,7 +102,7 @@ class Conversations:
         else:
             if isinstance(ask, Rest):
                 self._runner.admission.spend(ask.size)
-                self._runner.after_gap(lambda: self._ask(conversation, Rest(0), done))
+                self._runner.after_gap(lambda: self._ask(conversation, ask, done))
             elif self._urgent:
                 self._runner.admission.spend(ask.size)
                 self._send(conversation, ask, done)
@@ -99,12 +111,13 @@ class Conversations:
 
     def _ask(self, conversation: Conversation, ask: Step, done: Callable[[DynafastError | None], None]) -> None:
         """Go on with *ask* now if there is room for it, else at a later tick."""
-        if self._waiting or not self._runner.admission.start(ask.size):
+        if self._waiting or not self._runner.admission.start(_uncharged(ask)):
             self._waiting.append((conversation, ask, done))
         else:
             self._send(conversation, ask, done)
 
     def _send(self, conversation: Conversation, ask: Step, done: Callable[[DynafastError | None], None]) -> None:
+        self._sent_ns = self._runner.now_ns
         if isinstance(ask, Rest):
             self._go(conversation, lambda: conversation.send(None), done)
             return
@@ -119,3 +132,8 @@ class Conversations:
             self.tick()
 
         self._runner.call(ask.peer, ask.op, ask.fields, self._answer_ms, answered)
+
+
+def _uncharged(step: Step) -> int:
+    """Return the bytes for which *step* needs room. Those of a `Rest` were charged when it began."""
+    return 0 if isinstance(step, Rest) else step.size
