@@ -1,44 +1,56 @@
-"""``dynafast export`` and ``import``: save the records of a cluster in a file, and bring them back to any cluster."""
+"""``dynafast export`` and ``import``: save the records of a cluster in a file, and bring them back to any cluster.
+
+Threads let both commands work on the file while they wait for the nodes, which would else be idle half the time.
+"""
 
 import fcntl
 import io
 import os
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from dynafast import Client, DynafastError, Version
+from dynafast import Client, DynafastError, GetResult, Version
 from dynafast.cli import rows
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import JSON, count_text, print_json, print_text, progress, size_text
 from dynafast.client.archive import MAGIC, ArchiveReader, ArchiveWriter, Header
+from dynafast.client.calls import batches
 from dynafast.errors import ExportFileError
 
 Show = Callable[[int, float | None], None]
+Page = list[tuple[bytes, GetResult]]
 
-LINES = (".jsonl", ".ndjson")
+BATCHES_MAX = 4  # of an import, under way at once
+FORMATS = {".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv"}  # by the end of a file's name
 _file_argument = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 
 
 @click.command()
 @_file_argument
 @prefix_option
+@click.option("--format", "kind", type=click.Choice(["dynafast", "jsonl"]), help="Default: by the name of FILE.")
 @json_option
 @node_options()
-def export(*, file: Path, prefix: str, as_json: bool, at: str, timeout: float) -> None:
+def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str, timeout: float) -> None:
     """Save all keys with their values in FILE, atomic keys too.
 
     Their contexts and times of expiry are saved too. The cluster goes on serving, and nodes may come and go. If the
-    command is interrupted, run it again: it continues the file. If the name of FILE ends with .jsonl, write a JSON
-    object per line instead, for other programs. Such a file is not continued.
+    command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
+    .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
     """
     start = prefix.encode(errors="surrogateescape")
-    write = _export_lines if file.suffix.lower() in LINES else _export_records
+    kind = kind or FORMATS.get(file.suffix.lower())
+    if kind == "csv":
+        raise click.UsageError("CSV can be imported, but not exported: name a .jsonl file")
+    write = _export_lines if kind == "jsonl" else _export_records
     with open_client(at, timeout) as client, progress("export") as show:
         try:
             count = write(client, file, start, show)
@@ -54,13 +66,13 @@ def export(*, file: Path, prefix: str, as_json: bool, at: str, timeout: float) -
 
 
 def _export_lines(client: Client, file: Path, prefix: bytes, show: Show) -> int:
-    count, total = 0, None if prefix else _key_count(client.status())
+    total = None if prefix else _key_count(client.status())
     with file.open("x", encoding="utf-8") as lines:
-        for page, _ in client.pages(prefix, atomic=True):
+
+        def write(page: Page, _cursor: bytes | None) -> None:
             lines.writelines(f"{rows.line_of(key, found)}\n" for key, found in page)
-            count += len(page)
-            show(count, _part(count, total))
-    return count
+
+        return _write_pages(client.pages(prefix, atomic=True), write, show, count=0, total=total)
 
 
 def _export_records(client: Client, file: Path, prefix: bytes, show: Show) -> int:
@@ -77,11 +89,31 @@ def _export_records(client: Client, file: Path, prefix: bytes, show: Show) -> in
             count, cursor = _go_on(archive, header)
         else:
             writer.begin(header)
-        for page, behind in client.pages(prefix, cursor=cursor, atomic=True):
-            writer.write(page, behind)
-            count += len(page)
-            show(count, _part(count, total))
+        pages = client.pages(prefix, cursor=cursor, atomic=True)
+        count = _write_pages(pages, writer.write, show, count=count, total=total)
         os.fsync(archive.fileno())
+    return count
+
+
+def _write_pages(
+    pages: Iterable[tuple[Page, bytes | None]],
+    write: Callable[[Page, bytes | None], None],
+    show: Show,
+    *,
+    count: int,
+    total: int | None,
+) -> int:
+    """Write each page while the nodes list the next. Return how many keys the file has, which had *count* before."""
+    with ThreadPoolExecutor(1) as thread:
+        writing: Future[None] | None = None
+        for page, cursor in pages:
+            if writing is not None:
+                writing.result()
+            writing = thread.submit(write, page, cursor)
+            count += len(page)
+            show(count, min(0.99, count / total) if total else None)
+        if writing is not None:
+            writing.result()
     return count
 
 
@@ -107,11 +139,14 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
 
 @click.command("import")
 @_file_argument
+@click.option("--format", "kind", type=click.Choice(["jsonl", "csv"]), help="Default: by the name of FILE.")
 @click.option("--key", "field", metavar="FIELD", help="Of a .csv or .jsonl file with own data: the field with the key.")
 @click.option("--as-new", is_flag=True, help="Bring back the exported state, also of keys changed or deleted since.")
 @json_option
 @node_options()
-def import_(*, file: Path, field: str | None, as_new: bool, as_json: bool, at: str, timeout: float) -> None:
+def import_(
+    *, file: Path, kind: str | None, field: str | None, as_new: bool, as_json: bool, at: str, timeout: float
+) -> None:
     """Load an export, or a .csv or .jsonl file.
 
     An export can go to any cluster. Keys that the cluster has, or has deleted, are left alone. In the cluster that the
@@ -123,7 +158,7 @@ def import_(*, file: Path, field: str | None, as_new: bool, as_json: bool, at: s
         opened = file.open("rb")
     except OSError as error:
         raise click.UsageError(f"{str(file)!r} cannot be read: {error.strerror}") from error
-    kind = file.suffix.lower()
+    kind = kind or FORMATS.get(file.suffix.lower())
     with opened as source, open_client(at, timeout) as client, progress("import") as show:
         if not source.seekable():
             raise click.UsageError(f"{str(file)!r} can be read only once: save it as a file first")
@@ -133,13 +168,15 @@ def import_(*, file: Path, field: str | None, as_new: bool, as_json: bool, at: s
             if field is not None:
                 raise click.UsageError("--key is for .csv and .jsonl files, and this file is an export")
             task.load_records(as_new=as_new)
-        elif kind == ".csv" and field is not None:
+        elif kind == "csv" and field is not None:
             with io.TextIOWrapper(source, encoding="utf-8-sig", newline="") as text:
                 task.load(rows.read_csv(text, field), replace=True)
-        elif kind in LINES:
+        elif kind == "jsonl":
             task.load(rows.read_lines(source, field), replace=True)
         else:
-            raise click.UsageError("this file is no export. A .csv file needs --key FIELD; .jsonl can be read too")
+            raise click.UsageError(
+                "this file is no export. A .csv file needs --key FIELD; for other names say --format"
+            )
     task.report(as_json=as_json)
 
 
@@ -178,9 +215,25 @@ class _Import:
     ) -> None:
         """Write the keys of *items*; see `Client.restore_many`. An error ends that, and `report` raises it."""
         self._replace = replace
-        try:
-            for _, outcome in self._client.restore_many(items, origin=origin, replace=replace):
+        under_way: deque[tuple[set[bytes], Future[list[tuple[bytes, str | DynafastError]]]]] = deque()
+
+        def finish_oldest() -> None:
+            for _, outcome in under_way.popleft()[1].result():
                 self._count(outcome)
+
+        try:
+            with ThreadPoolExecutor(BATCHES_MAX) as threads:
+                try:
+                    for batch, _ in batches(items, lambda item: [version.value for version in item[1]]):
+                        keys = {key for key, _ in batch}
+                        # Of two rows with one key the later counts, so the earlier must be written first.
+                        while len(under_way) == BATCHES_MAX or any(keys & others for others, _ in under_way):
+                            finish_oldest()
+                        outcomes = self._client.restore_many(batch, origin=origin, replace=replace)
+                        under_way.append((keys, threads.submit(list, outcomes)))
+                finally:
+                    while under_way:
+                        finish_oldest()
         except DynafastError as error:
             self.failure = error
 
@@ -222,7 +275,3 @@ def _key_count(status: dict[str, Any]) -> int | None:
     """Return about how many keys the cluster has; None if that is unknown."""
     counts = [member["keys"] for member in status["members"] if member["keys"] is not None]
     return sum(counts) // min(status["cluster"]["replicas"], len(counts)) if counts else None
-
-
-def _part(count: int, total: int | None) -> float | None:
-    return min(0.99, count / total) if total else None

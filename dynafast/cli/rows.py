@@ -22,6 +22,8 @@ Row = tuple[bytes, list[Version]]
 
 EXPIRES_MAX = 2**47 / 1000  # hybrid times have 48 bits for milliseconds
 
+_as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would make an encoder for each row
+
 
 def line_of(key: bytes, found: GetResult) -> str:
     """Return the line for a key."""
@@ -32,7 +34,7 @@ def line_of(key: bytes, found: GetResult) -> str:
             value["expires"] = (version.end >> 16) / 1000
         values.append(value)
     item = _named("key", key) | (values[0] if len(values) == 1 else {"values": values})
-    return json.dumps(item, ensure_ascii=False)
+    return _as_json(item)
 
 
 def read_lines(file: BinaryIO, field: str | None) -> Iterator[Row]:
@@ -88,7 +90,7 @@ def _checked(number: int, read: Callable[[], Row]) -> Row:
 
 
 def _read_row(row: dict[str, Any], field: str) -> Row:
-    return _key(row, field), [_version(json.dumps(row, ensure_ascii=False))]
+    return _key(row, field), [_version(_as_json(row))]
 
 
 def _read_line(line: bytes, field: str | None) -> Row:

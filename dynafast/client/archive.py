@@ -66,7 +66,7 @@ class ArchiveWriter:
 
     def write(self, page: Sequence[tuple[bytes, GetResult]], cursor: bytes | None) -> None:
         """Write one page of a scan, and the cursor behind it. Flush it, so that an interruption loses nothing."""
-        self._add([[[key, [list(version) for version in it.versions], it.context] for key, it in page], cursor])
+        self._add([[[key, it.versions, it.context] for key, it in page], cursor])
         self._file.flush()
 
     def _add(self, item: object) -> None:

@@ -8,9 +8,10 @@ call that is one request needs no generator, but is the `Exchange` itself.
 May not: touch a socket, a clock or a random source; wait.
 """
 
-import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from hashlib import blake2b
+from io import BytesIO
+from operator import length_hint
 from typing import Any, Generic, TypeVar, final
 
 from dynafast._ext.client.arguments import (
@@ -476,12 +477,13 @@ class Call(Caller):
         first: dict[str, object] = {"overwrite": True} if replace else {"only": True}
         while keys := [key for key, outcome in outcomes.items() if outcome == "written" and left[key]]:
             writes = []
+            drawn = BytesIO(self._core.random.randbytes(16 * len(keys)))  # at once: each draw lets other threads run
             for key in keys:
                 version = left[key].pop(0)
                 options = {} if key in begun else first  # the others go beside the first
                 if version.end:
                     options = {**options, "ttl": version.end - now >> 16}
-                id = _restored_id(version) if key in several else None
+                id = _restored_id(version) if key in several else drawn.read(16)
                 writes.append((PutResult, key, version.value, None, options, id))
             begun.update(keys)
             self._limit_anew(None)
@@ -665,7 +667,7 @@ def batches(
     for item in items:
         batch.append(item)
         if values_of is not None:
-            size += sum(map(sys.getsizeof, values_of(item)))
+            size += sum(map(length_hint, values_of(item)))  # not `len`: the call names a value of a wrong type
         if len(batch) == BATCH_COUNT or size >= TOGETHER_SIZE:
             yield batch, size
             batch, size = [], 0

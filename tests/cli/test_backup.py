@@ -6,11 +6,13 @@ import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from dynafast import Client
 from dynafast.cli.main import Exit
+from dynafast.client.archive import ArchiveWriter
 from dynafast.testing import Cluster
 from tests.cli.conftest import Command
 
@@ -159,6 +161,34 @@ def test_own_data_is_loaded_from_csv_and_jsonl(clusters: tuple[str, str], run: C
         assert client.get(b"10")
 
 
+def test_the_format_can_be_named_whatever_the_file_is_called(
+    clusters: tuple[str, str], run: Command, tmp_path: Path
+) -> None:
+    one, two = clusters
+    file = tmp_path / "data.txt"
+    assert run("export", str(file), "--format", "jsonl", "--prefix", "key:2999", "--at", one).status == 0
+    assert json.loads(file.read_text()) == {"key": "key:2999", "value": "value 2999"}
+    assert run("import", str(file), "--format", "jsonl", "--json", "--at", two).object["written"] == 1
+    file.write_text("id,name\nnamed,Ann\n")
+    assert run("import", str(file), "--format", "csv", "--key", "id", "--json", "--at", two).object["written"] == 1
+    assert run("export", str(tmp_path / "all.csv"), "--at", one).status == Exit.USAGE
+    assert list(tmp_path.iterdir()) == [file]
+
+
+@pytest.mark.parametrize("last", [False, True])
+def test_an_export_fails_if_any_page_cannot_be_written(
+    clusters: tuple[str, str], run: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, last: bool
+) -> None:
+    def write(_writer: ArchiveWriter, _page: object, cursor: bytes | None) -> None:
+        if (cursor is None) == last:
+            raise OSError("the disk is full")
+
+    monkeypatch.setattr(ArchiveWriter, "write", write)
+    failed = run("export", str(tmp_path / "all"), "--json", "--at", clusters[0])
+    assert failed.status != 0
+    assert "the disk is full" in str(failed.object)
+
+
 def test_pages_with_large_atomic_values_are_short(clusters: tuple[str, str]) -> None:
     _, two = clusters
     with Client(two) as client:
@@ -277,6 +307,25 @@ def test_the_last_of_several_lines_for_a_key_counts(clusters: tuple[str, str], r
     assert run("import", str(file), "--json", "--at", clusters[1]).object["written"] == 2
     with Client(clusters[1]) as client:
         assert client.get(b"row").values == [b"last"]
+
+
+def test_batches_that_share_a_key_are_written_one_after_the_other(
+    clusters: tuple[str, str], run: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restore_many, events = Client.restore_many, []
+
+    def watched(client: Client, items: Any, **options: Any) -> Iterator[Any]:
+        events.append("begun")
+        yield from restore_many(client, items, **options)
+        events.append("ended")
+
+    monkeypatch.setattr(Client, "restore_many", watched)
+    file = tmp_path / "rows.jsonl"
+    file.write_text("".join(f'{{"key": "often", "value": "{number}"}}\n' for number in range(3000)))
+    assert run("import", str(file), "--json", "--at", clusters[1]).object["written"] == 3000
+    assert events == ["begun", "ended"] * (len(events) // 2)
+    with Client(clusters[1]) as client:
+        assert client.get(b"often").values == [b"2999"]
 
 
 def test_a_value_that_has_expired_since_the_export_is_not_written(

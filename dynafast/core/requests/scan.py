@@ -59,12 +59,14 @@ class Listed(NamedTuple):
         examined: how many records the node has read for it.
         rows: object key -> (digest, whether the record has a value), of the keys that have the prefix, atomic ones too.
         size: bytes of the records of atomic keys among them.
+        records: of this node alone: the records that it has read, by object key.
     """
 
     last: bytes | None
     examined: int
     rows: dict[bytes, tuple[int, bool]]
     size: int
+    records: dict[bytes, Any]
 
 
 class Scans(BackgroundTask):
@@ -117,7 +119,7 @@ class Scans(BackgroundTask):
         page = self.cluster.replica.scan(partition, after, count)
         rows, size, atomic_size = read_rows(page, prefixes, self.runner.requests.time)
         last = page[-1][0] if page else None
-        return Listed(last, len(page), rows, atomic_size), size
+        return Listed(last, len(page), rows, atomic_size, dict(page)), size
 
     # ---- one request
 
@@ -321,7 +323,11 @@ class Scans(BackgroundTask):
                 for key in unsure
                 if key in listed.rows and not (same and listed.rows[key] == answers[0][1].rows.get(key))
             ]
-            for key, record in (yield from self._records(peer, partition, wanted)):
+            if peer.me:
+                held = [(key, listed.records[key]) for key in wanted]
+            else:
+                held = yield from self._records(peer, partition, wanted)
+            for key, record in held:
                 records[key] = record if key not in records else records[key].merge(record)
         for key, record in records.items():
             if record.end() > self.runner.requests.time:
@@ -331,20 +337,9 @@ class Scans(BackgroundTask):
     def _records(
         self, peer: Peer, partition: int, keys: list[bytes]
     ) -> Generator[Step, Any, list[tuple[bytes, Record]]]:
-        """Return the records that a replica has under *keys*."""
+        """Return the records that another replica has under *keys*."""
         replica = self.cluster.replica
         found: list[tuple[bytes, Record]] = []
-        if peer.me:
-            size = 0
-            for key in keys:
-                record = replica.read(key)
-                if record is not None:
-                    found.append((key, record))
-                    size += record.size()
-                if size >= READ_SIZE:
-                    yield Rest(size)
-                    size = 0
-            return found
         while keys:
             asked = keys[:MESSAGE_RECORDS_MAX]
             answer = yield Ask(peer, Op.READ, [partition, asked, replica.round], RECORD * len(asked))
@@ -385,5 +380,5 @@ def _listed(answer: object) -> tuple[int, Listed]:
                         rows[key] = digest, live
                     case _:
                         raise PeerProtocolError("an answer to LIST must have rows of [object key, digest, live]")
-            return seats, Listed(last, examined, rows, LISTED_SIZE * sum(map(is_atomic_key, rows)))
+            return seats, Listed(last, examined, rows, LISTED_SIZE * sum(map(is_atomic_key, rows)), {})
     raise PeerProtocolError("an answer to LIST must be [seats, last, examined, rows]")
