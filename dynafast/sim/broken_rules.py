@@ -44,15 +44,15 @@ class BrokenRule:
 
 
 BROKEN_RULES = {
-    "trim-early": BrokenRule(BACK, 61),
+    "trim-early": BrokenRule(BACK, 17),
     "counter-from-context": BrokenRule(SAME_DOT, 5),
     "blind-hint-ack": BrokenRule((*LOST, "receipts-true"), 4),
     "confirm-before-flush": BrokenRule((*LOST, *BACK, "receipts-true"), 4),
-    "reap-targets-only": BrokenRule(BACK, 100),
+    "reap-targets-only": BrokenRule(BACK, 2),
     "late-frame": BrokenRule(BACK, "frame-delayed-past-a-reaping"),
     "count-nodes": BrokenRule((*LOST, *BACK, "quorum-met", "receipts-true"), 2),
     # A drop writes hinted records back as they were when its round began: delivered ones return, newer ones are lost.
-    "stale-drop": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own", "comes-to-rest: keeps hints"), 6),
+    "stale-drop": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own", "comes-to-rest: keeps hints"), 2),
     "half-built-tree": BrokenRule((*LOST, "merkle-tells"), "all-restarted-at-once"),
     "new-version-only": BrokenRule((*LOST, "context-true"), 1),
     "put-context": BrokenRule((*LOST, "context-true"), 1),
@@ -67,13 +67,13 @@ BROKEN_RULES = {
     "merge-by-dots": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-version": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-context": BrokenRule((*BACK, "story: the last value"), "repeated-where-it-was-replaced"),
-    "forget-nothing": BrokenRule(BACK, 157),
-    "found-is-done": BrokenRule((*LOST, "quorum-met", "receipts-true"), 3),
+    "forget-nothing": BrokenRule(BACK, 103),
+    "found-is-done": BrokenRule((*LOST, "quorum-met", "receipts-true"), 4),
     "old-put": BrokenRule(("story: the delayed put",), "put-that-arrives-after-a-minute"),
     "ignore-only": BrokenRule(("story: the second update",), "two-updates-of-one-value"),
     "late-put": BrokenRule((*BACK, "story: the repeat is refused"), "repeated-after-a-reaping"),
     # The next rules concern values that end.
-    "ends-apart": BrokenRule(("ends-agree", *BACK), 13),
+    "ends-apart": BrokenRule(("ends-agree", *BACK), 67),
     "ended-put": BrokenRule((*LOST, *BACK, "story: the repeat is refused"), "repeated-after-its-end"),
     "end-of-newest": BrokenRule((*BACK, "story: the replaced value"), "ended-while-the-replaced-value-was-away"),
     "endless-context": BrokenRule((*BACK, "story: the replaced value"), "replaced-where-it-never-was"),
