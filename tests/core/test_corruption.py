@@ -4,7 +4,10 @@ from typing import Any
 
 import pytest
 
+from dynafast._ext.data.replica import MODE_GIVEN
 from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.transfer.drop import Drop
+from dynafast.core.transfer.take import Take
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, Family, Until, partition_range
@@ -55,6 +58,29 @@ def test_a_damaged_record_waits_for_a_seat_that_cannot_be_asked() -> None:
         lambda: not damaged.node.cluster.replica.damaged and held(damaged, b"key") == both, limit_ms=5_000
     )
     assert intact.up
+
+
+@pytest.mark.parametrize("second_copy", ["removed", "damaged"])
+def test_a_former_owner_is_asked_if_the_copy_of_another_seat_is_lost_too(
+    second_copy: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two seats had acknowledged a write. Now only the node that had one of these seats before has it."""
+    monkeypatch.setattr(Drop, "tick", lambda *_: None)  # it would bring the write back, but only after stale reads
+    cluster = Cluster(5)
+    damaged, second, stale = where = holders(cluster, b"key")
+    former = next(member for member in cluster.members if member not in where)
+    former.node.cluster.change_own(Batch(), modes={partition(cluster, b"key"): (MODE_GIVEN, b"")})
+    former.node.cluster.replica.merge(okey(b"key"), record(2))
+    if second_copy == "removed":
+        monkeypatch.setattr(Take, "_move_on", lambda *_: None)  # nobody has claimed the seat yet
+        damaged_on(cluster, b"key", damaged)
+        cluster.kill(second)
+        run_ms(cluster, 5_000)
+        assert cluster.client(cluster.members.index(stale)).ask(Op.REMOVE, second.name, True)[0] == Op.OK
+    else:
+        damaged_on(cluster, b"key", damaged, second)
+    cluster.run_until(lambda: not damaged.node.cluster.replica.damaged, limit_ms=5_000)
+    assert held(damaged, b"key") == record(1).merge(record(2)).digest()
 
 
 def test_a_damaged_record_that_no_other_seat_has_is_forgotten() -> None:

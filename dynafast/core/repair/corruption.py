@@ -2,10 +2,11 @@
 
 A damaged record is no answer, never "not found": it may have been the second copy of an acknowledged write. So this
 node replaces it only once *every* other seat of its partition has answered. The merge of their copies takes its place:
-no quorum of them could answer more. If no other seat has the record, nor a damaged copy, this node forgets it. Copies
-that are damaged too are ignored, as long as a seat has an intact one. If none has, this node asks all members for
-copies that they still keep without a seat. If there is none either, the record stays damaged until a peer offers a
-copy, which is then taken as it is.
+no quorum of them could answer more. If no other seat has the record, nor a damaged copy, this node forgets it.
+
+If the copy of another seat is missing too, because it is damaged or the seat has no owner, the remaining seats may all
+lack an acknowledged write. Then this node also asks all members for copies that they still keep without a seat. If no
+copy is intact, the record stays damaged until a peer offers one, which is then taken as it is.
 
 If not even the keys of a range can be read, this node gives up its seats of that partition and pulls it anew.
 
@@ -119,7 +120,7 @@ class CorruptionRepair(BackgroundTask):
             return
         if is_atomic_key(object_key) and "heal-in-round" not in self.runner.broken_rules:
             self._begin_round()
-        found, intact, empty = Record(), 0, 0
+        found, intact, answered = Record(), 0, False
         unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]
         damaged_too = 0
         for peer, _ in self.cluster.view.seats(partition):
@@ -133,24 +134,19 @@ class CorruptionRepair(BackgroundTask):
                 damaged_too += 1
                 continue
             intact += bool(record.context)
-            empty += not record.context
+            answered = True
             found = found.merge(record)
-        for lost in self.cluster.seats.lost.get(partition, {}):
-            unseen &= ~(1 << lost)  # the seat of a removed node, whose copy is lost
-        coming = self._seats_coming(partition)
-        if unseen and not unseen & ~coming:
-            # This node may take the seat only once the record is repaired. Until then, who gave it keeps the copy.
-            kept = yield from self._left_over(partition, object_key)
-            found, intact, unseen = found.merge(kept), intact + bool(kept.context), 0
-        if unseen:
-            raise DynafastError(f"no answer for {unseen.bit_count()} of {self.cluster.facts.replicas} seats")
+        lost = sum(1 << seat for seat in self.cluster.seats.lost.get(partition, {}))  # the seats of removed nodes
+        # A seat that was given to this node cannot answer either: it is taken only once the record is repaired.
+        silent = unseen & ~lost & ~self._seats_coming(partition)
+        if silent:
+            raise DynafastError(f"no answer for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
+        if unseen or damaged_too or not answered:
+            found = found.merge((yield from self._left_over(partition, object_key)))
         if object_key not in replica.damaged:
             return  # replaced, or dropped with its partition, meanwhile
-        gone = empty and not damaged_too  # no other seat has it: no quorum ever acknowledged it, or a round took it
-        if not intact and not gone:
-            found = yield from self._left_over(partition, object_key)
-            intact = bool(found.context)
-        if not intact and not gone:
+        # If the other seats answer that they have nothing, no quorum ever acknowledged the record, or a round took it.
+        if not found.context and (damaged_too or not answered):
             if len(self._lost) < LOST_MAX:
                 self._lost.add(object_key)
             raise DynafastError("no seat has an intact copy")
