@@ -67,7 +67,7 @@ BROKEN_RULES = {
     "merge-by-dots": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-version": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-context": BrokenRule((*BACK, "story: the last value"), "repeated-where-it-was-replaced"),
-    "forget-nothing": BrokenRule(BACK, 103),
+    "forget-nothing": BrokenRule((*BACK, "story: the last value"), "repeated-where-nothing-is-known"),
     "found-is-done": BrokenRule((*LOST, "quorum-met", "receipts-true"), 4),
     "old-put": BrokenRule(("story: the delayed put",), "put-that-arrives-after-a-minute"),
     "ignore-only": BrokenRule(("story: the second update",), "two-updates-of-one-value"),

@@ -409,7 +409,7 @@ class KeyHistory:
     def _check_strict(self, now_ns: int, reading: Reading, found: list[tuple[Dot, Write]], shown: Shown) -> None:
         for dot, write in found:
             if reading.dead.get(dot[0], 0) >= dot[1] or (
-                reading.gone & write.bit and not self._may_return(write, dot, reading.must)
+                reading.gone & write.bit and not self._may_return(write, dot, reading.must | shown.seen)
             ):
                 raise ViolationError(
                     "no-value-back", f"w{write.index} is back: an acknowledged write had seen it before this get", self

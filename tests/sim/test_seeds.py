@@ -21,3 +21,8 @@ def test_the_history_knows_when_a_repeated_write_may_come_back(seed: int) -> Non
 def test_the_history_knows_that_deletions_take_the_room_of_names() -> None:
     """A get did not show a deletion, but the next write named it, and so had no room for the repeated write."""
     assert simulate(2979763964, ops=2000).violation is None
+
+
+def test_the_history_knows_that_unacknowledged_writes_take_the_room_of_names() -> None:
+    """The acknowledged write that named the repeated one was replaced by writes whose clients got no answer."""
+    assert simulate(149782371, ops=2000).violation is None
