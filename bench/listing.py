@@ -28,7 +28,7 @@ RATE = 500.0  # gets a second
 PART_S = 10.0  # length of one load of gets; the next one begins if the command still runs
 ALONE_PARTS = 6  # before the commands, and as many after them, since other users of the machine come and go
 BLOCK_SIZE = 64 * 1024  # what a pipe holds
-IDLE = 0.1  # of one core, for all nodes together
+IDLE = 0.25  # of one core, for all nodes together: on a slow machine their timers alone take 0.15
 IDLE_S = 5.0
 REST_S = 900.0  # after the writes, the nodes must be idle within this time
 
