@@ -91,7 +91,8 @@ def _copy_distribution(found: metadata.Distribution, site: Path) -> None:
 def test_sdist_holds_what_a_build_and_a_test_run_need(unpacked_sdist: Path) -> None:
     present = {path.relative_to(unpacked_sdist).as_posix() for path in unpacked_sdist.rglob("*") if path.is_file()}
     assert {"LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "Makefile", "setup.py"} <= present
-    assert {f"dynafast/{path.relative_to(ROOT)}" for path in (ROOT / "_ext").rglob("*.p[xy]*")} <= present
+    sources = [path for path in (ROOT / "_ext").rglob("*.p[xy]*") if path.suffix != ".pyc"]
+    assert {f"dynafast/{path.relative_to(ROOT)}" for path in sources} <= present
     assert {path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("*.py")} <= present
     generated = [
         name for name in present if name.endswith((".so", ".pyc")) or ("/_ext/" in name and name.endswith(".c"))
