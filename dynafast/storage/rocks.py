@@ -166,6 +166,9 @@ class RocksStore:
         if key in self.staged:
             return unseal(key, self.staged[key])
         try:
+            # Ask without `fetch` first: with it, rocksdict 0.3.29 leaks 32 bytes for each key that does not exist.
+            if not self._objects.key_may_exist(key):
+                return None
             # With `fetch` the result is a pair.
             perhaps, stored = self._objects.key_may_exist(key, fetch=True)  # type: ignore[misc]
         except Exception as error:

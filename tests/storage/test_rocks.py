@@ -21,6 +21,7 @@ from dynafast.storage.interface import ON_DISK, READ_MAX, Batch, Family, entries
 from dynafast.storage.opening import FORMAT, FORMAT_KEY
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
+from tests.ext.leaks import assert_no_leak
 from tests.storage.children import Child
 from tests.storage.rigs import RocksRig
 
@@ -510,8 +511,17 @@ def test_a_glance_finds_no_damage_where_the_index_of_a_table_is_not_in_the_cache
 ) -> None:
     """RocksDB says of such a key that it may exist, and is empty; that takes more data than a test should write."""
     store = RocksStore(tmp_path)
-    monkeypatch.setattr(store, "_objects", SimpleNamespace(key_may_exist=lambda _key, *, fetch: (fetch, b"")))
+    objects = SimpleNamespace(key_may_exist=lambda _key, *, fetch=False: (True, b"") if fetch else True)
+    monkeypatch.setattr(store, "_objects", objects)
     assert store.glance(b"key") is ON_DISK
+    store.close()
+
+
+def test_a_glance_leaks_no_memory(tmp_path: Path) -> None:
+    """Each put of a new key begins with a glance that finds nothing."""
+    store = RocksStore(tmp_path)
+    store.put(b"there", b"value")
+    assert_no_leak(lambda i: (store.glance(b"%d" % i), store.glance(b"there")), per_turn=2)
     store.close()
 
 
