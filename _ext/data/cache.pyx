@@ -2,7 +2,8 @@
 
 Source: S3-FIFO (Yang et al., SOSP 2023). A new record enters a small queue. If it is not used again before it reaches
 the end of that queue, the cache drops it; so a scan pushes nothing else out. A record that is used again, or that was
-dropped only lately, goes to the main queue, where it stays one round for each use.
+dropped only lately, goes to the main queue, where it stays one round for each use. The small queue may borrow room
+that the main queue does not need, up to half of the cache: a stream of new keys does not take all the memory.
 
 *Guests* are records that are being read in the background. If the cache is told to keep or forget a key meanwhile, the
 key has been written, and the cache drops the guest: what comes from the disk may be older than the write. A guest whose
@@ -22,7 +23,8 @@ cimport cython
 cdef enum:
     OVERHEAD = 600                  # bytes of an entry besides its key and values, as measured
     GHOSTS = 1 << 16
-    SMALL_SHARE = 10                # the small queue has capacity / SMALL_SHARE bytes
+    SMALL_SHARE = 10                # the small queue has capacity / SMALL_SHARE bytes,
+    BORROWED_SHARE = 2              # and up to capacity / BORROWED_SHARE while the main queue leaves room
     LARGE_SHARE = 16                # a record of more than capacity / LARGE_SHARE bytes is not kept
     USES_MAX = 3
 
@@ -172,7 +174,7 @@ cdef class HotRecords:
         """Drop entries until the others fit into the capacity."""
         cdef Hot hot
         cdef uint64_t known
-        while self.small.size + self.main.size > self.capacity:
+        while self.small.size + self.main.size > self.capacity or self.small.size > self.capacity // BORROWED_SHARE:
             if self.small.oldest != NULL and (
                 self.small.size > self.capacity // SMALL_SHARE or self.main.oldest == NULL
             ):

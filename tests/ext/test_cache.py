@@ -44,6 +44,22 @@ def test_what_fits_is_all_kept() -> None:
     assert len(hot) == 40
 
 
+def test_records_that_nobody_uses_again_take_half_of_the_room() -> None:
+    hot = HotRecords(CAPACITY)
+    for number in range(1000):
+        hot.put(key(number), record(1))
+    assert 0.4 * CAPACITY < hot.size <= CAPACITY // 2
+
+
+def test_records_that_are_used_again_take_all_of_the_room() -> None:
+    hot, keys = HotRecords(CAPACITY), [key(number) for number in range(85)]
+    for name in 2 * keys:
+        if hot.get(name) is None:
+            hot.put(name, record(1))
+    assert len(hot) == len(keys)
+    assert hot.size > 0.9 * CAPACITY
+
+
 def test_a_scan_does_not_push_out_what_is_used() -> None:
     hot = HotRecords(CAPACITY)
     for number in range(30):
