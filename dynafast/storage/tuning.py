@@ -79,6 +79,10 @@ def _one_family(family: Family, table: BlockBasedOptions) -> Options:
         options.set_write_buffer_size(4 * _MIB)
         return options
     options.set_write_buffer_size(12 * _MIB)
+    # Most keys that are looked for are not in the write buffer. A filter spares the search there, which is a tenth of
+    # what the store takes for a put of a new key, or for a get from a table.
+    options.set_memtable_whole_key_filtering(True)
+    options.set_memtable_prefix_bloom_ratio(0.02)
     # Values that have ended take room until the new tables are merged into the first level below them. So this happens
     # after three tables, not four, and that level is half as large as usual, so that each merge rewrites less.
     options.set_level_zero_file_num_compaction_trigger(3)
