@@ -98,7 +98,7 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures everything of docs/benchmarks.md anew, and writes it: an hour and a half on a quiet machine. With
+# Measures everything of docs/reference/benchmarks.md anew, and writes it: an hour and a half on a quiet machine. With
 # QUICK=--quick it takes minutes.
 QUICK ?=
 BENCH = $(BIN)/python -m bench

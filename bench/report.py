@@ -1,4 +1,4 @@
-"""``python -m bench report``: writes the tables of docs/benchmarks.md, and the plots, from the results of benchmarks.
+"""``python -m bench report``: writes the tables and plots of the benchmark pages from the results files.
 
 The results are files in bench/results: NAME.json, or several NAME-*.json, written with the option --json; or NAME.txt,
 the output of ``python -m bench NAME``. The text for them goes between the lines ``<!-- bench: NAME -->`` and ``<!-- end
@@ -23,7 +23,7 @@ from bench.peers import command as peers
 
 ROOT = Path(__file__).parents[1]
 RESULTS = ROOT / "bench" / "results"
-DOCUMENT = ROOT / "docs" / "benchmarks.md"
+DOCUMENT = ROOT / "docs/reference/benchmarks.md"
 SECTION = re.compile(r"(?P<begin><!-- bench: (?P<name>[\w-]+) -->\n).*?(?P<end><!-- end -->)", re.DOTALL)
 STUDIES_DRAWN = ("nodes", "clients", "data")
 

@@ -64,7 +64,7 @@ def native(addresses: Sequence[str], *, owners: bytes = b"", overwrite: bool = T
             Empty: requests go to any node.
         overwrite: whether an update replaces all values of its key, as a SET in Redis does. Else it adds a version.
             (A change, which reads first, always replaces what it has read.)
-        options: options of the requests, as in docs/protocol.md: r, pr; w, pw, dw, ttl; sloppy, timeout.
+        options: options of the requests, as in docs/reference/protocol.md: r, pr; w, pw, dw, ttl; sloppy, timeout.
     """
     both = {name: value for name, value in options.items() if name in ("sloppy", "timeout")}
     reads = {name: options[name] for name in ("r", "pr") if name in options} | both

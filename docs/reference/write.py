@@ -134,7 +134,7 @@ def _class(name: str, kind: type, *, methods: bool = True) -> str:
 def _python() -> str:
     text = (
         f"# Python\n\n{NOTE}"
-        "`help(dynafast.Client)` shows the same texts. [The client in a service](../client.md) has examples.\n\n"
+        "`help(dynafast.Client)` shows the same texts. [The client in a service](../guide/client.md) has examples.\n\n"
         + _class("Client", dynafast.Client)
         + _class("Client.atomic", Atomic)
         + _class("AsyncClient", dynafast.AsyncClient, methods=False)

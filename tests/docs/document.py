@@ -1,11 +1,11 @@
-"""Reads docs/protocol.md: its fenced blocks, its tables, and the diagnostic notation (RFC 8949, section 8) in them."""
+"""Reads the protocol pages: their fenced blocks, tables and diagnostic notation (RFC 8949, section 8)."""
 
 import re
 from pathlib import Path
 from typing import Any, NamedTuple
 
 ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs" / "protocol.md").read_text(encoding="utf-8")
+TEXT = (ROOT / "docs/reference/protocol.md").read_text(encoding="utf-8")
 
 _FENCE = re.compile(r"^```(?P<kind>frame|exchange|vector) (?P<rest>[^\n]+)\n(?P<body>.*?)^```$", re.M | re.S)
 _TOKEN = re.compile(r"h'[0-9a-f]*'|\"[^\"]*\"|-?\d+|null|true|false|[\[\]{}:,]")

@@ -38,7 +38,7 @@ def test_the_first_steps_end_with_three_nodes_and_a_page(tmp_path: Path) -> None
                 answer = httpx.get(f"{address}{path}", timeout=30)
                 pages.append((answer.status_code, answer.text))
 
-        said = reader.follow("docs/first-steps.md", {**INSTALLED, "dynafast put cart milk": open_page})
+        said = reader.follow("docs/guide/quickstart.md", {**INSTALLED, "dynafast put cart milk": open_page})
     (status, page), (_, metrics) = pages
     assert status == 200
     assert "<title>" in page
@@ -52,7 +52,7 @@ def said_by(folder: Path) -> list[Path]:
     return sorted(folder.glob("said-*"))
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/modelling.md", "docs/client.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/guide/modelling.md", "docs/guide/client.md"])
 def test_programs_print_what_their_comments_say(three: Cluster, tmp_path: Path, page: str) -> None:
     programs = [text for text, is_program in examples(page) if is_program]
     assert programs
@@ -65,14 +65,14 @@ def test_a_cluster_is_saved_and_brought_back(three: Cluster, tmp_path: Path) -> 
     (tmp_path / "users.csv").write_text("id,name\n7,Ann\n")
     (tmp_path / "users.jsonl").write_text('{"id": "8", "name": "Bob"}\n')
     with Typist(tmp_path, places(three)) as reader:
-        reader.follow("docs/backup.md", {})
+        reader.follow("docs/operations/backup.md", {})
         assert "Ann" in reader.type("dynafast get 7")
 
 
 def test_workers_start_as_one_service(tmp_path: Path) -> None:
     here = {"127.0.0.1:7421": "127.0.0.1:0 --name m1", "--workers auto": "--workers 2"}
     with Typist(tmp_path, here) as reader:
-        (ready,) = reader.follow("docs/workers.md", {}).values()
+        (ready,) = reader.follow("docs/operations/workers.md", {}).values()
         assert "ready m1" in ready
         reader.type("kill %1; wait")
 
@@ -88,6 +88,6 @@ def test_machines_are_added_removed_and_replaced(tmp_path: Path) -> None:
                 "dynafast serve --replace": cluster.nodes[3].kill,
                 "dynafast remove": lambda: reader.type("kill -9 %?replace"),
             }
-            reader.follow("docs/operations.md", dies)
+            reader.follow("docs/operations/monitoring.md", dies)
             members = reader.type("dynafast status")
     assert re.findall(r"^n\d", members, re.M) == ["n1", "n2", "n3"]

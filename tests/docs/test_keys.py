@@ -1,4 +1,4 @@
-"""docs/keys.md: its commands make what the page says, in the order in which they stand there."""
+"""docs/operations/security.md: its commands make what the page says, in the order in which they stand there."""
 
 import re
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 
 from tests.docs import document
 
-TEXT = (document.ROOT / "docs/keys.md").read_text()
+TEXT = (document.ROOT / "docs/operations/security.md").read_text()
 COMMANDS = re.findall(r"^(?:    )?dynafast (keys .*)$", TEXT, re.M)
 
 

@@ -1,4 +1,4 @@
-"""docs/operations.md explains every event that a node can log, and every warning that `status` or the page can show."""
+"""The manual explains every event that a node can log, and every warning of `status` and the dashboard."""
 
 import ast
 import re
@@ -8,7 +8,7 @@ from pathlib import Path
 from dynafast.core.members.alarms import FULL
 
 ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
+TEXT = (ROOT / "docs/operations/monitoring.md").read_text(encoding="utf-8")
 EVENT = re.compile(r"[a-z]+(\.[a-z_-]+)+")
 # The functions whose texts are for operators.
 WARNINGS = {

@@ -1,4 +1,4 @@
-"""docs/protocol.md says what the code does: byte for byte where it shows bytes, and completely where it lists."""
+"""The protocol pages match the code: byte for byte where they show bytes, and completely where they list."""
 
 import re
 from typing import Any

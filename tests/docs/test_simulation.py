@@ -1,11 +1,11 @@
-"""docs/simulation.md names the seed or story that catches each broken rule, as the code does."""
+"""docs/internals/simulation.md names the seed or story that catches each broken rule, as the code does."""
 
 import re
 from pathlib import Path
 
 from dynafast.sim.broken_rules import BROKEN_RULES
 
-TEXT = (Path(__file__).parents[2] / "docs" / "simulation.md").read_text(encoding="utf-8")
+TEXT = (Path(__file__).parents[2] / "docs/internals/simulation.md").read_text(encoding="utf-8")
 RULES = re.findall(r"^\| `([\w-]+)` \| `?([\w-]+)`? \| `([\w-]+)` \|$", TEXT.partition("\n## Broken rules\n")[2], re.M)
 
 
