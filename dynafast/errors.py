@@ -159,3 +159,20 @@ class ConflictError(DynafastError):
 
 
 Conflict = ConflictError  # the short name
+
+_BY_CODE: dict[str, type[RequestError]] = {
+    "bad-request": BadRequestError,
+    "bad-context": BadContextError,
+    "too-large": TooLargeError,
+    "unauthenticated": AccessDeniedError,
+    "forbidden": AccessDeniedError,
+    "unavailable": UnavailableError,
+    "overloaded": OverloadedError,
+    "uncertain": WriteUncertainError,
+    "timeout": RequestTimeoutError,
+}
+
+
+def error_for(code: str, message: str, details: Mapping[str, object]) -> RequestError:
+    """Return the exception for an error response. A code without a class of its own gives a `RefusedError`."""
+    return _BY_CODE.get(code, RefusedError)(message, details, code=code)

@@ -1,22 +1,10 @@
 """Names and rules of the wire protocol (docs/protocol.md): operations, statuses, error codes, and the ring of keys."""
 
 import re
-from collections.abc import Mapping
 from enum import Enum, IntEnum, StrEnum, auto
 from typing import NamedTuple, TypeGuard
 
-from dynafast.errors import (
-    AccessDeniedError,
-    BadContextError,
-    BadRequestError,
-    OverloadedError,
-    RefusedError,
-    RequestError,
-    RequestTimeoutError,
-    TooLargeError,
-    UnavailableError,
-    WriteUncertainError,
-)
+from dynafast.errors import error_for as error_for
 
 HASH_NAME = "xxh3-64"
 PARTITIONS_MAX_COUNT = 65_536
@@ -123,33 +111,31 @@ class Meaning(NamedTuple):
         unknown: True: a write answered with this code may have taken effect, or may still do so. False: nothing was
             done.
         stale_ring: the sender's map of which node serves which key is out of date.
-        error: the exception that a client raises.
         word: what redis clients get in place of the code; None: the code in capitals.
     """
 
     then: Next = Next.GIVE_UP
     unknown: bool = False
     stale_ring: bool = False
-    error: type[RequestError] = RefusedError
     word: str | None = None
 
 
 # The only table of what error codes mean. Clients, nodes, the simulator and the connections of redis clients use it.
-# docs/protocol.md explains each code.
+# docs/protocol.md explains each code, and `error_for` returns its exception.
 ERRORS: dict[str, Meaning] = {
-    "bad-request": Meaning(error=BadRequestError, word="ERR"),
-    "bad-context": Meaning(error=BadContextError),
-    "too-large": Meaning(error=TooLargeError, word="ERR"),
+    "bad-request": Meaning(word="ERR"),
+    "bad-context": Meaning(),
+    "too-large": Meaning(word="ERR"),
     "too-many-versions": Meaning(),
     "conflict": Meaning(),
     "fenced": Meaning(),
     "not-a-number": Meaning(word="ERR"),
     "late": Meaning(),
-    "unauthenticated": Meaning(Next.ASK_ANOTHER, error=AccessDeniedError, word="NOAUTH"),  # its keys may be old
-    "forbidden": Meaning(error=AccessDeniedError, word="NOPERM"),
+    "unauthenticated": Meaning(Next.ASK_ANOTHER, word="NOAUTH"),  # its keys may be old
+    "forbidden": Meaning(word="NOPERM"),
     "unknown-op": Meaning(Next.ASK_ANOTHER),  # while a cluster is upgraded, another node may know the operation
-    "unavailable": Meaning(Next.ASK_ANOTHER, error=UnavailableError),
-    "overloaded": Meaning(Next.WAIT, error=OverloadedError),
+    "unavailable": Meaning(Next.ASK_ANOTHER),
+    "overloaded": Meaning(Next.WAIT),
     "starting": Meaning(Next.WAIT),
     "stopping": Meaning(Next.WAIT),
     "not-replica": Meaning(Next.WAIT, stale_ring=True),
@@ -162,8 +148,8 @@ ERRORS: dict[str, Meaning] = {
     "outbid": Meaning(Next.ASK_ANOTHER),
     "reaped": Meaning(Next.ASK_ANOTHER),
     "view-differs": Meaning(Next.ASK_ANOTHER),
-    "uncertain": Meaning(Next.ASK_ANOTHER, unknown=True, error=WriteUncertainError),
-    "timeout": Meaning(Next.ASK_ANOTHER, unknown=True, error=RequestTimeoutError),
+    "uncertain": Meaning(Next.ASK_ANOTHER, unknown=True),
+    "timeout": Meaning(Next.ASK_ANOTHER, unknown=True),
     "earlier-start": Meaning(Next.WAIT),
     "version-mismatch": Meaning(),
     "wrong-cluster": Meaning(),
@@ -185,8 +171,3 @@ _UNLISTED = Meaning(Next.ASK_ANOTHER)  # a code that a later release has added: 
 def meaning(code: str) -> Meaning:
     """Return the meaning of an error code. A code that is not in `ERRORS` means that nothing was done."""
     return ERRORS.get(code, _UNLISTED)
-
-
-def error_for(code: str, message: str, details: Mapping[str, object]) -> RequestError:
-    """Return the exception for an error answer."""
-    return meaning(code).error(message, details, code=code)

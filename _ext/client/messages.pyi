@@ -44,7 +44,7 @@ class Found(Receipted):
     resolver: Callable[[list[bytes]], bytes] | None
     _count: int
     _sole: bytes | None
-    def __init__(
+    def _fill(
         self,
         versions: Iterable[Sequence[Any]],
         context: bytes | None,
@@ -61,7 +61,7 @@ class Written(Receipted):
     def dot(self) -> tuple[int, int]: ...
     @property
     def time(self) -> int: ...
-    def __init__(
+    def _fill(
         self, dot: tuple[int, int], time: int, live: int, context: bytes | None, receipt: Sequence[Any]
     ) -> None: ...
 

@@ -151,7 +151,7 @@ cdef class Receipted(Answer):
 cdef class Found(Receipted):
     """The answer to a get.
 
-    Args:
+    Arguments of `_fill`:
         versions: a row for each version, the oldest first: actor, counter, time, write id, value, end.
         context: of these versions, or None.
         receipt: a tuple as `_receipt` returns it.
@@ -161,7 +161,7 @@ cdef class Found(Receipted):
         count: how many versions there are.
     """
 
-    def __init__(self, versions, bytes context, receipt, resolver=None):
+    def _fill(self, versions, bytes context, receipt, resolver=None):
         self.rows = tuple(map(tuple, versions))
         self._count = len(self.rows)
         self._sole = self.rows[0][4] if self._count == 1 else None
@@ -186,7 +186,7 @@ cdef class Found(Receipted):
 cdef class Written(Receipted):
     """The answer to a put or delete.
 
-    Args:
+    Arguments of `_fill`:
         dot: (actor, counter) of the version written.
         time: hybrid time of the write.
         live: how many values the key has now.
@@ -194,7 +194,7 @@ cdef class Written(Receipted):
         receipt: a tuple as `_receipt` returns it.
     """
 
-    def __init__(self, tuple dot, uint64_t time, uint64_t live, bytes context, receipt):
+    def _fill(self, tuple dot, uint64_t time, uint64_t live, bytes context, receipt):
         self.dot_and_time = [dot[0], dot[1], time]
         self.live = live
         self.context = context
@@ -293,9 +293,9 @@ cdef object read_decoded(list item, Request request):
     raise PeerProtocolError(f"not an answer: op {item[0]!r} with {size} fields")
 
 
-cdef inline object _new(type kind):
-    """Make an instance without calling `__init__`."""
-    return (<PyTypeObject *>kind).tp_new(kind, <PyObject *>_NOTHING, NULL)
+cdef inline object _new(type base, type kind):
+    """Make an instance of *kind*, a subclass of *base*, without calling its `__new__` or `__init__`."""
+    return (<PyTypeObject *>base).tp_new(kind, <PyObject *>_NOTHING, NULL)
 
 
 cdef bint _read_context(Cursor *c, Receipted into):
@@ -354,7 +354,7 @@ def _age(tuple row):
 
 
 cdef Found _read_found(Cursor *c, Request request):
-    cdef Found found = _new(Found if request is None or request.op != GET else request.result)
+    cdef Found found = _new(Found, Found if request is None or request.op != GET else request.result)
     cdef Version one
     cdef uint64_t count
     if not read_expect(c, ARRAY, &count):
@@ -378,7 +378,7 @@ cdef Found _read_found(Cursor *c, Request request):
 
 
 cdef Written _read_written(Cursor *c, Request request):
-    cdef Written written = _new(Written if request is None or request.op != PUT else request.result)
+    cdef Written written = _new(Written, Written if request is None or request.op != PUT else request.result)
     cdef uint64_t size
     if (
         read_expect(c, ARRAY, &size) and size == 3

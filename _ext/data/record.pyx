@@ -58,6 +58,8 @@ cdef enum:
     SEAL_SIZE = 8
     PACKED_USUAL = 8                # entries and dots that are packed on the stack to be hashed
     CONTEXT_FORMAT = 4
+    PLAIN_FORMAT = 2                # of contexts that programs may have saved: no names, and no last end
+    PLAIN_HEADER_SIZE = 5           # format, number of entries
     GROUP_BITS = 12                 # every 4096 ms, the records that have ended since are deleted
     SEALED_MAX = 1000               # entries of a client's context; rounds keep those of records at about ten
 
@@ -1102,10 +1104,15 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     """
     cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(sealed)
     cdef Py_ssize_t i, entries = 0, names = 0, size = PyBytes_GET_SIZE(sealed) - SEAL_SIZE
+    cdef Py_ssize_t header = -1
+    cdef uint64_t last = UINT64_MAX
     cdef Record record
-    if size >= HEADER_SIZE:
-        entries, names = <Py_ssize_t>load_be(at + 1, 4), <Py_ssize_t>load_be(at + 5, 4)
-    if size < HEADER_SIZE or at[0] != CONTEXT_FORMAT or size != HEADER_SIZE + ENTRY_SIZE * entries + NAME_SIZE * names:
+    if size >= HEADER_SIZE and at[0] == CONTEXT_FORMAT:
+        header, entries, names = HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4), <Py_ssize_t>load_be(at + 5, 4)
+        last = load_be(at + 9, 8)
+    elif size >= PLAIN_HEADER_SIZE and at[0] == PLAIN_FORMAT:
+        header, entries = PLAIN_HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4)
+    if header < 0 or size != header + ENTRY_SIZE * entries + NAME_SIZE * names:
         raise BadContextError("the context is damaged: pass on exactly the bytes that a get returned")
     if load_be(at + size, SEAL_SIZE) != _checksum(at, size, key, seal):
         raise BadContextError("the context is damaged, or belongs to another key or cluster")
@@ -1115,10 +1122,10 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
         raise BadContextError(f"the context is none that a node has made: it has more than {SEALED_MAX} entries")
     record = Record.__new__(Record)
     record.allocate_entries(entries)
-    record.last = load_be(at + 9, 8) if entries else 0
+    record.last = last if entries else 0
     if record.last >> 63 and record.last != UINT64_MAX:
         raise BadContextError("the context is none that a node has made: a number in it is too large")
-    at += HEADER_SIZE
+    at += header
     for i in range(entries):
         record.entries[i].actor = load_be(at, 8)
         record.entries[i].counter = load_be(at + 8, 8)

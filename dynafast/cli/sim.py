@@ -28,6 +28,7 @@ from dynafast.web.player import player
 FAILED = 1
 SEED_MAX = 2**32
 BATCH_COUNT = 16  # seeds for each processor, before all wait for the slowest
+RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 
 
@@ -51,6 +52,8 @@ TELL_S = 60.0  # between two lines that say how far a long run is
 @click.option(
     "--broken-rules", "hunts", is_flag=True, help="Leave out each safeguard in turn, and print whether it is noticed."
 )
+@click.option("--plant", "plants", multiple=True, hidden=True)  # an alias of --break
+@click.option("--canaries", is_flag=True, hidden=True)  # an alias of --broken-rules
 @click.option("--scenario", type=click.Choice([*SCENARIOS, "all"]), help="Play one scripted scenario, or all of them.")
 @json_option
 @click.pass_context
@@ -68,6 +71,8 @@ def sim(
     minutes: float | None,
     failures: Path | None,
     hunts: bool,
+    plants: tuple[str, ...],
+    canaries: bool,
     scenario: str | None,
     as_json: bool,
 ) -> None:
@@ -76,6 +81,8 @@ def sim(
     Runs with the same seed are equal to the last event. Exit status 1 means that an invariant is broken. The output
     then names the invariant, shows the history of the key, and ends with the command that repeats the run.
     """
+    broken_rules = tuple(RULE_ALIASES.get(name, name) for name in (*broken_rules, *plants))
+    hunts = hunts or canaries
     for path in (trace, html):
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{str(path)!r} cannot be written: there is no folder {str(path.parent)!r}")

@@ -7,8 +7,9 @@ has seen; a put with that context replaces it. A *receipt* says how many replica
 `GetResult` and `PutResult` keep the answer of the node as it came. They make versions and receipts when somebody looks.
 """
 
-from collections.abc import Callable, Iterable
-from typing import Any, ClassVar, Literal, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import total_ordering
+from typing import Any, ClassVar, Literal, NamedTuple, Self, SupportsIndex
 
 from dynafast._ext.client.messages import Found, Written
 from dynafast.errors import ConflictError
@@ -83,27 +84,75 @@ def lww(values: list[bytes]) -> bytes:
     return values[-1]
 
 
+@Sequence.register
+@total_ordering
 class _Fields:
-    """Lets results be compared, hashed, printed and pickled by their public fields, as named tuples are."""
+    """Makes a result behave as a named tuple of its public fields, without building that tuple for each call.
+
+    Subclasses fill themselves in `__new__`, because unpickling a named tuple calls nothing else.
+    """
 
     __slots__ = ()
-    _names: ClassVar[tuple[str, ...]]
+    _fields: ClassVar[tuple[str, ...]]
+    _field_defaults: ClassVar[dict[str, Any]] = {}
 
-    def _fields(self) -> tuple[Any, ...]:
-        return tuple(getattr(self, name) for name in self._names)
+    @classmethod
+    def _make(cls, fields: Iterable[Any]) -> Self:
+        return cls(*fields)
+
+    def _asdict(self) -> dict[str, Any]:
+        return {name: getattr(self, name) for name in self._fields}
+
+    def _replace(self, **changes: Any) -> Self:
+        if unknown := sorted(changes.keys() - self._fields):
+            raise ValueError(f"{type(self).__name__} has no fields named {unknown}")
+        return self._make((self._asdict() | changes).values())
+
+    __replace__ = _replace
+
+    def count(self, value: object, /) -> int:
+        """Return how many fields equal *value*, as a tuple does."""
+        return tuple(self).count(value)
+
+    def index(self, value: object, /, *bounds: SupportsIndex) -> int:
+        """Return the position of the first field that equals *value*, as a tuple does."""
+        return tuple(self).index(value, *bounds)
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._asdict().values())
+
+    def __len__(self) -> int:
+        return len(self._fields)
+
+    def __getitem__(self, index: SupportsIndex | slice) -> Any:
+        return tuple(self)[index]
+
+    def __add__(self, other: object) -> Any:
+        return (*self, *other) if isinstance(other, tuple | _Fields) else NotImplemented
+
+    def __radd__(self, other: object) -> Any:
+        return (*other, *self) if isinstance(other, tuple) else NotImplemented
+
+    def __mul__(self, times: SupportsIndex) -> tuple[Any, ...]:
+        return tuple(self) * times
+
+    __rmul__ = __mul__
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Fields) and type(other) is type(self) and self._fields() == other._fields()
+        return tuple(self) == tuple(other) if isinstance(other, tuple | _Fields) else NotImplemented
+
+    def __lt__(self, other: object) -> bool:
+        return tuple(self) < tuple(other) if isinstance(other, tuple | _Fields) else NotImplemented
 
     def __hash__(self) -> int:
-        return hash(self._fields())
+        return hash(tuple(self))
 
     def __repr__(self) -> str:
-        shown = ", ".join(f"{name}={value!r}" for name, value in zip(self._names, self._fields(), strict=True))
+        shown = ", ".join(f"{name}={value!r}" for name, value in self._asdict().items())
         return f"{type(self).__name__}({shown})"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), self._fields()
+        return type(self), tuple(self)
 
 
 class GetResult(_Fields, Found):
@@ -120,12 +169,16 @@ class GetResult(_Fields, Found):
     """
 
     __slots__ = ()
-    _names = ("versions", "context", "receipt", "resolver")
+    _fields = __match_args__ = ("versions", "context", "receipt", "resolver")
+    _field_defaults: ClassVar[dict[str, Any]] = {"resolver": None}
 
-    def __init__(
-        self, versions: Iterable[Version], context: bytes | None, receipt: Receipt, resolver: Resolver | None = None
-    ) -> None:
-        super().__init__(versions, context, receipt, resolver)
+    def __new__(
+        cls, versions: Iterable[Version], context: bytes | None, receipt: Receipt, resolver: Resolver | None = None
+    ) -> Self:
+        """Make a result of its fields."""
+        self = super().__new__(cls)
+        self._fill(versions, context, receipt, resolver)
+        return self
 
     @property
     def versions(self) -> tuple[Version, ...]:
@@ -184,10 +237,13 @@ class PutResult(_Fields, Written):
     """
 
     __slots__ = ()
-    _names = ("dot", "time", "live", "context", "receipt")
+    _fields = __match_args__ = ("dot", "time", "live", "context", "receipt")
 
-    def __init__(self, dot: tuple[int, int], time: int, live: int, context: bytes | None, receipt: Receipt) -> None:
-        super().__init__(dot, time, live, context, receipt)
+    def __new__(cls, dot: tuple[int, int], time: int, live: int, context: bytes | None, receipt: Receipt) -> Self:
+        """Make a result of its fields."""
+        self = super().__new__(cls)
+        self._fill(dot, time, live, context, receipt)
+        return self
 
     @property
     def receipt(self) -> Receipt:

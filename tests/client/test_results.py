@@ -1,6 +1,9 @@
 """Results of calls: what they show of an answer, and that they can be compared, printed and pickled."""
 
+import copy
 import pickle
+from collections import namedtuple
+from collections.abc import Sequence
 
 import pytest
 
@@ -54,6 +57,35 @@ def test_results_are_printed_hashed_and_pickled_by_their_fields(result: GetResul
     assert eval(repr(result).replace(repr(lww), "lww")) == result
     assert pickle.loads(pickle.dumps(result)) == result
     assert hash(pickle.loads(pickle.dumps(result))) == hash(result)
+
+
+@pytest.mark.parametrize("result", [found(), found(OLD, NEW), PutResult((1, 2), 3, 1, b"c", RECEIPT)])
+@pytest.mark.parametrize(
+    "use",
+    [
+        "[*x], len(x), x[0], x[-1], x[1:3], [*reversed(x)], x.receipt in x",
+        "x.index(x.receipt), x.count(x.context)",
+        "x._asdict(), x._fields, x._make(x) == x, tuple(x._replace(context=b'other'))",
+        "x == tuple(x), tuple(x) == x, x != (), x <= x, x > (), () < x, {tuple(x): 1}[x]",
+        "x + (1,), (1,) + x, x + x, 2 * x",
+        "isinstance(x, Sequence), x.__match_args__, copy.copy(x) == x, copy.deepcopy(x) == x",
+    ],
+)
+def test_results_behave_as_named_tuples(result: GetResult | PutResult, use: str) -> None:
+    real = namedtuple("Real", result._fields)(*[getattr(result, name) for name in result._fields])  # noqa: PYI024
+    names = {"Sequence": Sequence, "copy": copy}
+    assert eval(use, {**names, "x": result}) == eval(use, {**names, "x": real})
+
+
+def test_results_match_sequence_patterns_and_refuse_unknown_fields() -> None:
+    result = found(OLD)
+    match result:
+        case [versions, _, _, _]:
+            assert versions == result.versions
+        case _:
+            pytest.fail("not a sequence")
+    with pytest.raises(ValueError, match="no fields named"):
+        result._replace(value=b"")
 
 
 def test_every_valid_encoding_of_an_answer_is_read() -> None:

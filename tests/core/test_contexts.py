@@ -5,16 +5,17 @@ import struct
 import pytest
 import xxhash
 
-from dynafast._ext.data.record import NEVER
+from dynafast._ext.data.record import NEVER, open_context
+from dynafast.errors import BadContextError
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.stories import run_ms
 from tests.core.test_requests import CODE, W1, W2, pipe, values
 
 
-def forged(cluster: bytes, key: bytes, entries: list[tuple[int, int, int]], names: int = 0) -> bytes:
+def forged(cluster: bytes, key: bytes, entries: list[tuple[int, int, int]], names: int = 0, *, form: int = 4) -> bytes:
     """Return a context of *entries* ``(actor, counter, time)`` and some names, with its checksum (docs/protocol.md)."""
-    body = b"\4" + struct.pack(">IIQ", len(entries), names, NEVER)
+    body = struct.pack(">BI", form, len(entries)) + (struct.pack(">IQ", names, NEVER) if form == 4 else b"")
     body += b"".join(struct.pack(">QQQ", *entry) for entry in entries) + bytes(8 * names)
     seed = xxhash.xxh3_64_intdigest(key, seed=xxhash.xxh3_64_intdigest(b"dynafast-context" + cluster))
     return body + struct.pack(">Q", xxhash.xxh3_64_intdigest(body, seed=seed))
@@ -33,13 +34,32 @@ def forged(cluster: bytes, key: bytes, entries: list[tuple[int, int, int]], name
         ([], 1),
     ],
 )
-def test_a_context_that_no_node_can_have_made_is_refused(entries: list[tuple[int, int, int]], names: int) -> None:
+@pytest.mark.parametrize("form", [2, 4])
+def test_a_context_that_no_node_can_have_made_is_refused(
+    entries: list[tuple[int, int, int]], names: int, form: int
+) -> None:
     cluster = Cluster(3)
     client = pipe(cluster.members[0])
     assert client.ask(Op.PUT, b"k", b"precious", None, W1, {"w": 3})[0] == Op.WRITTEN
-    context = forged(cluster.facts.cluster, b"k", entries, names)
+    context = forged(cluster.facts.cluster, b"k", entries, names, form=form)
     assert client.ask(Op.PUT, b"k", b"evil", context, W2, None)[CODE] == "bad-context"
     assert values(client.ask(Op.GET, b"k", {"r": 3})) == [b"precious"]
+
+
+@pytest.mark.parametrize("form", [0, 1, 3, 5])
+def test_a_context_of_an_unknown_format_is_refused(form: int) -> None:
+    with pytest.raises(BadContextError):
+        open_context(forged(bytes(16), b"k", [(5, 1, 1)], form=form), b"k", bytes(16))
+
+
+def test_a_context_without_a_last_expiry_counts_as_never_expiring() -> None:
+    """What it replaced may have no TTL, so the record must outlive the new value."""
+    cluster = Cluster(3)
+    client = pipe(cluster.members[0])
+    context = forged(cluster.facts.cluster, b"k", [(5, 1, 1)], form=2)
+    written = client.ask(Op.PUT, b"k", b"v", context, W1, {"w": 3, "ttl": 1000})
+    assert written[0] == Op.WRITTEN
+    assert struct.unpack_from(">Q", written[4], 9) == (NEVER,)
 
 
 def test_a_context_from_the_far_future_does_not_make_all_puts_late() -> None:

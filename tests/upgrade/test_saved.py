@@ -1,0 +1,69 @@
+"""Data directories, exports, pickles and contexts that earlier commits wrote are still usable."""
+
+import lzma
+import pickle
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+import dynafast
+from dynafast.testing import Cluster, Node
+
+SAVED = Path(__file__).with_name("saved")
+COMMITS = sorted(path.parent for path in SAVED.glob("*/data.tar.xz"))
+
+
+def expected(commit: Path) -> dict[str, Any]:
+    return pickle.loads(lzma.decompress((commit / "expected.pickle.xz").read_bytes()))
+
+
+def assert_holds_all(client: dynafast.Client, commit: Path) -> None:
+    values, atomic = expected(commit)["values"], expected(commit)["atomic"]
+    assert {key: client.get(key).values for key in values} == values
+    assert set(client.scan()) - {b"redis"} == {key for key in values if values[key]}
+    assert {key: client.atomic.get(key).value for key in atomic} == atomic
+    assert all(client.get(key).expires for key in values if key.endswith(b"expiring"))
+
+
+def assert_saved_results_work(client: dynafast.Client, commit: Path) -> None:
+    results = pickle.loads((commit / "results.pickle").read_bytes())
+    versions, context, receipt, resolver = results["get"]
+    assert (versions[0].value, results["get"].value, receipt.replicas, resolver) == (b"seen", b"seen", 1, None)
+    assert results["put"][0] == results["put"].dot == versions[0][:2]
+    with pytest.raises(dynafast.BadContextError):
+        client.put(b"another key", b"v", context=context)
+    client.put(b"saved", b"new", context=context)
+    assert sorted(client.get(b"saved").values) == [b"new", b"unseen"]
+    client.delete(b"saved", context=results["put"].context)
+    assert sorted(client.get(b"saved").values) == [b"new", b"unseen"]
+
+
+@pytest.mark.parametrize("commit", COMMITS, ids=lambda path: path.name)
+def test_a_saved_data_directory_opens_whole_and_takes_saved_contexts(commit: Path, tmp_path: Path) -> None:
+    with tarfile.open(commit / "data.tar.xz") as archive:
+        archive.extractall(tmp_path / "saved", filter="data")
+    with Cluster(1, partitions=8, folder=tmp_path) as cluster:
+        node: Node = cluster.nodes[0]
+        node.kill()
+        node.wipe()
+        (tmp_path / "saved" / "data").rename(node.folder / "data")
+        node.options += ("--host", "saved", "--resp", "127.0.0.1:0")
+        node.start()
+        with cluster.client() as client:
+            assert_holds_all(client, commit)
+            assert_saved_results_work(client, commit)
+            assert client.atomic.increment(b"counter") == int(expected(commit)["atomic"].get(b"counter", 0)) + 1
+        with redis.Redis.from_url(f"redis://{node.resp}") as other:
+            assert other.get("redis") == b"set by Redis"
+
+
+@pytest.mark.parametrize("export", sorted(SAVED.glob("*/export.*")), ids=lambda path: f"{path.parent.name}/{path.name}")
+def test_a_saved_export_imports_whole(export: Path) -> None:
+    with Cluster(1, partitions=8) as cluster, cluster.client() as client:
+        subprocess.run([sys.executable, "-m", "dynafast", "import", "--at", *cluster.addresses, export], check=True)
+        assert_holds_all(client, export.parent)
