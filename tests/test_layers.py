@@ -12,11 +12,12 @@ from Cython.Compiler.Visitor import TreeVisitor
 
 ROOT = Path(__file__).parent.parent
 PURE = ["access", "address", "errors", "limits", "protocol"]
+REPLICA = ["records", "hints", "trees", "gc", "replica"]  # the compiled modules that use a store
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
     "": ["xxh3", "codec", "checksum"],
     "client": ["arguments", "messages", "ring", "link", "core", "exchange", "caller", "limiter"],
-    "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "replica", "ring"],
+    "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
     "request": ["coordinator", "view"],
 }
@@ -275,7 +276,7 @@ def test_native_modules_import_only_base_and_each_other_downwards(name: str) -> 
     store = {"dynafast.storage.interface", "dynafast._ext.codec"}
     path = ROOT / "_ext" / f"{name}.pyx"
     names = cython_names(path, *[header for header in [path.with_suffix(".pxd")] if header.exists()])
-    allowed = base | store if name == "data/replica" else base
+    allowed = base | store if name.removeprefix("data/") in REPLICA else base
     assert {used for used in names.imports if used.startswith("dynafast")} <= allowed
     rooms = list(NATIVE_ROOMS)
     own = rooms.index(name.rpartition("/")[0])

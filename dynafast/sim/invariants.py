@@ -120,8 +120,8 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
     by_id = {host.node.cluster.own.id: host for host in running}
     held = {host.name: _by_partition(host.disk, sim.options.partitions) for host in running}
     for host in running:
-        if host.node.cluster.replica.hinted:
-            return f"{host.name} keeps hints for {len(host.node.cluster.replica.hinted)} nodes"
+        if host.node.cluster.replica.hints.pending:
+            return f"{host.name} keeps hints for {len(host.node.cluster.replica.hints.pending)} nodes"
     for partition, owners in enumerate(running[0].node.cluster.seats.owners):
         holders = [by_id[id] for id in sorted({owner.node for owner in owners.values()})]
         for host in running:
@@ -133,7 +133,7 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
             if DAMAGED in held[host.name].get(partition, {}).values():
                 return f"{host.name} has a damaged record in partition {partition}"
         contents = [held[host.name].get(partition, {}) for host in holders]
-        roots = [host.node.cluster.replica.root(partition) for host in holders]
+        roots = [host.node.cluster.replica.trees.root(partition) for host in holders]
         if None in roots:
             return f"{holders[roots.index(None)].name} has no tree of partition {partition}"
         for host, content in zip(holders, contents, strict=True):

@@ -347,7 +347,7 @@ def address_taken_by_another(stage: Stage) -> None:
     for key in keys:
         stage.put(stage.hosts[0], key, None, stage.get(stage.hosts[0], key))
     stage.wait(REAPED_S)
-    hints = [host.name for host in stage.hosts if host.up and away.id in host.node.cluster.replica.hinted]
+    hints = [host.name for host in stage.hosts if host.up and away.id in host.node.cluster.replica.hints.pending]
     stage.expect(hints, f"hints for {away.name} wait until it is back")
     away.start()
     stage.rest()

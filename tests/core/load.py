@@ -134,7 +134,7 @@ def check_nothing_lost(cluster: Cluster, load: Load, *, copies: int | None = Non
         partition = _partition(cluster, key)
         seated = [member for member in members if member.node.cluster.view.own[partition]]
         assert {member.name for member in holders} <= {member.name for member in seated} or any(
-            member.node.cluster.replica.hinted for member in members
+            member.node.cluster.replica.hints.pending for member in members
         ), key
         needed = len(seated) if copies is None else copies
         assert sum(member in holders for member in seated) >= needed, (key, [member.name for member in holders])
@@ -145,7 +145,7 @@ def check_nothing_left_over(cluster: Cluster) -> None:
     for member in present(cluster):
         for object_key, _ in member.store.scan(Family.OBJECTS, b"", None, limit=1_000_000):
             partition = member.node.cluster.partition_of(object_key)
-            assert member.node.cluster.view.own[partition] or member.node.cluster.replica.hint_targets(object_key), (
+            assert member.node.cluster.view.own[partition] or member.node.cluster.replica.hints.targets(object_key), (
                 member.name,
                 partition,
             )

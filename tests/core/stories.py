@@ -59,7 +59,7 @@ def contents(member: Member) -> dict[int, dict[bytes, int]]:
     """Partition → object key → digest, of the partitions that *member* serves."""
     view, replica = member.node.cluster.view, member.node.cluster.replica
     return {
-        partition: dict(replica.keys(partition, None, b"", 100_000)[0])
+        partition: dict(replica.trees.keys(partition, None, b"", 100_000)[0])
         for partition in range(len(view.own))
         if view.own[partition]
     }
@@ -78,7 +78,10 @@ def alike(cluster: Cluster) -> bool:
 def hints(cluster: Cluster) -> int:
     """How many hints wait anywhere."""
     return sum(
-        count for member in cluster.members if member.up for count, _ in member.node.cluster.replica.hinted.values()
+        count
+        for member in cluster.members
+        if member.up
+        for count, _ in member.node.cluster.replica.hints.pending.values()
     )
 
 

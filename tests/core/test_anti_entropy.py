@@ -84,7 +84,7 @@ def test_a_tree_that_is_being_built_is_compared_with_nothing(monkeypatch: pytest
     monkeypatch.setattr("dynafast.core.node.BUILD_COUNT", 0)
     for member in cluster.members:
         for partition in contents(member):
-            member.node.cluster.replica.rebuild(partition)
+            member.node.cluster.replica.trees.rebuild(partition)
     counted = count_calls(cluster)
     run_ms(cluster, 20_000)
     assert counted[Op.TREE] == counted[Op.KEYS] == counted[Op.READ] == counted[Op.MERGE] == 0

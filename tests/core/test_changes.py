@@ -155,10 +155,10 @@ def test_a_leaver_hands_on_what_it_keeps_for_a_node_that_is_away() -> None:
     for _ in range(100):
         load.put(leaver)
         cluster.step()
-    assert leaver.node.cluster.replica.hinted
+    assert leaver.node.cluster.replica.hints.pending
     assert ask(cluster, 0, Op.LEAVE, "n3")[0] == Op.OK
-    cluster.run_until(lambda: not leaver.node.cluster.replica.hinted, limit_ms=60_000)
-    kept = Counter(id for member in present(cluster) for id in member.node.cluster.replica.hinted)
+    cluster.run_until(lambda: not leaver.node.cluster.replica.hints.pending, limit_ms=60_000)
+    kept = Counter(id for member in present(cluster) for id in member.node.cluster.replica.hints.pending)
     assert away.node.cluster.own.id in kept
     assert leaver.node.ended is None, "some seats can only go to the node that is away"
     cluster.restart(away)

@@ -34,7 +34,7 @@ def test_a_damaged_record_is_healed_while_one_copy_is_intact(count: int) -> None
     cluster.run_until(lambda: not any(member.node.cluster.replica.damaged for member in where), limit_ms=5_000)
     assert {held(member, b"key") for member in where} == {record(1).digest()}
     run_ms(cluster, 5_000)
-    roots = {member.node.cluster.replica.root(partition(cluster, b"key")) for member in where}
+    roots = {member.node.cluster.replica.trees.root(partition(cluster, b"key")) for member in where}
     assert len(roots) == 1, "its leaf was summed up anew"
 
 
@@ -172,7 +172,7 @@ def test_a_damaged_hint_is_healed_once_its_target_is_back_and_then_delivered() -
     damage(keeper, b"key")
     run_ms(cluster, 3_000)
     cluster.restart(where[0])
-    cluster.run_until(lambda: not keeper.node.cluster.replica.hinted, limit_ms=15_000)
+    cluster.run_until(lambda: not keeper.node.cluster.replica.hints.pending, limit_ms=15_000)
     assert held(where[0], b"key") == record(1).digest()
     assert not keeper.node.cluster.replica.damaged
 

@@ -117,7 +117,7 @@ def test_a_partition_whose_seat_is_given_to_us_meanwhile_stays(monkeypatch: pyte
     cluster.run_until(lambda: bool(given))
     assert holder.node.cluster.replica.mode(partition) == MODE_GIVEN
     cluster.run_until(lambda: given[0] in holder.node.cluster.own_seats())
-    assert holder.node.cluster.replica.root(partition) == giver.node.cluster.replica.root(partition)
+    assert holder.node.cluster.replica.trees.root(partition) == giver.node.cluster.replica.trees.root(partition)
 
 
 def test_a_record_that_is_kept_for_another_node_outlives_the_drop() -> None:
@@ -128,7 +128,7 @@ def test_a_record_that_is_kept_for_another_node_outlives_the_drop() -> None:
     holder.node.cluster.replica.merge(okey(key), record(3), away)
     holder.node.cluster.membership.entries.pop(away, None)
     cluster.run_until(lambda: holder.node.cluster.replica.mode(partition) == MODE_NONE)
-    hinted = holder.node.cluster.replica.hint_targets(okey(key))
+    hinted = holder.node.cluster.replica.hints.targets(okey(key))
     assert hinted or all(
         member.node.cluster.replica.read(okey(key)) is not None
         for member in cluster.members

@@ -138,13 +138,13 @@ def test_hints_for_a_removed_node_become_hints_for_the_targets_of_today() -> Non
     remove(cluster, gone)
     others = [member for member in cluster.members if member is not gone]
     cluster.run_until(lambda: hints(cluster) == 0 or waits_for_seats(keeper), limit_ms=20_000)
-    assert gone.node.cluster.own.id not in keeper.node.cluster.replica.hinted
+    assert gone.node.cluster.own.id not in keeper.node.cluster.replica.hints.pending
     assert any(held(member, key) is not None for member in others)
 
 
 def waits_for_seats(keeper: Member) -> bool:
     """Whether what is left are hints for targets that cannot take them yet."""
-    return bool(keeper.node.cluster.replica.hinted) and all(row["reason"] is not None for row in waiting(keeper))
+    return bool(keeper.node.cluster.replica.hints.pending) and all(row["reason"] is not None for row in waiting(keeper))
 
 
 def remove(cluster: Cluster, gone: Member) -> None:

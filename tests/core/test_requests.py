@@ -414,7 +414,7 @@ def test_writes_that_are_refused_together_leave_nothing_in_memory(monkeypatch: p
     (member,) = cluster.members
     client = cluster.client(0)
     client.ask(Op.PUT, b"k", b"before", None, W1, {"overwrite": True})
-    root = member.node.cluster.replica.root(0)
+    root = member.node.cluster.replica.trees.root(0)
     puts = b""
     with monkeypatch.context() as patch:
         refuse_commits(patch, member, StoreError("full"))
@@ -423,7 +423,7 @@ def test_writes_that_are_refused_together_leave_nothing_in_memory(monkeypatch: p
         ]
         client.send_raw(b"".join(framed(cbor2.dumps([int(put[0]), *put[1:]])) for put in puts))
         assert [answer[:3] for answer in client.answers()] == [[Op.ERROR, 50 + i, "store-error"] for i in range(3)]
-    assert member.node.cluster.replica.root(0) == root
+    assert member.node.cluster.replica.trees.root(0) == root
     assert values(client.ask(Op.GET, b"k", {})) == [b"before"]
     assert values(client.ask(Op.GET, b"other", {})) == []
     client.ask(Op.PUT, b"k", b"after", None, W2, {"overwrite": True})
@@ -721,7 +721,7 @@ def test_a_node_without_a_seat_takes_no_repair_and_keeps_a_write_as_a_hint() -> 
         member.node.cluster.own.id for member in holders(cluster, b"k")
     )
     assert stored(outside, b"k") is not None
-    assert sum(count for count, _ in outside.node.cluster.replica.hinted.values()) == 1
+    assert sum(count for count, _ in outside.node.cluster.replica.hints.pending.values()) == 1
 
 
 def test_a_refused_change_of_an_atomic_key_comes_back_through_a_node_without_a_seat() -> None:

@@ -30,7 +30,7 @@ KEY = object_key(xxh3_64_intdigest(b"k"), b"k")
 
 
 def hints(member: Member) -> dict[bytes, int]:
-    return {target: count for target, (count, _) in member.node.cluster.replica.hinted.items()}
+    return {target: count for target, (count, _) in member.node.cluster.replica.hints.pending.items()}
 
 
 def test_the_next_host_of_the_preference_list_keeps_the_write_for_a_dead_replica() -> None:
@@ -43,8 +43,8 @@ def test_the_next_host_of_the_preference_list_keeps_the_write_for_a_dead_replica
     order = [peer.name for peer in first.node.cluster.view.orders[partition]]
     keeper = next(member for member in cluster.members if member.name == order[3])
     assert hints(keeper) == {third.node.cluster.own.id: 1}
-    assert keeper.node.cluster.replica.hints(third.node.cluster.own.id, b"", 10) == [KEY]
-    assert keeper.node.cluster.replica.hint_targets(KEY) == [third.node.cluster.own.id]
+    assert keeper.node.cluster.replica.hints.keys(third.node.cluster.own.id, b"", 10) == [KEY]
+    assert keeper.node.cluster.replica.hints.targets(KEY) == [third.node.cluster.own.id]
     assert hints(first) == hints(second) == {}
 
 
@@ -196,12 +196,12 @@ def test_hints_are_counted_the_same_after_a_restart() -> None:
     for number in range(20):
         assert pipe(inside[0]).ask(Op.PUT, b"k%d" % number, b"v", None, b"%016d" % number, {})[0] == Op.WRITTEN
     cluster.step()
-    before = {member.name: dict(member.node.cluster.replica.hinted) for member in cluster.members if member.up}
+    before = {member.name: dict(member.node.cluster.replica.hints.pending) for member in cluster.members if member.up}
     assert sum(count for figures in before.values() for count, _ in figures.values()) > 0
     for member in [member for member in cluster.members if member.up]:
         cluster.crash(member)
         cluster.restart(member)
-        assert dict(member.node.cluster.replica.hinted) == before[member.name]
+        assert dict(member.node.cluster.replica.hints.pending) == before[member.name]
 
 
 def test_a_relayed_get_is_asked_of_a_second_replica_when_the_first_is_slow() -> None:
@@ -248,7 +248,7 @@ def test_no_more_is_kept_for_one_node_than_the_cap() -> None:
             break
         kept += 1
     assert 3 <= kept <= 10
-    assert replica.hinted[b"12345678"][0] == kept
+    assert replica.hints.pending[b"12345678"][0] == kept
 
 
 def test_a_node_that_comes_back_serves_when_it_has_heard_from_another_or_nobody_is_there() -> None:

@@ -125,11 +125,11 @@ def test_many_tombstones_go_in_a_few_rounds_and_then_all_is_quiet() -> None:
     cluster.run_until(lambda: all(waits(member)[0] == 0 for member in cluster.members))
     run(cluster, 5000)
     assert cluster.members[0].node.cluster.replica.round == number
-    assert all(member.node.cluster.replica.root(p) == _empty() for member in cluster.members for p in range(16))
+    assert all(member.node.cluster.replica.trees.root(p) == _empty() for member in cluster.members for p in range(16))
 
 
 def _empty() -> int | None:
-    return Cluster(1).members[0].node.cluster.replica.root(0)
+    return Cluster(1).members[0].node.cluster.replica.trees.root(0)
 
 
 def test_a_context_of_15_actors_is_trimmed_to_the_10_newest_everywhere() -> None:
@@ -137,8 +137,8 @@ def test_a_context_of_15_actors_is_trimmed_to_the_10_newest_everywhere() -> None
     for member in cluster.members:
         member.node.cluster.replica.merge(KEY, records(15)[-1])
     cluster.run_until(lambda: all(len(_record(member).context) == 10 for member in cluster.members), limit_ms=3000)
-    assert {member.node.cluster.replica.root(_partition(cluster)) for member in cluster.members} == {
-        cluster.members[0].node.cluster.replica.root(_partition(cluster))
+    assert {member.node.cluster.replica.trees.root(_partition(cluster)) for member in cluster.members} == {
+        cluster.members[0].node.cluster.replica.trees.root(_partition(cluster))
     }
     assert [actor for actor, _, _ in _record(cluster.members[0]).context] == list(range(6, 16))
     client = pipe(cluster.members[0])
@@ -224,7 +224,7 @@ def test_nothing_goes_while_an_outsider_holds_the_old_value() -> None:
     first = holders(cluster, b"k")[0]
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{other.name} keeps a hint")
-    other.node.cluster.replica.end_hint(cluster.members[0].node.cluster.own.id, KEY, old.digest())
+    other.node.cluster.replica.hints.end(cluster.members[0].node.cluster.own.id, KEY, old.digest())
     cluster.run_until(lambda: nowhere(cluster), limit_ms=40_000)
 
 
@@ -264,7 +264,7 @@ def test_nothing_goes_while_a_target_lacks_the_tombstone() -> None:
     cluster = Cluster(3)
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
-    assert second.node.cluster.replica.reap(KEY, _record(second).digest())
+    assert second.node.cluster.replica.gc.reap(KEY, _record(second).digest())
     run(cluster, 8000)
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{second.name} has nothing yet")

@@ -8,19 +8,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.data.merkle import MerkleTree
 from dynafast._ext.data.record import AFTER, EQUAL, Record
-from dynafast._ext.data.replica import (
-    HOLDS_HINT,
-    HOLDS_NOTHING,
-    HOLDS_OTHER,
-    HOLDS_SAME,
-    MODE_GIVEN,
-    MODE_NONE,
-    MODE_PULLED,
-    MODE_SEATED,
-    Replica,
-)
+from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED, MODE_SEATED, Replica
 from dynafast.errors import CorruptRecordError, HintsFullError, InvariantViolation
 from dynafast.storage.interface import Batch, Family, object_key
 from dynafast.storage.memory import MemoryStore
@@ -173,14 +164,14 @@ class ReplicaMachine(RuleBasedStateMachine):
         it = self.model.held.get(key)
         if key in self.model.damaged:
             with pytest.raises(CorruptRecordError):
-                self.replica.reap(key, 1)
+                self.replica.gc.reap(key, 1)
             return
         digest = it.record.digest() if it is not None and right else 12345
         actors = tuple(actor for actor, _, _ in it.record.dead()) if it is not None and trim else None
         expected = it is not None and right and not it.hints
-        assert self.replica.reap(key, digest, actors) == expected
+        assert self.replica.gc.reap(key, digest, actors) == expected
         if expected and it is not None:
-            assert self.replica.reaped[key] == (digest, actors)
+            assert self.replica.gc.reaped[key] == (digest, actors)
             if actors is None:
                 del self.model.held[key]
             else:
@@ -194,7 +185,7 @@ class ReplicaMachine(RuleBasedStateMachine):
             expected = HOLDS_OTHER
         elif it is not None:
             expected = HOLDS_HINT if it.hints else HOLDS_SAME if right else HOLDS_OTHER
-        assert self.replica.compare(key, it.record.digest() if it is not None and right else 12345) == expected
+        assert self.replica.gc.compare(key, it.record.digest() if it is not None and right else 12345) == expected
 
     # ---- hints
 
@@ -203,11 +194,11 @@ class ReplicaMachine(RuleBasedStateMachine):
         it = self.model.held.get(key)
         if key in self.model.damaged:
             with pytest.raises(CorruptRecordError):
-                self.replica.end_hint(node, key, 1)
+                self.replica.hints.end(node, key, 1)
             return
         digest = it.record.digest() if it is not None and right else 12345
         done = it is None or right
-        assert self.replica.end_hint(node, key, digest) == done
+        assert self.replica.hints.end(node, key, digest) == done
         if done:
             self.end_hint(key, node)
 
@@ -215,9 +206,9 @@ class ReplicaMachine(RuleBasedStateMachine):
     def rehint(self, key: bytes, node: bytes, others: list[bytes]) -> None:
         if key in self.model.damaged:
             with pytest.raises(CorruptRecordError):
-                self.replica.rehint(key, node, others)
+                self.replica.hints.redirect(key, node, others)
             return
-        self.replica.rehint(key, node, others)
+        self.replica.hints.redirect(key, node, others)
         it = self.model.held.get(key)
         if it is not None:
             self.model.sizes.pop((node, key), None)
@@ -276,11 +267,11 @@ class ReplicaMachine(RuleBasedStateMachine):
 
     @rule(budget=st.integers(1, 5))
     def build(self, budget: int) -> None:
-        self.replica.build(budget)
+        self.replica.trees.build(budget)
 
     @rule()
     def build_all(self) -> None:
-        while self.replica.build(100):
+        while self.replica.trees.build(100):
             pass
 
     @rule(number=st.integers(0, 10))
@@ -311,7 +302,9 @@ class ReplicaMachine(RuleBasedStateMachine):
         self.open()
         if not self.model.damaged:
             for partition, mode in enumerate(self.model.modes):
-                assert (self.replica.root(partition) is not None) == (mode != MODE_NONE), "saved trees are taken over"
+                assert (self.replica.trees.root(partition) is not None) == (mode != MODE_NONE), (
+                    "saved trees are taken over"
+                )
 
     @rule()
     def kill(self) -> None:
@@ -350,13 +343,13 @@ class ReplicaMachine(RuleBasedStateMachine):
     @invariant()
     def hints_are_those_of_the_model(self) -> None:
         expected = {target: self.model.kept_for(target) for target, _ in self.model.sizes}
-        assert self.replica.hinted == expected
+        assert self.replica.hints.pending == expected
         for target in TARGETS:
             held = sorted(key for to, key in self.model.sizes if to == target)
-            assert self.replica.hints(target, b"", 100) == held
-            assert self.replica.hints(target, b"", 1) == held[:1]
+            assert self.replica.hints.keys(target, b"", 100) == held
+            assert self.replica.hints.keys(target, b"", 1) == held[:1]
             if held:
-                assert self.replica.hints(target, held[0], 100) == held[1:]
+                assert self.replica.hints.keys(target, held[0], 100) == held[1:]
 
     @invariant()
     def records_are_those_of_the_model(self) -> None:
@@ -370,7 +363,7 @@ class ReplicaMachine(RuleBasedStateMachine):
                 continue
             found = self.replica.read(key)
             assert (None if found is None else found.encode()) == (None if it is None else it.record.encode())
-            assert sorted(self.replica.hint_targets(key)) == sorted([] if it is None else it.hints)
+            assert sorted(self.replica.hints.targets(key)) == sorted([] if it is None else it.hints)
 
     @invariant()
     def partitions_are_those_of_the_model(self) -> None:
@@ -382,18 +375,18 @@ class ReplicaMachine(RuleBasedStateMachine):
                 held = good = []
             assert [key for key, _ in self.replica.scan(partition, b"", 100)] == held
             listed = [(key, self.model.held[key].record.digest()) for key in good]
-            assert self.replica.keys(partition, None, b"", 100) == (listed, True)
-            found, over = self.replica.keys(partition, None, b"", 1)
+            assert self.replica.trees.keys(partition, None, b"", 100) == (listed, True)
+            found, over = self.replica.trees.keys(partition, None, b"", 1)
             assert found == listed[:1]
             assert over == (not listed)
 
     @invariant()
     def finished_trees_are_those_of_a_fresh_build(self) -> None:
         for partition, mode in enumerate(self.model.modes):
-            root = self.replica.root(partition)
+            root = self.replica.trees.root(partition)
             if mode == MODE_NONE:
                 assert root is None
-                assert self.replica.level(partition, 0, 0, 1) is None
+                assert self.replica.trees.level(partition, 0, 0, 1) is None
                 continue
             if root is None or any(partition_of(key) == partition for key in self.model.damaged):
                 continue
@@ -402,9 +395,9 @@ class ReplicaMachine(RuleBasedStateMachine):
                 if partition_of(key) == partition:
                     leaf = tree.leaf_of(int.from_bytes(key[:8], "big"), BITS)
                     tree.replace(leaf, 0, xxh3_64_intdigest(key, it.record.digest()))
-                    assert (key, it.record.digest()) in self.replica.keys(partition, leaf, b"", 100)[0]
+                    assert (key, it.record.digest()) in self.replica.trees.keys(partition, leaf, b"", 100)[0]
             assert root == tree.root()
-            assert self.replica.level(partition, 2, 0, 256) == tree.dump()
+            assert self.replica.trees.level(partition, 2, 0, 256) == tree.dump()
 
     def teardown(self) -> None:
         """However it went, a start after a crash ends with all trees built and nothing left that counts for nothing."""
@@ -412,7 +405,7 @@ class ReplicaMachine(RuleBasedStateMachine):
         self.crash()
         self.build_all()
         for partition, mode in enumerate(self.model.modes):
-            assert (self.replica.root(partition) is None) == (mode == MODE_NONE)
+            assert (self.replica.trees.root(partition) is None) == (mode == MODE_NONE)
         self.finished_trees_are_those_of_a_fresh_build()
         stored = [key for key, _ in self.store.scan(Family.OBJECTS, b"", None, limit=100)]
         assert stored == sorted(self.model.held)
@@ -437,8 +430,8 @@ def test_a_record_is_kept_for_sixteen_nodes_and_no_more() -> None:
         kept.merge(KEYS[0], STATES[0], number.to_bytes(8, "big").replace(b"\0\0", b"xx", 1))
     with pytest.raises(HintsFullError, match="16 other nodes"):
         kept.merge(KEYS[0], STATES[0], b"one more")
-    assert len(kept.hint_targets(KEYS[0])) == 16
-    assert b"one more" not in kept.hinted
+    assert len(kept.hints.targets(KEYS[0])) == 16
+    assert b"one more" not in kept.hints.pending
 
 
 def test_a_record_larger_than_the_cap_is_refused_and_nothing_is_written() -> None:
@@ -447,7 +440,7 @@ def test_a_record_larger_than_the_cap_is_refused_and_nothing_is_written() -> Non
     with pytest.raises(HintsFullError, match="0 bytes are kept"):
         kept.merge(KEYS[0], large, TARGETS[0])
     assert kept.read(KEYS[0]) is None
-    assert kept.hinted == {}
+    assert kept.hints.pending == {}
 
 
 def test_what_counts_for_nothing_is_not_restored() -> None:
@@ -463,15 +456,15 @@ def test_broken_rules_leave_out_their_safeguard() -> None:
     first.merge(KEYS[0], STATES[0])
     store.sync()
     store.crash()
-    empty = replica().root(0)
+    empty = replica().trees.root(0)
     for broken_rules, root in ((frozenset[str](), None), (frozenset({"half-built-tree"}), empty)):
         again = Replica(store, partitions=PARTITIONS, broken_rules=broken_rules)
         again.start(b"\1" * PARTITIONS)
-        assert again.root(0) == root
+        assert again.trees.root(0) == root
     for broken_rules, settled in ((frozenset[str](), False), (frozenset({"blind-hint-ack"}), True)):
         kept = replica(broken_rules=broken_rules)
         kept.merge(KEYS[0], STATES[0], TARGETS[0])
-        assert kept.end_hint(TARGETS[0], KEYS[0], 12345) == settled
+        assert kept.hints.end(TARGETS[0], KEYS[0], 12345) == settled
 
 
 def test_trees_are_saved_for_a_clean_start_alone() -> None:
@@ -480,22 +473,22 @@ def test_trees_are_saved_for_a_clean_start_alone() -> None:
     first = Replica(store, partitions=PARTITIONS)
     first.start(b"\1" * PARTITIONS)
     first.merge(KEYS[0], STATES[0])
-    root = first.root(0)
+    root = first.trees.root(0)
     first.save()
     store.close()
     store.reopen()
     second = Replica(store, partitions=PARTITIONS)
     second.start(b"\1" * PARTITIONS)
-    assert second.root(0) == root
-    assert not second.build(100)
+    assert second.trees.root(0) == root
+    assert not second.trees.build(100)
     store.close(clean=False)
     store.reopen()
     third = Replica(store, partitions=PARTITIONS)
     third.start(b"\1" * PARTITIONS)
-    assert third.root(0) is None
-    while third.build(1):
+    assert third.trees.root(0) is None
+    while third.trees.build(1):
         pass
-    assert third.root(0) == root
+    assert third.trees.root(0) == root
 
 
 def test_a_tombstone_that_a_round_took_away_is_remembered_until_too_many_others_were() -> None:
@@ -504,9 +497,9 @@ def test_a_tombstone_that_a_round_took_away_is_remembered_until_too_many_others_
     for number in range(16_500):
         key = object_key(number << 40, b"k")
         kept.merge(key, state)
-        assert kept.reap(key, state.digest())
-    assert len(kept.reaped) == 16_384
-    assert object_key(0, b"k") not in kept.reaped
+        assert kept.gc.reap(key, state.digest())
+    assert len(kept.gc.reaped) == 16_384
+    assert object_key(0, b"k") not in kept.gc.reaped
 
 
 def test_a_partition_is_due_once_a_record_in_it_may_go() -> None:
@@ -514,13 +507,13 @@ def test_a_partition_is_due_once_a_record_in_it_may_go() -> None:
 
     def due(kept: Replica) -> int:
         """Return the earliest time at which a partition is due."""
-        return min(time for time in (0, 1, 2**28 - 1, 2**28, 2**64 - 1) if kept.due_partition(0, time) >= 0)
+        return min(time for time in (0, 1, 2**28 - 1, 2**28, 2**64 - 1) if kept.gc.due_partition(0, time) >= 0)
 
     def swept() -> Replica:
         """Return a replica that knows that nothing in it may go."""
         kept = replica()
         for partition in range(PARTITIONS):
-            kept.sweep(partition, b"", 1, 0)
+            kept.gc.sweep(partition, b"", 1, 0)
         return kept
 
     kept = swept()
@@ -538,7 +531,7 @@ def test_a_partition_is_due_once_a_record_in_it_may_go() -> None:
         kept = swept()
         kept.merge(KEYS[0], state)
         assert due(kept) == time
-        assert kept.due_partition(0, time) == partition_of(KEYS[0])
+        assert kept.gc.due_partition(0, time) == partition_of(KEYS[0])
 
 
 def test_a_sweep_deletes_what_has_ended_with_its_hints_and_finds_what_a_round_may_collect() -> None:
@@ -550,17 +543,17 @@ def test_a_sweep_deletes_what_has_ended_with_its_hints_and_finds_what_a_round_ma
     root = None
     for key, record in zip(keys, (value, tombstone, ended, ended), strict=True):
         if record is ended and root is None:
-            root = kept.root(0)
+            root = kept.trees.root(0)
         kept.merge(key, record, hint_for=TARGETS[0] if record is ended else None)
-    assert kept.hinted[TARGETS[0]][0] == 2
-    assert kept.sweep(0, b"", 100, 2**28 - 2)[2] == 0
-    after, _, deleted, found = kept.sweep(0, b"", 100, 2**28 - 1)
+    assert kept.hints.pending[TARGETS[0]][0] == 2
+    assert kept.gc.sweep(0, b"", 100, 2**28 - 2)[2] == 0
+    after, _, deleted, found = kept.gc.sweep(0, b"", 100, 2**28 - 1)
     assert (after, deleted) == (keys[-1], 2)
     assert [key for key, _ in found] == [keys[1]]
-    assert kept.sweep(0, after, 100, 2**28 - 1) == (b"", 0, 0, [])
-    assert kept.root(0) == root
-    assert kept.hinted == {}
-    assert kept.hints(TARGETS[0], b"", 10) == []
+    assert kept.gc.sweep(0, after, 100, 2**28 - 1) == (b"", 0, 0, [])
+    assert kept.trees.root(0) == root
+    assert kept.hints.pending == {}
+    assert kept.hints.keys(TARGETS[0], b"", 10) == []
     assert kept.merge(keys[2], ended) is ended  # a copy that was still on its way
     assert kept.read(keys[2]) is None
 
@@ -577,7 +570,7 @@ def test_a_sweep_goes_on_behind_a_record_that_cannot_be_read() -> None:
     assert stored is not None
     store.put(keys[0], b"")
     store.put(keys[1], stored[:-5])
-    assert kept.sweep(0, b"", 100, 2**28 - 1)[2] == 2
+    assert kept.gc.sweep(0, b"", 100, 2**28 - 1)[2] == 2
     assert kept.damaged == set(keys[:2])
 
 
@@ -602,17 +595,17 @@ def test_a_leaf_that_is_not_the_sum_of_its_records_is_put_right_when_it_is_read_
     replica.merge(KEYS[0], Record().put(actor=1, counter=1, time=1, write_id=W1, value=b"v"))
     kept = store.get(KEYS[0])
     assert kept is not None
-    true = replica.root(0)
+    true = replica.trees.root(0)
     batch = Batch()
     batch.put(Family.OBJECTS, KEYS[1], kept)
     store.write(batch)  # behind its back
-    assert replica.keys(0, 1, b"", 10) == ([], True)
-    assert replica.root(0) == true
-    found, done = replica.keys(0, 0, b"", 10)
+    assert replica.trees.keys(0, 1, b"", 10) == ([], True)
+    assert replica.trees.root(0) == true
+    found, done = replica.trees.keys(0, 0, b"", 10)
     assert (len(found), done) == (2, True)
-    assert replica.root(0) != true
+    assert replica.trees.root(0) != true
     fresh = Replica(store, partitions=PARTITIONS)
     fresh.start(bytes([1] * PARTITIONS))
-    while fresh.build(100):
+    while fresh.trees.build(100):
         pass
-    assert replica.root(0) == fresh.root(0)
+    assert replica.trees.root(0) == fresh.trees.root(0)

@@ -46,9 +46,9 @@ class Leave(BackgroundTask):
         if cluster.own.status is Status.LEFT:
             self._tell()
             return
-        if cluster.replica.hinted and not self._conversations.full:
+        if cluster.replica.hints.pending and not self._conversations.full:
             self._conversations.start(self._hand_on(), self._failed)
-        if cluster.own_seats() or cluster.given or cluster.replica.hinted:
+        if cluster.own_seats() or cluster.given or cluster.replica.hints.pending:
             self._empty_ns = None
             return
         self.runner.requests.draining = True  # refuses requests of clients, and records for other nodes
@@ -64,12 +64,12 @@ class Leave(BackgroundTask):
     def _hand_on(self) -> Conversation:
         """Hand each hint whose target cannot be reached to another node. `HintedHandoff` delivers the other hints."""
         cluster = self.cluster
-        for target in sorted(cluster.replica.hinted):
+        for target in sorted(cluster.replica.hints.pending):
             peer = cluster.peers.get(target)
             if peer is not None and peer.link is not None and not peer.suspected:
                 continue
             after = b""
-            while keys := cluster.replica.hints(target, after, MESSAGE_RECORDS_MAX):
+            while keys := cluster.replica.hints.keys(target, after, MESSAGE_RECORDS_MAX):
                 after = keys[-1]
                 by_heir: dict[bytes, list[bytes]] = {}
                 for key in keys:
@@ -97,7 +97,7 @@ class Leave(BackgroundTask):
             packed = pack(replica, left)
             left = packed.left
             for key in packed.absent:
-                replica.end_hint(target, key, 0)  # the hint has no record any more
+                replica.hints.end(target, key, 0)  # the hint has no record any more
             if not packed.items:
                 continue
             hints = [[target, key, data] for key, data, _ in packed.items]
@@ -106,7 +106,7 @@ class Leave(BackgroundTask):
                 raise PeerProtocolError("an answer to HINT must have one item for each record")
             for (key, _, digest), kept in zip(packed.items, answer, strict=True):
                 if kept is not None:
-                    replica.end_hint(target, key, digest)
+                    replica.hints.end(target, key, digest)
 
     def _tell(self) -> None:
         """Tell all peers that can be reached that this node has left; then end the node if at least one has confirmed.

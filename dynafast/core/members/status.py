@@ -62,7 +62,7 @@ class StatusAnswers(BackgroundTask):
             return None
         versions = [] if record is None else [list(outline) for outline in record.outlines]
         entries = self.cluster.membership.entries
-        hints = [entries[id].name for id in replica.hint_targets(key) if id in entries]
+        hints = [entries[id].name for id in replica.hints.targets(key) if id in entries]
         return {"versions": versions, "hints": hints}
 
     def _new_table(self) -> dict[str, object]:

@@ -41,7 +41,7 @@ CONVERSATIONS_MAX = 8
 DIFFERING_MAX = 256  # partitions of a pair that are repaired between two comparisons
 FAN_OUT = 16
 INNER_MAX = 4  # if more inner nodes differ, all leaves are asked for at once
-LEAF_KEYS_MAX = 1000  # in one message: `Replica.keys` corrects the hash of a leaf that it reads as a whole
+LEAF_KEYS_MAX = 1000  # in one message: `Trees.keys` corrects the hash of a leaf that it reads as a whole
 HELD_BACK_NS = 5_000_000_000  # how long a tombstone that the peer lacks is held back
 HELD_BACK_MAX = 10_000
 
@@ -180,7 +180,7 @@ class AntiEntropy(BackgroundTask):
             asked = shared[first : first + ROOTS_MAX]
             answer = yield Ask(pair.peer, Op.ROOTS, [asked], 16 * len(asked))
             for partition, (root, seats) in zip(asked, roots_of(answer, len(asked)), strict=True):
-                own = replica.root(partition)
+                own = replica.trees.root(partition)
                 if root is None or own is None or not seats:
                     pair.whole = False  # a tree is not ready, or the peer has no seat any more
                 elif root != own:
@@ -225,7 +225,7 @@ class AntiEntropy(BackgroundTask):
 
     def _level(self, peer: Peer, p: int, depth: int, first: int, count: int) -> "Generator[Ask, Any, list[int]]":
         theirs = yield Ask(peer, Op.TREE, [p, depth, first, count], 8 * count)
-        ours = self.cluster.replica.level(p, depth, first, count)
+        ours = self.cluster.replica.trees.level(p, depth, first, count)
         if theirs is None or ours is None:
             return []  # not ready
         if not isinstance(theirs, bytes):
@@ -242,7 +242,7 @@ class AntiEntropy(BackgroundTask):
         while True:
             answer = yield Ask(pair.peer, Op.KEYS, [partition, leaf, after or None, limit], RECORD)
             theirs, theirs_over = keys_of(answer)
-            page, ours_over = self.cluster.replica.keys(partition, leaf, after, limit)
+            page, ours_over = self.cluster.replica.trees.keys(partition, leaf, after, limit)
             self.runner.admission.spend(LISTED * len(theirs))
             ours = dict(page)
             ends = ([] if theirs_over else [max(theirs)]) + ([] if ours_over else [max(ours)])

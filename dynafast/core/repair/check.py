@@ -73,8 +73,8 @@ class Check:
         for entry in cluster.membership.members():
             partitions = by_target.get(entry.id, [])
             if entry.id == cluster.own.id:
-                self._saw(partitions, [(cluster.replica.root(p), cluster.view.own[p]) for p in partitions])
-                self._counted += sum(count for count, _ in cluster.replica.hinted.values())
+                self._saw(partitions, [(cluster.replica.trees.root(p), cluster.view.own[p]) for p in partitions])
+                self._counted += sum(count for count, _ in cluster.replica.hints.pending.values())
                 continue
             peer = cluster.peers[entry.id]
             for first in range(0, len(partitions), ROOTS_MAX):

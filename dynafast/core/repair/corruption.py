@@ -251,7 +251,7 @@ class CorruptionRepair(BackgroundTask):
     def _is_hinted(self, object_key: bytes) -> bool:
         return any(
             self.cluster.store.read(Family.HINTS, target + object_key) is not None
-            for target in sorted(self.cluster.replica.hinted)
+            for target in sorted(self.cluster.replica.hints.pending)
         )
 
 

@@ -1,7 +1,7 @@
 """Hinted handoff: delivers the records that this node keeps for other nodes, once these can be reached.
 
 Source: Dynamo (SOSP 2007), section 4.6. A hint is a pointer to the record of its key, so a delivery (MERGE) carries the
-newest state (`HintedHandoff._send`). `Replica.end_hint` ends a hint when one of these things has happened:
+newest state (`HintedHandoff._send`). `Hints.end` ends a hint when one of these things has happened:
 
 * Its target has merged and flushed the record, and the record has not changed since it was sent (`_delivered`).
 * This node leaves, and another node has taken the hint over by a request HINT (`Leave`).
@@ -63,7 +63,7 @@ class HintedHandoff(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Advance the delivery to every target that has hints."""
-        hinted = self.cluster.replica.hinted
+        hinted = self.cluster.replica.hints.pending
         if not hinted or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
@@ -75,7 +75,7 @@ class HintedHandoff(BackgroundTask):
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         rows = []
-        for target, (count, size) in sorted(self.cluster.replica.hinted.items()):
+        for target, (count, size) in sorted(self.cluster.replica.hints.pending.items()):
             entry = self.cluster.membership.entries.get(target)
             delivery = self._deliveries.get(target)
             rows.append(
@@ -105,7 +105,7 @@ class HintedHandoff(BackgroundTask):
         if not entry.member:
             delivery.reason = "is no member any more"
             if now_ns >= delivery.next_ns:
-                keys = self.cluster.replica.hints(delivery.target, delivery.after, MESSAGE_RECORDS_MAX)
+                keys = self.cluster.replica.hints.keys(delivery.target, delivery.after, MESSAGE_RECORDS_MAX)
                 delivery.after = keys[-1] if keys else b""
                 delivery.next_ns = 0 if keys else now_ns + RETRY_NS
                 self._readdress(delivery, keys)
@@ -134,7 +134,7 @@ class HintedHandoff(BackgroundTask):
     def _send_next(self, delivery: Delivery, peer: Peer) -> None:
         """Send the next message. All its records are of one partition."""
         replica, target = self.cluster.replica, delivery.target
-        keys = replica.hints(target, delivery.after, MESSAGE_RECORDS_MAX)
+        keys = replica.hints.keys(target, delivery.after, MESSAGE_RECORDS_MAX)
         if not keys:
             delivery.all_sent = True
             return
@@ -147,7 +147,7 @@ class HintedHandoff(BackgroundTask):
         packed = pack(replica, keys)
         delivery.after = keys[len(keys) - len(packed.left) - 1]
         for key in packed.absent:
-            replica.end_hint(target, key, 0)  # a pointer without a record
+            replica.hints.end(target, key, 0)  # a pointer without a record
         if packed.damaged:
             self._note(delivery, "a record is damaged", len(packed.damaged))
         if packed.items:
@@ -179,7 +179,7 @@ class HintedHandoff(BackgroundTask):
                 self._note(delivery, "the target takes no records of the partition yet", 1)
                 continue
             try:
-                if not self.cluster.replica.end_hint(delivery.target, key, digest):
+                if not self.cluster.replica.hints.end(delivery.target, key, digest):
                     delivery.skipped += 1  # the record has changed: the next pass sends the newer state
             except StoreError as error:
                 self._note(delivery, str(error), 1)
@@ -202,7 +202,7 @@ class HintedHandoff(BackgroundTask):
             if not others and not self.cluster.view.own[partition]:
                 continue  # no replica is known: the hint stays
             try:
-                self.cluster.replica.rehint(key, delivery.target, others)
+                self.cluster.replica.hints.redirect(key, delivery.target, others)
             except CorruptRecordError:
                 self._note(delivery, "a record is damaged", 1)
             else:
@@ -212,10 +212,10 @@ class HintedHandoff(BackgroundTask):
 
     def _drop(self, delivery: Delivery) -> None:
         """Forget hints that cannot be delivered: the broken rule ``drop-hint``."""
-        for key in self.cluster.replica.hints(delivery.target, b"", MESSAGE_RECORDS_MAX):
+        for key in self.cluster.replica.hints.keys(delivery.target, b"", MESSAGE_RECORDS_MAX):
             record = self.cluster.replica.read(key)
             if record is not None:
-                self.cluster.replica.end_hint(delivery.target, key, record.digest())
+                self.cluster.replica.hints.end(delivery.target, key, record.digest())
 
     def _has_seat(self, target: bytes, partition: int) -> bool:
         return any(peer.id == target for peer in self.cluster.view.holders[partition])

@@ -38,7 +38,7 @@ class Sweep(BackgroundTask):
         now = max(0, self.runner.requests.time - (MARGIN_MS << 16))
         while left > 0:
             if not self._after:
-                due = replica.due_partition(self._partition, now)
+                due = replica.gc.due_partition(self._partition, now)
                 if due < 0:
                     break
                 self._partition = due
@@ -50,7 +50,7 @@ class Sweep(BackgroundTask):
     def _read(self, limit: int, now: int) -> tuple[int, int]:
         """Read up to *limit* records of the partition. Return what that has cost, and how many were deleted."""
         try:
-            self._after, cost, gone, found = self.cluster.replica.sweep(self._partition, self._after, limit, now)
+            self._after, cost, gone, found = self.cluster.replica.gc.sweep(self._partition, self._after, limit, now)
         except CorruptRecordError:  # a range that cannot be read: `CorruptionRepair` pulls the partition anew
             self._after, cost, gone, found = b"", 0, 0, []
         tombstones = self.runner.task(TombstoneCollection)

@@ -60,7 +60,7 @@ def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -
         NotReadyError: one of the trees is not built yet. DynafastError: the peer did not answer, or refused.
     """
     theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES], 8 * LEAVES)
-    ours = task.cluster.replica.level(partition, LEAF_DEPTH, 0, LEAVES)
+    ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
     if ours is None:
         raise NotReadyError("the tree of the partition is being built here")
     if theirs is None:
@@ -110,13 +110,13 @@ def push(task: BackgroundTask, peer: Peer, partition: int) -> Steps:
         NotReadyError: one of the trees is not built yet. RefusedError: the peer could not take a record into a seat.
     """
     theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES], 8 * LEAVES)
-    ours = task.cluster.replica.level(partition, LEAF_DEPTH, 0, LEAVES)
+    ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
     if ours is None or theirs is None:
         raise NotReadyError("a tree of the partition is being built")
     give: list[bytes] = []
     for leaf in _differing(ours, theirs):
         known: dict[bytes, int] = {}
-        mine, all_mine = task.cluster.replica.keys(partition, leaf, b"", MESSAGE_KEYS_MAX)
+        mine, all_mine = task.cluster.replica.trees.keys(partition, leaf, b"", MESSAGE_KEYS_MAX)
         after, over = b"", all_mine and len(mine) <= FEW
         while not over:
             page, over = yield from _list(task, peer, partition, leaf, after)
@@ -124,7 +124,7 @@ def push(task: BackgroundTask, peer: Peer, partition: int) -> Steps:
             after = max(page, default=after)
         give += [key for key, digest in mine if known.get(key) != digest]
         while not all_mine:
-            mine, all_mine = task.cluster.replica.keys(partition, leaf, mine[-1][0], MESSAGE_KEYS_MAX)
+            mine, all_mine = task.cluster.replica.trees.keys(partition, leaf, mine[-1][0], MESSAGE_KEYS_MAX)
             give += [key for key, digest in mine if known.get(key) != digest]
             yield from _give(task, peer, partition, give)
             give = []

@@ -57,7 +57,9 @@ class SyncServer(BackgroundTask):
                 pass
             case _:
                 raise PeerProtocolError(f"ROOTS must list at most {ROOTS_MAX} partitions")
-        rows = [[self.cluster.replica.root(partition), self.cluster.view.own[partition]] for partition in partitions]
+        rows = [
+            [self.cluster.replica.trees.root(partition), self.cluster.view.own[partition]] for partition in partitions
+        ]
         self._after_flush(lambda: connection.reply(id, rows))
 
     def _tree(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -66,7 +68,7 @@ class SyncServer(BackgroundTask):
             raise PeerProtocolError("TREE must be [partition, depth, first, count]")
         self._check_kept(fields[0])
         try:
-            hashes = self.cluster.replica.level(*fields)
+            hashes = self.cluster.replica.trees.level(*fields)
         except ValueError as error:
             raise PeerProtocolError(str(error)) from error
         self._after_flush(lambda: connection.reply(id, hashes))
@@ -86,7 +88,7 @@ class SyncServer(BackgroundTask):
                 raise PeerProtocolError("KEYS must be [partition, leaf or null, after or null, limit]")
         self._check_kept(partition)
         replica = self.cluster.replica
-        found, over = replica.keys(partition, leaf, after or b"", min(limit, ANSWER_KEYS_MAX))
+        found, over = replica.trees.keys(partition, leaf, after or b"", min(limit, ANSWER_KEYS_MAX))
         answer = [replica.round, [list(item) for item in found], over]
         self._after_flush(lambda: connection.reply(id, answer))
 

@@ -36,8 +36,8 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.atomic import holds_value, is_atomic_key
+from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.data.record import CONTEXT_MAX_COUNT, NEVER, Record
-from dynafast._ext.data.replica import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -57,7 +57,7 @@ AGAIN_NS = 1_000_000_000
 AGAIN_DOUBLINGS = 5  # a key is tried again after 1, 2, 4, ... 32 s, and a round that failed after 0.4, 0.8, ... 6.4 s
 ANSWER_MS = 3_000
 
-HOLDS_BUSY = 4  # a request for the key is under way; the other HOLDS_ numbers are those of `Replica.compare`
+HOLDS_BUSY = 4  # a request for the key is under way; the other HOLDS_ numbers are those of `GarbageCollector.compare`
 
 _WHY = {
     HOLDS_NOTHING: "has nothing yet",
@@ -146,7 +146,7 @@ class TombstoneCollection(BackgroundTask):
     def changed(self, partitions: set[int]) -> None:
         """See `BackgroundTask`."""
         for partition in partitions:
-            self.cluster.replica.look_again(partition, 0)
+            self.cluster.replica.gc.look_again(partition, 0)
             self._led[partition] = self._leads(partition)
 
     def tick(self, now_ns: int) -> None:
@@ -167,7 +167,7 @@ class TombstoneCollection(BackgroundTask):
         The record counts as merged, since nothing older is left anywhere. The peer has missed the end of the round, and
         is told of it at the next tick.
         """
-        known = self.cluster.replica.reaped.get(key)
+        known = self.cluster.replica.gc.reaped.get(key)
         if known is None or known[0] != record.digest():
             return False
         items = self._news.setdefault(peer, {})
@@ -180,13 +180,13 @@ class TombstoneCollection(BackgroundTask):
         partition, replica = self.cluster.partition_of(key), self.cluster.replica
         if self._led[partition] and is_atomic_key(key) and holds_value(record):
             self.runner.requests.end_value(key)  # the nodes must agree that it has ended, or it could be seen again
-            replica.look_again(partition, self.runner.requests.time + (REST_NS >> 4))
+            replica.gc.look_again(partition, self.runner.requests.time + (REST_NS >> 4))
             return
-        if not self._led[partition] or key in self._waiting or plan(record, replica.over) == ():
+        if not self._led[partition] or key in self._waiting or plan(record, replica.gc.over) == ():
             return
         ripe = self._ripe(record)
-        if ripe > replica.over or len(self._waiting) >= WAITING_MAX:
-            replica.look_again(partition, ripe)
+        if ripe > replica.gc.over or len(self._waiting) >= WAITING_MAX:
+            replica.gc.look_again(partition, ripe)
         else:
             self._waiting[key] = _Waiting(record.digest(), self.runner.now_ns + REST_NS)
 
@@ -264,7 +264,7 @@ class TombstoneCollection(BackgroundTask):
             if self._led[self.cluster.partition_of(key)]:
                 with suppress(CorruptRecordError):
                     record = self.cluster.replica.read(key)
-            actors = () if record is None else plan(record, self.cluster.replica.over)
+            actors = () if record is None else plan(record, self.cluster.replica.gc.over)
             if record is None or actors == ():
                 del self._waiting[key]
             elif record.digest() != waiting.digest:
@@ -416,7 +416,7 @@ class TombstoneCollection(BackgroundTask):
         return xxh3_64_intdigest(dumps(rows))
 
     def _judge(self, key: bytes, digest: int, busy: set[bytes]) -> int:
-        return HOLDS_BUSY if key in busy else self.cluster.replica.compare(key, digest)
+        return HOLDS_BUSY if key in busy else self.cluster.replica.gc.compare(key, digest)
 
     def _answer_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
         cluster, runner = self.cluster, self.runner
@@ -447,7 +447,7 @@ class TombstoneCollection(BackgroundTask):
         count = 0
         for item in items:
             with suppress(CorruptRecordError):  # `CorruptionRepair` replaces it, or finds that no replica has it
-                count += self.cluster.replica.reap(item.key, item.digest, item.actors)
+                count += self.cluster.replica.gc.reap(item.key, item.digest, item.actors)
         if count:
             self.runner.trace("round.reaped", keys=count)
 

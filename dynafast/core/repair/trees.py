@@ -8,4 +8,4 @@ class TreeBuilding(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """See `BackgroundTask`."""
-        self.cluster.replica.build(self.runner.build_count)
+        self.cluster.replica.trees.build(self.runner.build_count)

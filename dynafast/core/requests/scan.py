@@ -95,7 +95,7 @@ class Scans(BackgroundTask):
                 pass
             case _:
                 raise PeerProtocolError("SAME must be [partition, root]")
-        connection.reply(id, [self.cluster.replica.root(partition) == root, self.cluster.view.own[partition]])
+        connection.reply(id, [self.cluster.replica.trees.root(partition) == root, self.cluster.view.own[partition]])
 
     def _list(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """LIST [partition, after or null, prefix] -> [seats, last or null, examined, rows], see docs/protocol.md."""
@@ -249,7 +249,7 @@ class Scans(BackgroundTask):
         answers: list[tuple[Peer, Listed]] = []
         if self.cluster.view.own[partition]:
             if not agreed:
-                root = self.cluster.replica.root(partition)
+                root = self.cluster.replica.trees.root(partition)
                 answers = yield from self._ask_others(partition, after, prefix, need - 1, root, me.host)
             if self.cluster.view.own[partition]:  # else this node has given its seat away meanwhile
                 count = ALONE_COUNT if self.runner.admission.alone and not answers else READ_COUNT

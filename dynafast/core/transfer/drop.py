@@ -99,7 +99,7 @@ class Drop(BackgroundTask):
         holders = sorted(cluster.seats.holders(partition))
         if len(cluster.seats.owners[partition]) < cluster.facts.replicas or cluster.own.id in holders:
             return None
-        if any(cluster.peers[id].link is None for id in holders) or cluster.replica.root(partition) is None:
+        if any(cluster.peers[id].link is None for id in holders) or cluster.replica.trees.root(partition) is None:
             return None
         return tuple(holders)
 
@@ -124,7 +124,7 @@ class Drop(BackgroundTask):
 
     def _round(self, holders: list[Peer], partitions: list[int]) -> Conversation:
         replica = self.cluster.replica
-        roots = {partition: replica.root(partition) for partition in partitions}
+        roots = {partition: replica.trees.root(partition) for partition in partitions}
         stale = partitions if "stale-drop" in self.runner.broken_rules else []
         early = {partition: self._clearance(partition) for partition in stale}
         seats = dict.fromkeys(partitions, 0)
@@ -165,7 +165,7 @@ class Drop(BackgroundTask):
         left = [p for p in partitions if self._is_unwanted(p) and cluster.replica.mode(p) != MODE_NONE]
         left = [p for p in left if not runner.task(Take).busy(p)]  # this node was given a seat since
         if not early:
-            left = [p for p in left if cluster.replica.root(p) == roots[p]]  # not written to since
+            left = [p for p in left if cluster.replica.trees.root(p) == roots[p]]  # not written to since
         while left:
             batch = Batch()
             modes: dict[int, tuple[int, bytes]] = {}

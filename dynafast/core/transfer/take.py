@@ -368,7 +368,7 @@ class Take(BackgroundTask):
     def _roots(self, peer: Peer, transfers: list[Transfer]) -> Conversation:
         answer = yield Ask(peer, Op.ROOTS, [[transfer.partition for transfer in transfers]], 16 * len(transfers))
         for transfer, (root, _) in zip(transfers, roots_of(answer, len(transfers)), strict=True):
-            ours = self.cluster.replica.root(transfer.partition)
+            ours = self.cluster.replica.trees.root(transfer.partition)
             if ours is not None and ours == root:
                 self._compared(transfer)
             elif transfer.whole or (ours is not None and root is not None):

@@ -1,0 +1,26 @@
+from typing import final
+
+from dynafast._ext.data.hints import Hints
+from dynafast._ext.data.record import Record
+from dynafast._ext.data.records import Records
+from dynafast._ext.data.trees import Trees
+
+HOLDS_NOTHING: int
+HOLDS_SAME: int
+HOLDS_OTHER: int
+HOLDS_HINT: int
+
+@final
+class GarbageCollector:
+    def __init__(self, records: Records, hints: Hints, trees: Trees) -> None: ...
+    @property
+    def reaped(self) -> dict[bytes, tuple[int, tuple[int, ...] | None]]: ...
+    @property
+    def over(self) -> int: ...
+    def due_partition(self, first: int, now: int) -> int: ...
+    def look_again(self, partition: int, time: int) -> None: ...
+    def sweep(
+        self, partition: int, after: bytes, limit: int, now: int
+    ) -> tuple[bytes, int, int, list[tuple[bytes, Record]]]: ...
+    def compare(self, object_key: bytes, digest: int) -> int: ...
+    def reap(self, object_key: bytes, digest: int, actors: tuple[int, ...] | None = ...) -> bool: ...

@@ -1,0 +1,49 @@
+"""Reads of a node's records. See ``_ext/data/records.pyx``."""
+
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+
+from dynafast._ext.codec cimport Buffer
+from dynafast._ext.data.cache cimport Hot, HotRecords
+from dynafast._ext.data.record cimport Local, Record
+
+
+cdef enum:
+    POSITION_SIZE = 8               # bytes at the start of an object key
+    CHUNK = 256                     # records read from the store at once
+    COST_SIZE = 16 * 1024           # reading values of so many bytes takes as long as reading one more record
+
+
+cdef enum Mode:
+    NONE = 0                        # serves nothing: a record counts only while it is kept for others, as a hint
+    PULLED = 1                      # a target without a seat: takes every write, and pulls the records written before
+    SEATED = 2                      # serves at least one seat
+    GIVEN = 3                       # has given its seats away, and keeps its records until all seats have them
+
+
+cdef class Records:
+    cdef object disk
+    cdef dict staged                # of the store: object key -> sealed record, to be written by the next `commit`
+    cdef Buffer scratch
+    cdef object broken_rules
+    cdef readonly HotRecords hot    # cached records of the store; out of date if the partition's epoch has changed
+    cdef uint32_t *epochs           # per partition how often it was cleared; owned, freed in __dealloc__
+    cdef readonly int partitions
+    cdef int bits                   # log2 of partitions
+    cdef bytearray modes            # per partition its Mode
+    cdef readonly set damaged       # object keys whose record cannot be read
+    cdef readonly set broken        # partitions of which a range cannot be read
+    cdef public uint64_t records_read   # by background tasks, since the start
+    cdef Py_ssize_t partition_of(self, bytes object_key) noexcept
+    cdef uint8_t mode_at(self, Py_ssize_t partition) noexcept
+    cdef Record load(self, bytes object_key, Local *local)
+    cdef Record glance(self, bytes object_key, Local *local)
+    cdef Record counted(self, Hot hot, Py_ssize_t partition, Local *local)
+    cdef Record load_cold(self, bytes object_key, Py_ssize_t partition, Local *local)
+    cdef Record decoded(self, bytes object_key, Py_ssize_t partition, bytes data, Local *local)
+    cdef int expect(self, bytes object_key) except -1
+    cdef object arrive(self, bytes object_key, object data)
+    cdef int depart(self, bytes object_key) except -1
+    cdef int damage(self, bytes object_key) except -1
+    cdef bytes sealed(self, bytes object_key, Record record, const Local *local)
+    cpdef list stored(self, Py_ssize_t partition, bytes start, bytes end, int limit)
+    cdef list readable(self, Py_ssize_t partition, bytes start, bytes end, int limit)

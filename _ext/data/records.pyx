@@ -1,0 +1,227 @@
+"""Reads a node's records, from the cache or the store, and remembers which of them are corrupt.
+
+A node has one record per key, whatever it keeps it for. Each partition has a mode: NONE, PULLED, SEATED or GIVEN
+(explained in ``_ext/data/records.pxd``). A record *counts* if the mode of its partition is not NONE, or if it has a
+hint. Everything treats a record that does not count as absent, and it is deleted.
+
+May not: write. A write must also update hints and Merkle trees, which the subclass `Replica` does.
+"""
+
+from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.storage.interface import ON_DISK, Family, partition_range
+
+from cpython.bytearray cimport PyByteArray_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.mem cimport PyMem_Calloc, PyMem_Free
+from libc.string cimport memset
+
+from dynafast._ext.checksum cimport SEAL_BYTES, checksum
+from dynafast._ext.codec cimport load_be, store_be
+from dynafast._ext.data.record cimport load_stored
+
+cdef enum:
+    DAMAGED_MAX = 100_000           # records remembered as unreadable; others are found again when they are read
+
+cdef object _OBJECTS = Family.OBJECTS
+cdef object _ON_DISK = ON_DISK
+
+
+cdef class Records:
+    """The read side of a `Replica`.
+
+    Args:
+        store: a `dynafast.storage.interface.Store`.
+        partitions: Q, the number of partitions of the cluster.
+        cache_bytes: size of the record cache.
+        broken_rules: names of the bugs that the simulator injects.
+
+    Attributes:
+        damaged: object keys whose record cannot be read. broken: partitions of which a range cannot be read.
+        records_read: how many records background tasks have read from the store.
+
+    Every method that reads the store can raise StoreError, and CorruptRecordError for what cannot be read.
+    """
+
+    def __init__(self, store, int partitions, Py_ssize_t cache_bytes, broken_rules):
+        self.disk = store
+        self.staged = store.staged
+        self.scratch = Buffer()
+        self.hot = HotRecords(cache_bytes)
+        self.epochs = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
+        if self.epochs == NULL:
+            raise MemoryError
+        self.broken_rules = broken_rules
+        self.partitions = partitions
+        self.bits = (<object>partitions).bit_length() - 1
+        self.modes = bytearray(partitions)
+        self.damaged = set()
+        self.broken = set()
+
+    def __dealloc__(self):
+        PyMem_Free(self.epochs)
+
+    # ---- the request path
+
+    cdef Py_ssize_t partition_of(self, bytes object_key) noexcept:
+        if self.bits == 0:
+            return 0
+        return <Py_ssize_t>(load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE) >> (64 - self.bits))
+
+    cdef uint8_t mode_at(self, Py_ssize_t partition) noexcept:
+        return (<const uint8_t *>PyByteArray_AS_STRING(self.modes))[partition]
+
+    cdef Record load(self, bytes object_key, Local *local):
+        """Return the record of a key if one counts, else an empty record; fill *local* with its private part."""
+        cdef Py_ssize_t partition = self.partition_of(object_key)
+        cdef Hot hot = self.hot.find(object_key)
+        if hot is None or hot.epoch != self.epochs[partition]:
+            return self.load_cold(object_key, partition, local)
+        return self.counted(hot, partition, local)
+
+    cdef Record glance(self, bytes object_key, Local *local):
+        """Do as `load`, without touching the disk; return None if only the disk can tell."""
+        cdef Py_ssize_t partition = self.partition_of(object_key)
+        cdef Hot hot = self.hot.find(object_key)
+        cdef object data
+        if hot is not None and hot.epoch == self.epochs[partition]:
+            return self.counted(hot, partition, local)
+        try:
+            data = self.disk.glance(object_key)
+            if data is _ON_DISK:
+                return None
+            return self.decoded(object_key, partition, data, local)
+        except CorruptRecordError:
+            self.damage(object_key)
+            raise
+
+    cdef Record counted(self, Hot hot, Py_ssize_t partition, Local *local):
+        """Return a cached record if it counts, else an empty one."""
+        if hot.local.hint_count or self.mode_at(partition) != NONE:
+            local[0] = hot.local
+            return hot.record
+        memset(local, 0, sizeof(Local))
+        return Record.__new__(Record)
+
+    cdef Record load_cold(self, bytes object_key, Py_ssize_t partition, Local *local):
+        """Do as `load`, but read the store even if the record is cached."""
+        try:
+            return self.decoded(object_key, partition, self.disk.get(object_key), local)
+        except CorruptRecordError:
+            self.damage(object_key)
+            raise
+
+    cdef Record decoded(self, bytes object_key, Py_ssize_t partition, bytes data, Local *local):
+        """Decode what the store has. Return and cache the record if it counts, else return an empty one."""
+        cdef Record record
+        if data is not None:
+            record = load_stored(data, local)
+            if local.hint_count or self.mode_at(partition) != NONE:
+                self.hot.keep(object_key, record, local, self.epochs[partition])
+                return record
+        memset(local, 0, sizeof(Local))
+        return Record.__new__(Record)
+
+    cdef bytes sealed(self, bytes object_key, Record record, const Local *local):
+        """Return what the store keeps under a key: checksum, private part and record."""
+        cdef Buffer out = self.scratch
+        out.size = SEAL_BYTES
+        record.write_stored(out, local)
+        store_be(out.data, checksum(object_key, out.data + SEAL_BYTES, out.size - SEAL_BYTES), SEAL_BYTES)
+        return out.take()
+
+    # ---- reads in the background
+
+    cdef int expect(self, bytes object_key) except -1:
+        """Begin a background read of a key. `arrive` ignores its result if the key is written before."""
+        return self.hot.expect(object_key, self.epochs[self.partition_of(object_key)])
+
+    cdef object arrive(self, bytes object_key, object data):
+        """Take the result of a background read: the stored bytes, None, or a StoreError. Return the error, if any.
+
+        From now on until `depart`, `glance` finds the record. If the key was written since `expect`, or its partition
+        cleared, the result is ignored.
+        """
+        cdef Py_ssize_t partition = self.partition_of(object_key)
+        cdef Hot guest = self.hot.expected(object_key)
+        cdef Local local
+        cdef Record record
+        if guest is None or guest.epoch != self.epochs[partition]:
+            self.hot.depart(object_key)
+            return None
+        memset(&local, 0, sizeof(Local))
+        record = Record.__new__(Record)
+        try:
+            if isinstance(data, StoreError):
+                raise data
+            if data is not None:
+                record = load_stored(data, &local)
+        except StoreError as error:
+            self.hot.depart(object_key)
+            if isinstance(error, CorruptRecordError):
+                self.damage(object_key)
+            return error
+        self.hot.arrive(
+            object_key, record, &local, guest.epoch,
+            data is not None and (local.hint_count or self.mode_at(partition) != NONE),
+        )
+        return None
+
+    cdef int depart(self, bytes object_key) except -1:
+        """End a background read: all requests that waited for it have seen its result."""
+        return self.hot.depart(object_key)
+
+    cdef int damage(self, bytes object_key) except -1:
+        """Note that a record cannot be read. The cache drops it too: a cached copy would hide that it needs repair."""
+        self.hot.forget(object_key)
+        if len(self.damaged) < DAMAGED_MAX:
+            self.damaged.add(object_key)
+        return 0
+
+    # ---- for background tasks
+
+    def mode(self, Py_ssize_t partition):
+        """Return MODE_NONE, MODE_PULLED, MODE_SEATED or MODE_GIVEN."""
+        return self.modes[partition]
+
+    def read(self, bytes object_key not None):
+        """Return the record of a key, from the store, or None if there is none that counts."""
+        cdef Local local
+        cdef Record record = self.load_cold(object_key, self.partition_of(object_key), &local)
+        self.records_read += 1
+        return record if record.entry_count else None
+
+    def scan(self, Py_ssize_t partition, bytes after not None, int limit):
+        """Return up to *limit* ``(object key, Record | CorruptRecordError)`` of a partition, above the key *after*.
+
+        With b"" for *after*, begin at the first key. Only an empty result means that there are no more records; a short
+        one does not. A partition in mode NONE has none.
+        """
+        start, end = partition_range(partition, self.partitions)
+        if self.modes[partition] == NONE:
+            return []
+        return self.readable(partition, after + b"\0" if after else start, end, limit)
+
+    cpdef list stored(self, Py_ssize_t partition, bytes start, bytes end, int limit):
+        """Return what the store has in a part of a partition, as its `scan` does."""
+        try:
+            page = self.disk.scan(_OBJECTS, start, end, limit=limit)
+        except CorruptRecordError:
+            self.broken.add(partition)
+            raise
+        self.records_read += len(page)
+        return page
+
+    cdef list readable(self, Py_ssize_t partition, bytes start, bytes end, int limit):
+        """Do as `stored`, but decode the records, and note those that are corrupt."""
+        cdef Local local
+        cdef list found = []
+        for key, value in self.stored(partition, start, end, limit):
+            if not isinstance(value, CorruptRecordError):
+                try:
+                    value = load_stored(value, &local)
+                except CorruptRecordError as error:
+                    value = error
+            if isinstance(value, CorruptRecordError):
+                self.damage(key)
+            found.append((key, value))
+        return found
