@@ -3,25 +3,29 @@
 Threads let both commands work on the file while they wait for the nodes, which would else be idle half the time.
 """
 
+import codecs
 import fcntl
-import io
 import os
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from functools import partial
+from itertools import groupby
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from dynafast import Client, DynafastError, GetResult, Version
-from dynafast.cli import rows
+from dynafast import BadRequestError, Client, DynafastError, GetResult, Version
+from dynafast.cli.formats import lines
+from dynafast.cli.formats.rows import Row, Warnings, check
+from dynafast.cli.formats.source import FORMATS, Source
+from dynafast.cli.formats.table import DELIMITERS, Table
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import JSON, count_text, print_json, print_text, progress, size_text
-from dynafast.client.archive import MAGIC, ArchiveReader, ArchiveWriter, Header
+from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
 from dynafast.client.calls import batches
 from dynafast.errors import ExportFileError
 
@@ -29,7 +33,12 @@ Show = Callable[[int, float | None], None]
 Page = list[tuple[bytes, GetResult]]
 
 BATCHES_MAX = 4  # of an import, under way at once
-FORMATS = {".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv"}  # by the end of a file's name
+# Names under which nobody expects the binary format.
+_FOREIGN_SUFFIXES = {
+    *FORMATS,
+    *(".txt", ".xls", ".xlsx", ".ods", ".xml", ".yaml", ".yml", ".sql", ".parquet", ".rdb"),
+    *(".zip", ".tar", ".tgz", ".gz", ".bz2", ".xz", ".zst"),
+}
 _file_argument = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 
 
@@ -47,9 +56,15 @@ def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str,
     .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
     """
     start = prefix.encode(errors="surrogateescape")
-    kind = kind or FORMATS.get(file.suffix.lower())
+    suffix = file.suffix.lower()
+    kind = kind or FORMATS.get(suffix)
     if kind == "csv":
         raise click.UsageError("CSV can be imported, but not exported: name a .jsonl file")
+    if kind != "jsonl" and suffix in _FOREIGN_SUFFIXES:
+        _warn(
+            f"despite its name, {str(file)!r} gets dynafast's binary format, which only dynafast import reads."
+            " For JSON Lines, name a .jsonl file or add --format jsonl"
+        )
     write = _export_lines if kind == "jsonl" else _export_records
     with open_client(at, timeout) as client, progress("export") as show:
         try:
@@ -65,12 +80,17 @@ def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str,
         click.echo(f"{file} has {count_text(count, 'key')}, {size_text(size)}")
 
 
+def _warn(text: str) -> None:
+    click.echo(f"dynafast: warning: {text}", err=True)
+
+
 def _export_lines(client: Client, file: Path, prefix: bytes, show: Show) -> int:
-    total = None if prefix else _key_count(client.status())
-    with file.open("x", encoding="utf-8") as lines:
+    status = client.status()
+    cluster, total = status["cluster"]["id"], None if prefix else _key_count(status)
+    with file.open("x", encoding="utf-8") as text:
 
         def write(page: Page, _cursor: bytes | None) -> None:
-            lines.writelines(f"{rows.line_of(key, found)}\n" for key, found in page)
+            text.writelines(f"{lines.line_of(key, found, cluster)}\n" for key, found in page)
 
         return _write_pages(client.pages(prefix, atomic=True), write, show, count=0, total=total)
 
@@ -137,71 +157,142 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
     return count, cursor
 
 
+def _delimiter(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
+    value = "\t" if value in ("tab", r"\t") else value
+    if value is not None and (len(value) != 1 or value in '"\r\n'):
+        raise click.BadParameter(f"give one character other than a quote or a line break, or 'tab'; got {value!r}")
+    return value
+
+
+def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
+    try:
+        if value is not None:
+            b"\xff".decode(codecs.lookup(value).name, errors="replace")  # fails for codecs such as hex and idna
+    except (LookupError, ValueError):
+        raise click.BadParameter(f"{value!r} is not a text encoding, such as cp1252, shift_jis or utf-16") from None
+    return value
+
+
 @click.command("import")
 @_file_argument
-@click.option("--format", "kind", type=click.Choice(["jsonl", "csv"]), help="Default: by the name of FILE.")
-@click.option("--key", "field", metavar="FIELD", help="Of a .csv or .jsonl file with own data: the field with the key.")
+@click.option(
+    "--format", "kind", type=click.Choice(["jsonl", "json", "csv", "tsv"]), help="Default: by content and name."
+)
+@click.option("--key", "field", metavar="FIELD", help="For your own data: the column or field that holds the key.")
+@click.option(
+    "--delimiter",
+    metavar="CHAR|tab",
+    callback=_delimiter,
+    help="Separator of a table. Default: , ; | or tab, detected.",
+)
+@click.option(
+    "--encoding", metavar="NAME", callback=_encoding, help="Such as cp1252. Default: UTF-8, or UTF-16 if detected."
+)
 @click.option("--as-new", is_flag=True, help="Bring back the exported state, also of keys changed or deleted since.")
 @json_option
 @node_options()
 def import_(
-    *, file: Path, kind: str | None, field: str | None, as_new: bool, as_json: bool, at: str, timeout: float
+    *,
+    file: Path,
+    kind: str | None,
+    field: str | None,
+    delimiter: str | None,
+    encoding: str | None,
+    as_new: bool,
+    as_json: bool,
+    at: str,
+    timeout: float,
 ) -> None:
-    """Load an export, or a .csv or .jsonl file.
+    """Load an export, or a CSV, TSV or JSON file.
 
-    An export can go to any cluster. Keys that the cluster has, or has deleted, are left alone. In the cluster that the
-    export comes from, all that is missing counts as deleted. So nothing changes there without --as-new.
+    An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, a binary
+    export leaves alone the keys that exist or were deleted there.
 
-    Rows of a .csv or .jsonl file replace what their keys have. With --key, each value is the whole row, as JSON.
+    Rows of a text file replace the values of their keys. With --key, each value is the whole row, as JSON. The file
+    may be gzipped. It is checked completely first: if a row is refused, nothing is written.
     """
     try:
-        opened = file.open("rb")
+        with file.open("rb") as opened:
+            if not opened.seekable():
+                raise click.UsageError(f"{str(file)!r} can be read only once: save it as a file first")
+            source = Source(opened, file, encoding)
+            if source.is_export and field is not None:
+                raise click.UsageError("--key is for CSV and JSON files, and this file is an export")
+            table = None if source.is_export else _table(source, kind, field, delimiter)
+            with open_client(at, timeout) as client:
+                task = _Import(client, source)
+                if source.is_export:
+                    task.load_records(as_new=as_new)
+                else:
+                    task.load_text(table, field, as_new=as_new)
+    except BrokenPipeError:
+        raise
     except OSError as error:
-        raise click.UsageError(f"{str(file)!r} cannot be read: {error.strerror}") from error
-    kind = kind or FORMATS.get(file.suffix.lower())
-    with opened as source, open_client(at, timeout) as client, progress("import") as show:
-        if not source.seekable():
-            raise click.UsageError(f"{str(file)!r} can be read only once: save it as a file first")
-        is_export = source.read(len(MAGIC)) == MAGIC
-        task = _Import(client, source, show)
-        if is_export:
-            if field is not None:
-                raise click.UsageError("--key is for .csv and .jsonl files, and this file is an export")
-            task.load_records(as_new=as_new)
-        elif kind == "csv" and field is not None:
-            with io.TextIOWrapper(source, encoding="utf-8-sig", newline="") as text:
-                task.load(rows.read_csv(text, field), replace=True)
-        elif kind == "jsonl":
-            task.load(rows.read_lines(source, field), replace=True)
-        else:
-            raise click.UsageError(
-                "this file is no export. A .csv file needs --key FIELD; for other names say --format"
-            )
+        raise click.UsageError(f"{str(file)!r} cannot be read: {error.strerror or error}") from error
     task.report(as_json=as_json)
+
+
+def _table(source: Source, kind: str | None, field: str | None, delimiter: str | None) -> Table | None:
+    """Return the table in a text file; None if the file is JSON."""
+    kind = kind or ("csv" if delimiter else source.detect_format())
+    if kind in ("json", "jsonl"):
+        if delimiter is not None:
+            raise click.UsageError(f"--delimiter is for tables, and does not apply to --format {kind}")
+        return None
+    if field is None:
+        raise click.UsageError("this file is no export. For a CSV or TSV file, name the key column with --key FIELD")
+    likely = "\t" if kind == "tsv" else ","
+    return Table(source, field, delimiter or likely + DELIMITERS.replace(likely, ""))
 
 
 class _Import:
     """Counts what becomes of each key of *source*."""
 
-    def __init__(self, client: Client, source: BinaryIO, show: Show) -> None:
-        self._client, self._source, self._show = client, source, show
-        self._size = max(1, source.seek(0, os.SEEK_END))
-        source.seek(0)
+    def __init__(self, client: Client, source: Source) -> None:
+        self._client, self._source = client, source
         self.counts = {"written": 0, "left": 0, "deleted": 0, "failed": 0}
         self.failure: DynafastError | None = None
-        self._replace = False
+        self._protected = False  # whether keys of the cluster took precedence over the file
+
+    def load_text(self, table: Table | None, field: str | None, *, as_new: bool) -> None:
+        """Check all of a table, or else of a JSON file, and then import it."""
+        cluster = self._client.status()["cluster"]["id"]
+
+        def read(warnings: Warnings) -> Iterator[Row]:
+            for row in lines.read_rows(self._source, field, cluster) if table is None else table.rows(warnings):
+                if row.own and field is not None and not as_new:
+                    raise BadRequestError(
+                        f"line {row.line}: this is an export of this cluster, and --key would overwrite values with"
+                        " whole lines. Leave out --key, or confirm with --as-new"
+                    )
+                yield row
+
+        warnings = Warnings()
+        try:
+            with progress("check") as show:
+                count = check(read(warnings), warnings, partial(self._show, show))
+        except BadRequestError as error:
+            self.failure = error
+            return
+        for warning in warnings if count else ["the file has no rows"]:
+            _warn(warning)
+        with progress("import") as show:
+            for protected, rows in groupby(read(Warnings()), lambda row: row.own and not as_new):
+                items = ((row.key, row.versions) for row in rows)
+                self._load(items, show, origin=bytes.fromhex(cluster) if protected else None, replace=not protected)
 
     def load_records(self, *, as_new: bool) -> None:
         """Import an export. *as_new*: replace what the cluster has."""
-        reader = ArchiveReader(self._source)
-        if reader.header is None and not as_new:
-            raise ExportFileError(
-                "the beginning of the export is damaged, so nobody knows from which cluster it is:"
-                " --as-new brings back the rest, also keys deleted since"
-            )
-        origin = None if reader.header is None else bytes.fromhex(reader.header.cluster)
-        items = ((row.key, row.versions) for page in reader.pages() for row in page)
-        self.load(items, origin=origin, replace=as_new)
+        with self._source.binary() as content, progress("import") as show:
+            reader = ArchiveReader(content)
+            if reader.header is None and not as_new:
+                raise ExportFileError(
+                    "the beginning of the export is damaged, so nobody knows from which cluster it is:"
+                    " --as-new brings back the rest, also keys deleted since"
+                )
+            origin = None if reader.header is None else bytes.fromhex(reader.header.cluster)
+            items = ((row.key, row.versions) for page in reader.pages() for row in page)
+            self._load(items, show, origin=origin, replace=as_new)
         if reader.damaged:
             text = f"the file is damaged in {count_text(reader.damaged, 'place')}: the keys there are missing"
             self.failure = self.failure or ExportFileError(text)
@@ -210,16 +301,17 @@ class _Import:
                 "the end of the export is missing: run the same dynafast export again"
             )
 
-    def load(
-        self, items: Iterable[tuple[bytes, Sequence[Version]]], *, replace: bool, origin: bytes | None = None
+    def _load(
+        self, items: Iterable[tuple[bytes, Sequence[Version]]], show: Show, *, replace: bool, origin: bytes | None
     ) -> None:
         """Write the keys of *items*; see `Client.restore_many`. An error ends that, and `report` raises it."""
-        self._replace = replace
+        self._protected |= not replace
         under_way: deque[tuple[set[bytes], Future[list[tuple[bytes, str | DynafastError]]]]] = deque()
 
         def finish_oldest() -> None:
             for _, outcome in under_way.popleft()[1].result():
                 self._count(outcome)
+            self._show(show, sum(self.counts.values()))
 
         try:
             with ThreadPoolExecutor(BATCHES_MAX) as threads:
@@ -242,12 +334,9 @@ class _Import:
             self.failure = self.failure or outcome
             outcome = "failed"
         self.counts[outcome] += 1
-        done = sum(self.counts.values())
-        if done % 1000 == 0:
-            part = None
-            with suppress(OSError):
-                part = self._source.tell() / self._size
-            self._show(done, part)
+
+    def _show(self, show: Show, count: int) -> None:
+        show(count, self._source.fraction_read())
 
     def report(self, *, as_json: bool) -> None:
         """Print what became of the keys. Raises the first error."""
@@ -259,12 +348,12 @@ class _Import:
             text = f"{count_text(counts['written'], 'key')} written"
             if counts["left"]:
                 text += f", {counts['left']:,} left alone: they have expired"
-                text += "" if self._replace else ", or the cluster has or had them"
+                text += ", or the cluster has or had them" if self._protected else ""
             if counts["deleted"]:
                 text += f", {counts['deleted']:,} not brought back: they were deleted since the export"
             if counts["failed"]:
                 text += f", {counts['failed']:,} failed"
-            if not self._replace and (counts["left"] or counts["deleted"]):
+            if self._protected and (counts["left"] or counts["deleted"]):
                 text += ". --as-new brings back the exported state"
             print_text(text)
         if self.failure is not None:

@@ -1,6 +1,7 @@
 """``dynafast export`` and ``import``, between two real clusters."""
 
 import fcntl
+import gzip
 import json
 import os
 import time
@@ -67,11 +68,12 @@ def test_keys_that_the_other_cluster_has_or_has_deleted_are_left_alone(
         assert target.get(b"key:11").value == b"value 11"
 
 
+@pytest.mark.parametrize("name", ["own", "own.jsonl"])
 def test_in_its_own_cluster_an_import_brings_back_nothing_unless_told(
-    clusters: tuple[str, str], run: Command, tmp_path: Path
+    clusters: tuple[str, str], run: Command, tmp_path: Path, name: str
 ) -> None:
     one, _ = clusters
-    file = str(tmp_path / "own")
+    file = str(tmp_path / name)
     assert run("export", file, "--prefix", "key:2", "--at", one).status == 0
     with Client(one) as client:
         client.delete(b"key:2")
@@ -79,7 +81,9 @@ def test_in_its_own_cluster_an_import_brings_back_nothing_unless_told(
         done = run("import", file, "--at", one)
         assert b"1 not" in done.out
         assert b"--as-new" in done.out
+        assert run("import", file, "--key", "key", "--at", one).status != 0
         assert not client.get(b"key:2")
+        assert client.get(b"key:20").value == b"newer"
         assert run("import", file, "--as-new", "--at", one).status == 0
         assert client.get(b"key:2").value == b"value 2"
         assert client.get(b"key:20").value == b"value 20"
@@ -112,11 +116,10 @@ def test_atomic_keys_are_exported_and_made_anew(
         assert target.atomic.get(b"atom:7").value == b"7"
         assert run("count", "--atomic", "--prefix", "atom:", "--at", two).out == b"299\n"
         assert b"atom:7\n" in run("scan", "--atomic", "--prefix", "atom:", "--at", two).out
-        if name.endswith(".dyn"):
-            source.atomic.delete(b"atom:5")
-            own = run("import", file, "--json", "--at", one).object
-            assert (own["written"], own["deleted"]) == (0, 1)
-            assert not source.atomic.get(b"atom:5")
+        source.atomic.delete(b"atom:5")
+        own = run("import", file, "--json", "--at", one).object
+        assert (own["written"], own["deleted"]) == (0, 1)
+        assert not source.atomic.get(b"atom:5")
 
 
 def test_an_interrupted_export_is_continued(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
@@ -167,7 +170,8 @@ def test_the_format_can_be_named_whatever_the_file_is_called(
     one, two = clusters
     file = tmp_path / "data.txt"
     assert run("export", str(file), "--format", "jsonl", "--prefix", "key:2999", "--at", one).status == 0
-    assert json.loads(file.read_text()) == {"key": "key:2999", "value": "value 2999"}
+    cluster = run("status", "--json", "--at", one).object["cluster"]["id"]
+    assert json.loads(file.read_text()) == {"key": "key:2999", "value": "value 2999", "cluster": cluster}
     assert run("import", str(file), "--format", "jsonl", "--json", "--at", two).object["written"] == 1
     file.write_text("id,name\nnamed,Ann\n")
     assert run("import", str(file), "--format", "csv", "--key", "id", "--json", "--at", two).object["written"] == 1
@@ -225,17 +229,56 @@ def test_lines_that_have_expired_are_left_out(clusters: tuple[str, str], run: Co
     assert done.out == b"1 key written, 1 left alone: they have expired\n"
 
 
-def test_an_import_that_ends_early_says_what_was_written(
+def test_a_refused_text_file_writes_nothing(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
+    file = tmp_path / "rows.csv"
+    file.write_text("id,text\n" + "".join(f'no:{number},"a\nb"\n' for number in range(3000)) + ",x\n")
+    done = run("import", str(file), "--key", "id", "--at", clusters[1])
+    assert (done.status, done.out) == (Exit.REFUSED, b"0 keys written\n")
+    assert "line 6002" in done.err
+    assert run("count", "--prefix", "no:", "--at", clusters[1]).out == b"0\n"
+
+
+def test_delimiter_and_encoding_can_be_named(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:
+    file = tmp_path / "rows.txt"
+    file.write_bytes("id:name\nzoe:Zo\nzoe:Zoë\n".encode("cp1252"))
+    options = ["--key", "id", "--delimiter", ":", "--encoding", "cp1252", "--json"]
+    done = run("import", str(file), *options, "--at", clusters[1])
+    assert done.object["written"] == 2
+    assert done.err.count("warning: line 3: duplicate key 'zoe'") == 1
+    assert run("get", "zoe", "--at", clusters[1]).out.decode() == '{"id": "zoe", "name": "Zoë"}'
+
+
+def test_each_line_of_a_concatenated_export_follows_its_own_cluster(
     clusters: tuple[str, str], run: Command, tmp_path: Path
 ) -> None:
-    file = tmp_path / "rows.csv"
-    file.write_text("id,text\n" + "".join(f'{number},"a\nb"\n' for number in range(300)) + ",x\n", encoding="utf-8")
-    done = run("import", str(file), "--key", "id", "--at", clusters[1])
-    assert done.status == Exit.REFUSED
-    assert b"256 keys written" in done.out
-    assert "line 602" in done.err
-    file.write_bytes("id\nZoë\n".encode("latin-1"))
-    assert "must be in UTF-8" in run("import", str(file), "--key", "id", "--at", clusters[1]).err
+    one, two = (run("status", "--json", "--at", address).object["cluster"]["id"] for address in clusters)
+    file = tmp_path / "mixed.jsonl"
+    origins = [{"cluster": one}, {"cluster": two}, {}, {"cluster": two}]
+    file.write_text("".join(json.dumps({"key": f"mix:{n}", "value": "v", **it}) + "\n" for n, it in enumerate(origins)))
+    assert run("import", str(file), "--json", "--at", clusters[1]).object["deleted"] == 2
+    assert sorted(run("scan", "--prefix", "mix:", "--at", clusters[1]).out.split()) == [b"mix:0", b"mix:2"]
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "warns"),
+    [
+        ("a.json", [], True),
+        ("a.TSV", [], True),
+        ("a.jsonl.gz", [], True),
+        ("a.jsonl", ["--format", "dynafast"], True),
+        ("a.json", ["--format", "jsonl"], False),
+        ("a.dyn", [], False),
+        ("backup.2024-01-02", [], False),
+    ],
+)
+def test_export_warns_if_the_name_suggests_another_format(
+    clusters: tuple[str, str], run: Command, tmp_path: Path, name: str, options: list[str], warns: bool
+) -> None:
+    file = tmp_path / name
+    done = run("export", str(file), *options, "--prefix", "key:2999", "--at", clusters[0])
+    assert (done.status, "binary format" in done.err) == (0, warns)
+    file.write_bytes(gzip.compress(file.read_bytes()))
+    assert run("import", str(file), "--as-new", "--json", "--at", clusters[1]).object["written"] == 1
 
 
 @pytest.mark.parametrize("name", ["there.jsonl", "none/file.dyn"])
@@ -262,6 +305,12 @@ def test_a_file_that_cannot_be_written_gets_a_clear_error(
         ("a.jsonl", '{"key": "a", "value": "b", "expires": 1e999}', [], Exit.REFUSED, "line 1: expires must be"),
         ("a.jsonl", '{"key": "a", "value": {"b": 1}}', [], Exit.REFUSED, "line 1: the field 'value' must be a text"),
         ("a.txt", "x\n", [], Exit.USAGE, "is no export"),
+        ("a.xlsx", "PK\x03\x04", ["--key", "id"], Exit.USAGE, "save the sheet as CSV"),
+        ("a.csv", "id\n", ["--key", "id", "--delimiter", ";;"], Exit.USAGE, "give one character"),
+        ("a.json", "[]", ["--format", "json", "--delimiter", ";"], Exit.USAGE, "--delimiter is for tables"),
+        ("a.csv", "id\n", ["--key", "id", "--encoding", "ansi!"], Exit.USAGE, "not a text encoding"),
+        ("a.csv", "id\n", ["--key", "id", "--encoding", "hex"], Exit.USAGE, "not a text encoding"),
+        ("a.csv", "id\n", ["--key", "id", "--encoding", "idna"], Exit.USAGE, "not a text encoding"),
     ],
 )
 def test_a_bad_file_gets_a_clear_error(
