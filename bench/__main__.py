@@ -21,6 +21,7 @@ BENCHMARKS = {
     "scale": "bench.scale",
     "sim": "bench.sim",
     "sla": "bench.sla",
+    "sustained": "bench.sustained",
 }
 
 

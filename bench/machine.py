@@ -3,11 +3,14 @@
 import os
 import platform
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 
 PACKAGES = ("dynafast", "trio", "rocksdict")
+IDLE_CORES = 0.15
+IDLE_S = 0.2
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
@@ -64,6 +67,28 @@ def children(pid: int) -> list[int]:
 def resident_mb(pid: int) -> float:
     """Return the resident memory of a process in MB (10^6 bytes)."""
     return int((_field(f"/proc/{pid}/status", "VmRSS") or "0 kB").split()[0]) * 1024 / 1e6
+
+
+def peak_mb(pid: int) -> float:
+    """Return the largest resident memory that a process has had, in MB."""
+    return int((_field(f"/proc/{pid}/status", "VmHWM") or "0 kB").split()[0]) * 1024 / 1e6
+
+
+def settle(pids: Sequence[int], most_s: float) -> None:
+    """Return when the processes are idle, or after *most_s* seconds."""
+    for _ in range(round(most_s / IDLE_S)):
+        used = cpu_s(pids)
+        time.sleep(IDLE_S)
+        if cpu_s(pids) - used < IDLE_CORES * IDLE_S * len(pids):
+            return
+
+
+def pin(pid: int) -> None:
+    """Confine all threads of a process to one core."""
+    core = max(os.sched_getaffinity(0))
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(ProcessLookupError):
+            os.sched_setaffinity(int(thread.name), {core})
 
 
 def _field(path: str, name: str) -> str | None:

@@ -22,7 +22,7 @@ DISTRIBUTIONS = {"uniform": UNIFORM, "zipfian": ZIPFIAN, "latest": LATEST, "sequ
 
 cdef enum:
     WINDOW = 65536  # most inserts from the oldest unanswered one to the newest; a power of two
-    SPREAD = 4096  # values begin at one of so many places of the filler
+    SPREAD = 1048576  # values begin at one of so many places of the filler: too many for a store to compress them
     CHECKED = 1024  # of a value with more bytes, usually only the first and the last ones are checked
     SCRAMBLE = 2654435761  # a prime: spreads the popular ranks over all keys, one to one
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from bench.load import LoadError
 
-NETWORK = "10.213.77"
+FIRST_NETWORK = 77  # lab number k has the addresses 10.213.(77 + k).0/24
 START_S = 60.0
 STOP_S = 15.0
 POLL_S = 0.1
@@ -25,9 +25,9 @@ def _ip(*words: object) -> None:
 class Machine:
     """One machine: its address, its folder, and the servers on it."""
 
-    def __init__(self, number: int, folder: Path) -> None:
-        self.name = f"bench{number}"
-        self.address = f"{NETWORK}.{number + 1}"
+    def __init__(self, name: str, address: str, folder: Path) -> None:
+        self.name = name
+        self.address = address
         self.folder = folder / self.name
         self.folder.mkdir()
         self.commands: list[list[str]] = []
@@ -78,20 +78,20 @@ class Lab:
 
 
 @contextmanager
-def lab(count: int) -> Iterator[Lab]:
-    """Make *count* machines, without servers. Needs root and iproute2."""
+def lab(count: int, index: int = 0) -> Iterator[Lab]:
+    """Make *count* machines, without servers. Labs that exist at once differ in *index*. Needs root and iproute2."""
     if os.geteuid() != 0 or shutil.which("ip") is None:
         raise LoadError("this benchmark cuts machines off: it needs root, and ip of the package iproute2")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-", ignore_cleanup_errors=True)))
-        bridge = "benchbridge"
+        bridge, network = f"benchbridge{index}", f"10.213.{FIRST_NETWORK + index}"
         _ip("link", "add", bridge, "type", "bridge")
         stack.callback(_ip, "link", "del", bridge)
-        _ip("addr", "add", f"{NETWORK}.254/24", "dev", bridge)
+        _ip("addr", "add", f"{network}.254/24", "dev", bridge)
         _ip("link", "set", bridge, "up")
         machines = []
         for number in range(count):
-            machine = Machine(number, folder)
+            machine = Machine(f"bench{index}-{number}", f"{network}.{number + 1}", folder)
             _ip("netns", "add", machine.name)
             stack.callback(_ip, "netns", "del", machine.name)
             _ip("link", "add", f"{machine.name}v", "type", "veth", "peer", "name", "eth0", "netns", machine.name)

@@ -4,7 +4,6 @@ import base64
 import http.client
 import json
 import subprocess
-import time
 from collections.abc import Sequence
 from typing import Any, Protocol
 
@@ -16,7 +15,8 @@ from bench.load import LoadError
 from dynafast import Client, lww
 from dynafast.testing import COMMAND
 
-TIMEOUT_S = 5.0  # of every call
+TIMEOUT_S = 1.0  # of one attempt, for the client of every system
+REDIS_TIMEOUTS: dict[str, Any] = {"socket_timeout": TIMEOUT_S, "socket_connect_timeout": TIMEOUT_S}
 MASTER = "mymaster"
 
 
@@ -24,7 +24,7 @@ class Store(Protocol):
     """A client of one system, for one thread."""
 
     def put(self, key: str, number: int) -> None:
-        """Write a number. Raises an exception if the write is not acknowledged."""
+        """Try once to write a number. Raises an exception if the write is not acknowledged."""
 
     def get(self, key: str) -> int | None:
         """Return the number of a key."""
@@ -113,9 +113,12 @@ class RedisStore:
         return None if found is None else int(found)
 
 
-def _server(machine: Machine, *options: str) -> list[str]:
-    keep = ["--appendonly", "yes", "--dir", str(machine.folder), "--protected-mode", "no"]
-    return ["redis-server", "--port", "6379", "--bind", machine.address, *keep, *options]
+def _server(machine: Machine, *settings: str) -> list[str]:
+    """Return the command of a Redis server. Its settings are in a file, where Sentinel records a change of role."""
+    config = machine.folder / "redis.conf"
+    common = ["port 6379", f"bind {machine.address}", "appendonly yes", f"dir {machine.folder}", "protected-mode no"]
+    config.write_text("".join(f"{line}\n" for line in (*common, *settings)))
+    return ["redis-server", str(config)]
 
 
 class RedisCluster(System):
@@ -126,7 +129,7 @@ class RedisCluster(System):
 
     def prepare(self, lab: Lab) -> None:
         for machine in lab.machines:
-            machine.commands = [_server(machine, "--cluster-enabled", "yes")]
+            machine.commands = [_server(machine, "cluster-enabled yes")]
             machine.start()
             wait_for(redis.Redis(machine.address).ping, "redis-server")
         nodes = [f"{machine.address}:6379" for machine in lab.machines]
@@ -153,7 +156,7 @@ class RedisCluster(System):
 
     def store(self, lab: Lab) -> Store:
         nodes = [redis.cluster.ClusterNode(machine.address, 6379) for machine in lab.machines]
-        return RedisStore(redis.RedisCluster(startup_nodes=nodes, socket_timeout=TIMEOUT_S))
+        return RedisStore(redis.RedisCluster(startup_nodes=nodes, **REDIS_TIMEOUTS))
 
 
 class RedisSentinel(System):
@@ -164,7 +167,7 @@ class RedisSentinel(System):
     def prepare(self, lab: Lab) -> None:
         first = lab.machines[0]
         for machine in lab.machines:
-            follow = [] if machine is first else ["--replicaof", first.address, "6379"]
+            follow = [] if machine is first else [f"replicaof {first.address} 6379"]
             config = machine.folder / "sentinel.conf"
             config.write_text(
                 f"port 26379\nbind {machine.address}\nprotected-mode no\ndir {machine.folder}\n"
@@ -173,51 +176,48 @@ class RedisSentinel(System):
             machine.commands = [_server(machine, *follow), ["redis-server", str(config), "--sentinel"]]
             machine.start()
             wait_for(redis.Redis(machine.address).ping, "redis-server")
-        wait_for(lambda: len(self._sentinel(lab).discover_slaves(MASTER)) == 2, "the replicas")
+        for sentinel in self._sentinel(lab).sentinels:  # one that does not know everybody yet cannot fail over
+            wait_for(lambda sentinel=sentinel: self._knows_all(sentinel.sentinel_master(MASTER)), "a sentinel")
+
+    def _knows_all(self, primary: dict[str, Any]) -> bool:
+        return bool(primary["num-slaves"] == primary["num-other-sentinels"] == self.machines - 1)
 
     def _sentinel(self, lab: Lab) -> Sentinel:
-        return Sentinel([(machine.address, 26379) for machine in lab.machines], socket_timeout=1)
+        return Sentinel([(machine.address, 26379) for machine in lab.machines], **REDIS_TIMEOUTS)
 
     def leader(self, lab: Lab) -> Machine:
         address, _ = wait_for(lambda: self._sentinel(lab).discover_master(MASTER), "a primary")
         return next(machine for machine in lab.machines if machine.address == address)
 
     def store(self, lab: Lab) -> Store:
-        return RedisStore(self._sentinel(lab).master_for(MASTER, socket_timeout=TIMEOUT_S))
+        return RedisStore(self._sentinel(lab).master_for(MASTER, **REDIS_TIMEOUTS))
 
 
 # ---- etcd
 
 
 class EtcdStore:
-    """Speaks JSON to etcd, and goes on at the next node as etcd's own clients do."""
+    """Speaks JSON to etcd, and moves to the next node after a failed attempt, as etcd's own clients do."""
 
     def __init__(self, addresses: Sequence[str]) -> None:
         self._addresses = list(addresses)
         self._connection: http.client.HTTPConnection | None = None
 
     def _ask(self, path: str, body: dict[str, str]) -> Any:
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
-            left = deadline - time.monotonic()
-            try:
-                if self._connection is None:
-                    self._connection = http.client.HTTPConnection(self._addresses[0], 2379, timeout=max(0.1, left))
-                self._connection.request("POST", f"/v3/kv/{path}", json.dumps(body))
-                answer = self._connection.getresponse()
-                told = json.loads(answer.read())
-                if answer.status == http.client.OK:
-                    return told
-                problem = str(told)
-            except (OSError, http.client.HTTPException) as error:
-                problem = str(error)
-            if self._connection is not None:
-                self._connection.close()
-            self._connection = None
-            self._addresses.append(self._addresses.pop(0))
-            if time.monotonic() + 0.1 > deadline:
-                raise LoadError(problem)
-            time.sleep(0.05)
+        self._connection = self._connection or http.client.HTTPConnection(self._addresses[0], 2379, timeout=TIMEOUT_S)
+        try:
+            self._connection.request("POST", f"/v3/kv/{path}", json.dumps(body))
+            response = self._connection.getresponse()
+            told = json.loads(response.read())
+            if response.status == http.client.OK:
+                return told
+            problem = str(told)
+        except (OSError, http.client.HTTPException) as error:
+            problem = str(error)
+        self._connection.close()
+        self._connection = None
+        self._addresses.append(self._addresses.pop(0))
+        raise LoadError(problem)
 
     def put(self, key: str, number: int) -> None:
         self._ask("put", {"key": _base64(key), "value": _base64(str(number))})

@@ -127,9 +127,11 @@ def fill(
     *,
     processes: int = 1,
     depth: int = 64,
+    timeout: float = 10.0,
+    strict: bool = True,
     on_tick: Callable[[Tick], None] | None = None,
 ) -> Result:
-    """Write each record of the workload once. Raises `LoadError` if not all of them could be written."""
+    """Write each record of the workload once. If *strict*, raises `LoadError` unless all of them were written."""
     loading = dataclasses.replace(workload, **FILL_SHARE)
     nodes = len(target.nodes)
     # Limit the bytes under way, for the memory of client and servers, and for etcd's window of 64 kB.
@@ -146,10 +148,11 @@ def fill(
         depth=depth,
         processes=processes,
         seconds=FILL_MAX_S,
+        timeout=timeout,
         limit=workload.records,
     )
     result = _give(plan, pids=(), on_tick=on_tick)
-    if result.done != workload.records:
+    if strict and result.done != workload.records:
         raise LoadError(f"wrote {result.done} of {workload.records} records: {result.errors or 'not in time'}")
     return result
 

@@ -2,17 +2,38 @@
 
 import csv
 import io
+import os
 import resource
 import shutil
+import socket
 import subprocess
 import time
 from dataclasses import dataclass
 
 from bench.load import LoadError
 
-KEYS = 10_000
-TRY_REQUESTS = 5_000
+VALUE_SIZE = 100
+TRY_REQUESTS = 2_000
 TIMEOUT_S = 120.0
+FILL_BATCH = 500
+FILL_RETRY_S = 0.2
+
+
+@dataclass(frozen=True, slots=True)
+class Shape:
+    """A load of redis-benchmark.
+
+    Attributes:
+        test: "set" or "get".
+        connections: the number of connections.
+        depth: requests in flight on each connection.
+        keys: the number of keys, from which each request draws one uniformly.
+    """
+
+    test: str
+    connections: int
+    depth: int
+    keys: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,16 +48,34 @@ class Found:
     client_cores: float
 
 
-def run(address: str, *, test: str, connections: int, depth: int, requests: int, size: int = 100) -> Found:
-    """Run redis-benchmark with random keys.
+def fill(address: str, keys: int) -> None:
+    """Give each key that redis-benchmark can draw a random value, so that no GET misses.
 
-    Args:
-        address: HOST:PORT of the server.
-        test: "set" or "get".
-        connections: the number of connections.
-        depth: requests under way on each connection.
-        requests: the number of requests.
-        size: bytes of each value.
+    Raises:
+        LoadError: the connection broke, or the server refused a batch for `TIMEOUT_S`.
+    """
+    host, _, port = address.rpartition(":")
+    template = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%b\r\n"
+    try:
+        with socket.create_connection((host, int(port)), TIMEOUT_S) as link, link.makefile("rb") as replies:
+            for first in range(0, keys, FILL_BATCH):
+                numbers = range(first, min(first + FILL_BATCH, keys))
+                batch = b"".join(template % (number, VALUE_SIZE, os.urandom(VALUE_SIZE)) for number in numbers)
+                deadline = time.monotonic() + TIMEOUT_S
+                while True:
+                    link.sendall(batch)
+                    refusals = {replies.readline() for _ in numbers} - {b"+OK\r\n"}
+                    if not refusals:
+                        break
+                    if b"" in refusals or time.monotonic() > deadline:
+                        raise LoadError(f"filling {address}: {min(refusals).decode() or 'connection closed'}")
+                    time.sleep(FILL_RETRY_S)
+    except OSError as error:
+        raise LoadError(f"filling {address}: {error}") from error
+
+
+def run(address: str, shape: Shape, requests: int) -> Found:
+    """Send so many *requests* to the server at *address*, HOST:PORT.
 
     Raises:
         LoadError: redis-benchmark is not installed, has failed, or got an error as an answer.
@@ -44,12 +83,15 @@ def run(address: str, *, test: str, connections: int, depth: int, requests: int,
     if shutil.which("redis-benchmark") is None:
         raise LoadError("redis-benchmark is not installed: see bench/peers/README.md")
     host, _, port = address.rpartition(":")
-    command = ["redis-benchmark", "-h", host, "-p", port, "-t", test, "-d", str(size), "-r", str(KEYS), "--csv"]
-    command += ["-c", str(connections), "-P", str(depth), "-n", str(requests)]
+    command = ["redis-benchmark", "-h", host, "-p", port, "-t", shape.test, "-d", str(VALUE_SIZE), "--csv"]
+    command += ["-r", str(shape.keys), "-c", str(shape.connections), "-P", str(shape.depth), "-n", str(requests)]
     used, begun = _children_s(), time.monotonic()
-    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    except subprocess.TimeoutExpired:
+        raise LoadError(f"redis-benchmark did not finish within {TIMEOUT_S:.0f} s") from None
     used, elapsed = _children_s() - used, time.monotonic() - begun
-    rows = [row for row in csv.reader(io.StringIO(done.stdout)) if len(row) == 8 and row[0].lower() == test]
+    rows = [row for row in csv.reader(io.StringIO(done.stdout)) if len(row) == 8 and row[0].lower() == shape.test]
     if done.returncode or not rows:  # redis-benchmark ends at the first error
         raise LoadError(f"redis-benchmark: {(done.stderr or done.stdout).strip()[:500]}")
     _, rate, mean, _, p50, _, p99, _ = rows[0]
@@ -63,10 +105,10 @@ def run(address: str, *, test: str, connections: int, depth: int, requests: int,
     )
 
 
-def requests_for(address: str, *, test: str, connections: int, depth: int, seconds: float) -> int:
-    """Return the number of requests that take about so many *seconds*."""
-    found = run(address, test=test, connections=connections, depth=depth, requests=TRY_REQUESTS * depth)
-    return max(TRY_REQUESTS, round(found.rate * seconds))
+def requests_for(address: str, shape: Shape, seconds: float, rate: float | None) -> int:
+    """Return the number of requests that take about so many *seconds*. Without a *rate*, a short load finds one."""
+    rate = rate or run(address, shape, TRY_REQUESTS * shape.depth).rate
+    return max(TRY_REQUESTS, round(rate * seconds))
 
 
 def _children_s() -> float:

@@ -111,7 +111,7 @@ def dynafast(*, nodes: int, replicas: int, durability: str, workload: Workload |
         )
 
 
-# ---- Redis
+# ---- Redis, Valkey and Kvrocks
 
 
 def _redis_says(port: int, command: bytes) -> bytes:
@@ -121,12 +121,13 @@ def _redis_says(port: int, command: bytes) -> bytes:
 
 
 @contextmanager
-def redis(*, fsync: str | None, replicas: int = 0) -> Iterator[Running]:
+def redis(*, fsync: str | None, replicas: int = 0, program: str = "redis-server") -> Iterator[Running]:
     """Run a Redis server and its replicas. If there are replicas, a write waits for one of them.
 
     Args:
         fsync: the setting ``appendfsync``, "everysec" or "always"; None: the server writes no file.
         replicas: the number of replicas. They have the same settings.
+        program: the server, "redis-server" or "valkey-server".
     """
     keep = ["--appendonly", "yes", "--appendfsync", fsync] if fsync else ["--appendonly", "no"]
     with ExitStack() as stack:
@@ -137,9 +138,9 @@ def redis(*, fsync: str | None, replicas: int = 0) -> Iterator[Running]:
             folder.mkdir()
             follow = ["--replicaof", "127.0.0.1", ports[0]] if number else []
             where = ["--port", port, "--bind", "127.0.0.1", "--dir", folder]
-            processes.start("redis-server", *where, "--save", "", "--daemonize", "no", *keep, *follow, *SOON)
+            processes.start(program, *where, "--save", "", "--daemonize", "no", *keep, *follow, *SOON)
         for port in ports:
-            processes.wait(lambda port=port: _redis_says(port, b"PING") == b"+PONG\r\n", "redis-server")
+            processes.wait(lambda port=port: _redis_says(port, b"PING") == b"+PONG\r\n", program)
         online = b"state=online"
         processes.wait(
             lambda: _redis_says(ports[0], b"INFO replication").count(online) == replicas or not replicas, "WAIT"
@@ -147,6 +148,18 @@ def redis(*, fsync: str | None, replicas: int = 0) -> Iterator[Running]:
         address = f"127.0.0.1:{ports[0]}"
         wait = 1 if replicas else 0
         yield Running(pids=tuple(processes.pids), target=resp([address], wait=wait), resp=None if replicas else address)
+
+
+@contextmanager
+def kvrocks() -> Iterator[Running]:
+    """Run a Kvrocks server with its default settings."""
+    with ExitStack() as stack:
+        processes = _Processes(stack)
+        [port] = free_ports(1)
+        processes.start("kvrocks", "--bind", "127.0.0.1", "--port", port, "--dir", processes.folder / "data")
+        processes.wait(lambda: _redis_says(port, b"PING") == b"+PONG\r\n", "kvrocks")
+        address = f"127.0.0.1:{port}"
+        yield Running(pids=tuple(processes.pids), target=resp([address]), resp=address)
 
 
 # ---- etcd

@@ -2,17 +2,24 @@
 
 import threading
 
-from bench.failover.command import Worker, tables
+import pytest
+
+from bench.failover import command
+from bench.failover.command import Worker, losses, tables
+from bench.load import LoadError
 
 
 class Forgetful:
-    """Refuses every tenth write, and forgets every hundredth."""
+    """Refuses every tenth write, needs a second attempt for every seventh, and forgets every hundredth."""
 
     def __init__(self) -> None:
         self.kept: dict[str, int] = {}
+        self.tried: set[int] = set()
 
     def put(self, key: str, number: int) -> None:
-        if number % 10 == 0:
+        first = number not in self.tried
+        self.tried.add(number)
+        if number % 10 == 0 or (first and number % 7 == 0):
             raise OSError("refused")
         if number % 100 != 1:
             self.kept[key] = number
@@ -21,7 +28,9 @@ class Forgetful:
         return self.kept.get(key)
 
 
-def test_a_worker_counts_failures_and_lost_writes() -> None:
+def test_a_worker_counts_failures_and_lost_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command, "PAUSE_S", 0.001)
+    monkeypatch.setattr(command, "RETRY_S", 0.05)
     store, over = Forgetful(), threading.Event()
     worker = Worker(1)
     thread = threading.Thread(target=worker.work, args=(lambda: store, over))
@@ -30,13 +39,18 @@ def test_a_worker_counts_failures_and_lost_writes() -> None:
         over.wait(0.01)
     over.set()
     thread.join()
-    assert worker.failed == worker.calls // 10
+    assert worker.acknowledged[:90] == [number for number in range(1, 101) if number % 10]
+    assert worker.calls - len(worker.acknowledged) - worker.failed in {0, 1}, "the last write may be unfinished"
+    with pytest.raises(LoadError, match="could not be read back"):
+        losses([worker])
     worker.check(lambda: store)
-    assert worker.lost == 1 + worker.calls // 100
+    lost, acknowledged = sum(number % 100 == 1 for number in worker.acknowledged), len(worker.acknowledged)
+    assert lost >= 3
+    assert losses([worker]) == {"acknowledged": acknowledged, "writes lost": lost, "lost %": 100 * lost / acknowledged}
     assert 0 < worker.pause_s < 5
 
 
 def test_the_table_has_a_row_for_each_system() -> None:
     names = ("killed: failed", "killed: pause s", "cut off: failed", "cut off: pause s", "restarts: failed")
-    row: dict[str, object] = {"system": "one", "restarts: pause s": 0.5, "calls": 9, "writes lost": 0}
+    row: dict[str, object] = {"system": "one", "restarts: pause s": 0.5, "acknowledged": 9, "writes lost": 0}
     assert "| one " in tables([row | dict.fromkeys(names, 1)])
