@@ -72,7 +72,7 @@ def measure(disk: str, *, records: int, turns: int, seconds: float) -> dict[str,
     """
     found: dict[str, list[dict[str, float]]] = {ALONE: [], BESIDE: []}
     rates: list[float] = []
-    cluster = Cluster(1, replicas=1, durability="interval", options=("--cache", str(CACHE_MIB)))
+    cluster = Cluster(1, replicas=1, durability="interval", options=("--memory", "32", "--cache", str(CACHE_MIB)))
     cluster.command = DISKS[disk] or cluster.command
     with cluster:
         target = native(cluster.addresses)

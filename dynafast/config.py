@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple, cast
 
 from dynafast.address import Address, parse_address
 from dynafast.errors import ConfigError
-from dynafast.limits import REPLICAS_MAX_COUNT, WEIGHT_MAX
+from dynafast.limits import MEMORY_DEFAULT_MIB, MEMORY_MIN_MIB, REPLICAS_MAX_COUNT, WEIGHT_MAX
 from dynafast.protocol import LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
 
 DEFAULT_PORT = 7411
@@ -55,6 +55,10 @@ def _partitions(setting: str, value: object) -> int:
 
 def _cache(setting: str, value: object) -> int:
     return _integer(setting, value, 0, CACHE_MAX_MIB)
+
+
+def _memory(setting: str, value: object) -> int:
+    return _integer(setting, value, MEMORY_MIN_MIB, 2 * CACHE_MAX_MIB)
 
 
 def _replicas(setting: str, value: object) -> int:
@@ -164,7 +168,15 @@ OPTIONS = {
         "|".join(DURABILITIES),
         "group: a write counts once it is synced to disk; interval: at once, synced every second.",
     ),
-    "cache": Option(_cache, "MIB", "Memory for the records that are read most, in MiB."),
+    "memory": Option(
+        _memory,
+        "MIB",
+        "Memory budget of each node for record cache, block cache and memtables, in MiB.",
+        f"{MEMORY_DEFAULT_MIB}, or less under a cgroup limit",
+    ),
+    "cache": Option(
+        _cache, "MIB", "Size of the record cache, in MiB; without --memory, the budget adapts.", "half of --memory"
+    ),
     "sockets": Option(
         _one_of(SOCKETS),
         "|".join(SOCKETS),
@@ -287,7 +299,8 @@ class NodeConfig:
     host: str | None = None  # nodes with the same host count as one replica
     advertise: Address | None = None  # the address that others connect to; port 0: the port of ``listen``
     durability: Literal["group", "interval"] = "group"
-    cache: int = 64  # MiB of hot records kept in memory; low: more reads from the store; high: more memory
+    memory: int | None = None  # MiB for caches and memtables; None: see `dynafast.storage.budget`
+    cache: int | None = None  # MiB of that for the record cache
     sockets: Literal["auto", "reactor", "streams"] = "auto"  # auto: the reactor on Linux, else streams
     keys: Path | None = None  # the folder that ``dynafast keys node`` has made; None: no encryption, no access control
     trusted_network: bool = False  # whether callers without keys have all rights, from other machines too
@@ -299,6 +312,11 @@ class NodeConfig:
         if self.advertise is None and self.listen.host in _WILDCARDS:
             raise ConfigError(
                 f"advertise must be given when listen is {str(self.listen)!r}: others cannot connect to that"
+            )
+        if self.memory is not None and self.cache is not None and self.cache > self.memory - MEMORY_MIN_MIB // 2:
+            raise ConfigError(
+                f"cache must leave {MEMORY_MIN_MIB // 2} MiB of memory ({self.memory}) to RocksDB, got {self.cache}: "
+                "raise memory, or leave it out"
             )
         if self.workers is not None and self.replace is not None:
             raise ConfigError(f"replace is for one node, so it cannot be given with workers, got {self.replace!r}")
@@ -347,6 +365,7 @@ class Settings:
         seeds: tuple[Address, ...] = (),
         listen_port: int = 0,
         resp_port: int = 0,
+        count: int | None = None,
     ) -> "Settings":
         """Return the settings of one worker of ``serve --workers``, with a folder, ports and a name of its own.
 
@@ -357,6 +376,7 @@ class Settings:
             seeds: addresses of other workers through which this one may enter the cluster.
             listen_port: the port to use if ``listen`` has port 0; 0: any free port.
             resp_port: the same for ``resp``.
+            count: the number of workers, which share a memory limit; None: as given.
 
         Raises:
             ConfigError: a port would be above 65535, or the name would be too long.
@@ -369,6 +389,8 @@ class Settings:
             "name": f"{name}-{index}",
             "host": host,
         }
+        if count is not None:
+            changes["workers"] = count
         if node.resp is not None:
             changes["resp"] = _nth("resp", node.resp, index, resp_port)
         if node.advertise is not None:

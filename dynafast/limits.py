@@ -12,3 +12,5 @@ TIMEOUT_MAX_MS = 60_000
 TTL_MAX_MS = 100 * 365 * 24 * 3600 * 1000  # how long a value may last that ends at all
 WEIGHT_MAX = 10_000  # of a node, relative to the others
 WIRE_VERSION = 1
+MEMORY_DEFAULT_MIB = 512  # a node's memory budget
+MEMORY_MIN_MIB = 32  # half of this is the least that RocksDB gets

@@ -22,7 +22,7 @@ NATIVE_ROOMS = {
     "request": ["coordinator", "view"],
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
-NATIVE_STORAGE = ["wire/flusher"]
+NATIVE_STORAGE = ["lookup", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor"]
 NATIVE_SIM = ["sim/timeline", "sim/wires"]
 

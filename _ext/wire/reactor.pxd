@@ -36,7 +36,9 @@ cdef class Channel(Watched):
     cdef Py_ssize_t sent            # bytes of `rest` that the socket has taken since
     cdef int64_t read_ns            # when the last bytes arrived
     cdef int64_t sent_ns            # when the socket last took bytes
+    cdef int64_t delayed_ns         # until when the throttle keeps it from being read; 0: it does not
     cdef int receive(self) except -1
+    cdef int receive_throttled(self) except -1
     cdef bint feed_filtered(self, bytes data) except -1
     cdef int push(self) except -1
     cdef bint seal(self, Buffer out) except -1
@@ -62,6 +64,9 @@ cdef class Reactor:
     cdef object go_on               # called after a gap, see `dynafast.core.node`
     cdef int gap_ms
     cdef int64_t gap_ns             # when the present gap has begun; 0: there is none
+    cdef object throttle
+    cdef bint throttled             # whether it limits writes in this wake-up
+    cdef object delayed             # deque of the channels that it delays, the next one to be read first
     cdef list ended                 # channels closed in this wake-up, kept alive: its events may still point to them
     cdef bint latest_first          # whether this wake-up handles its last events first; changes each time
     cdef int64_t now_ns
@@ -69,5 +74,6 @@ cdef class Reactor:
     cdef int watch(self, Watched what, uint32_t events) except -1
     cdef int tell_time(self) except -1
     cdef int send_all(self) except -1
+    cdef int end_delays(self, int64_t now_ns) except -1
     cdef int end_gap(self) except -1
     cdef int flush_awaited(self) except -1

@@ -5,6 +5,7 @@ from typing_extensions import disjoint_base
 
 from dynafast._ext.wire.connection import Connection, Handler
 from dynafast.storage.flushing import Flusher
+from dynafast.storage.throttle import Throttle
 
 __all__ = ["Reactor"]
 
@@ -34,11 +35,12 @@ class Reactor:
         reserved: int,
         flusher: Flusher,
         flushed: Callable[[], None],
-        read: Callable[[], bool],
+        read: Callable[[], None],
         read_fd: int,
         arrived: Callable[[], None],
         go_on: Callable[[], None],
         gap_ms: int,
+        throttle: Throttle,
     ) -> None: ...
     @property
     def fd(self) -> int: ...

@@ -10,9 +10,12 @@ In each wake-up, each connection gets one recv and one send. So no connection ca
 peer are sent together. Requests for large values take milliseconds each. After a few of them, the reactor asks epoll
 anew for the events that are left, and every other time it begins with the last event. So a small request waits for only
 a few large ones. The reactor does not read from a connection that does not take its output: this is the back-pressure.
+While compaction is behind, it also delays the next read of a connection that has written (`dynafast.storage.throttle`).
 
 Owns the sockets given to `add`. May not: look into the bytes, or touch a file.
 """
+
+from collections import deque
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
@@ -165,7 +168,10 @@ cdef class Channel(Watched):
             self.push()
         if self.fd >= 0 and events & ~<uint32_t>EPOLLOUT:
             if self.armed & EPOLLIN:
-                self.receive()
+                if self.home.throttled:
+                    self.receive_throttled()
+                else:
+                    self.receive()
             elif events & (EPOLLERR | EPOLLHUP):
                 self.end()
         return 0
@@ -182,6 +188,18 @@ cdef class Channel(Watched):
                 return self.arm(self.armed & ~<uint32_t>EPOLLIN)
         elif size == 0 or errno not in (EAGAIN, EINTR):
             self.end()
+        return 0
+
+    cdef int receive_throttled(self) except -1:
+        """Receive, and stop reading for as long as the throttle charges for the writes that this causes."""
+        cdef Reactor home = self.home
+        home.throttle.charge(home.now_ns)   # what others have written
+        self.receive()
+        home.send_all()                     # commits the staged writes
+        self.delayed_ns = home.throttle.charge(home.now_ns)
+        if self.delayed_ns:
+            home.delayed.append(self)
+            self.arm(self.armed & ~<uint32_t>EPOLLIN)
         return 0
 
     cdef bint feed_filtered(self, bytes data) except -1:
@@ -256,7 +274,7 @@ cdef class Channel(Watched):
         if connection.closing:
             return self.arm(EPOLLOUT) if unsent else self.end()
         connection.left(unsent - connection.out.size)
-        return self.arm((EPOLLIN if connection.may_read() else 0) | (EPOLLOUT if unsent else 0))
+        return self.arm((EPOLLIN if connection.may_read() and not self.delayed_ns else 0) | (EPOLLOUT if unsent else 0))
 
     cdef int end(self) except -1:
         """Close the socket and tell the connection."""
@@ -281,11 +299,11 @@ cdef class Reactor:
         reserved: how many more the node takes, which may turn out to be from peers.
         flusher: a `dynafast.storage.flushing.Flusher`; the caller closes it.
         flushed: called when a flush has ended; must call the flusher's ``end``.
-        read: called while requests wait for records on the disk that no thread is reading yet; returns whether the core
-            has got any.
+        read: called while requests wait for records on the disk that no thread is reading yet.
         read_fd: a descriptor that is readable when threads have read records; the caller closes it.
         arrived: called when *read_fd* is readable; must make it unreadable again.
         go_on: called while long work waits, *gap_ms* after its last piece (see `dynafast.core.node`).
+        throttle: a `dynafast.storage.throttle.Throttle`.
 
     Attributes:
         patient: whether `turn` may take its time. Not so while another task waits for something from outside.
@@ -298,7 +316,7 @@ cdef class Reactor:
 
     def __init__(
         self, Handler handler not None, *, Py_ssize_t most, Py_ssize_t reserved, flusher not None, flushed not None,
-        read not None, int read_fd, arrived not None, go_on not None, int gap_ms,
+        read not None, int read_fd, arrived not None, go_on not None, int gap_ms, throttle not None,
     ):
         cdef FlushEnd flush_end = FlushEnd()
         cdef ReadEnd read_end = ReadEnd()
@@ -309,6 +327,8 @@ cdef class Reactor:
         self.read = read
         self.go_on = go_on
         self.gap_ms = gap_ms
+        self.throttle = throttle
+        self.delayed = deque()
         self.patient = True
         self.channels = {}
         self.listeners = []
@@ -380,17 +400,20 @@ cdef class Reactor:
                 count = epoll_wait(self.epoll, events, EVENTS, wait_ms)
             if count < 0 and errno != EINTR:
                 raise _os_error("epoll_wait")
-            if count <= 0 and not (wait_ms and self.handler.awaits_gap()):
+            if count <= 0 and not (wait_ms and (self.delayed or self.handler.awaits_gap())):
                 if wait_ms:
                     return True
                 self.flush_awaited()        # all requests that have arrived so far share one flush
                 if self.patient:
-                    wait_ms = self.gap_ms if self.handler.awaits_gap() else patience_ms
+                    wait_ms = self.gap_ms if self.delayed or self.handler.awaits_gap() else patience_ms
                 if wait_ms == 0:
                     return True
                 continue
             wait_ms = 0
             self.tell_time()
+            self.throttled = self.throttle.rate
+            if self.delayed:
+                self.end_delays(self.now_ns)
             held = self.handler.held
             self.latest_first = not self.latest_first
             for i in range(count):
@@ -414,6 +437,8 @@ cdef class Reactor:
 
     def pump(self):
         """Send what the core has produced outside of `turn`, and begin a flush if something waits for one."""
+        if self.delayed:
+            self.end_delays(_time_ns(CLOCK_MONOTONIC))
         self.end_gap()
         self.send_all()
         self.flush_awaited()
@@ -489,12 +514,23 @@ cdef class Reactor:
                 continue
             now_ns = _time_ns(CLOCK_MONOTONIC)
             self.handler.sent(now_ns)
-            if not self.handler.wants_reads() or not self.read():
-                break
+            break
+        if self.handler.wants_reads():
+            self.read()
         if self.gap_ns == 0 and self.handler.awaits_gap():
             self.gap_ns = now_ns
         if self.flushing:
             self.flusher.accepted()         # if the flush has not really begun yet, it covers the new writes too
+        return 0
+
+    cdef int end_delays(self, int64_t now_ns) except -1:
+        """Read the connections again whose delay is over."""
+        cdef Channel channel
+        while self.delayed and (<Channel>self.delayed[0]).delayed_ns <= now_ns:
+            channel = self.delayed.popleft()
+            channel.delayed_ns = 0
+            if channel.fd >= 0:
+                channel.connection.touch()  # `push` watches for input again
         return 0
 
     cdef int end_gap(self) except -1:

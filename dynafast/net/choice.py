@@ -10,11 +10,14 @@ from dynafast.net.sockets import Sockets
 from dynafast.net.transport import StreamSockets
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.reading import Reader
+from dynafast.storage.throttle import Throttle
 
 Kind = Literal["auto", "reactor", "streams"]
 
 
-def make_sockets(kind: Kind, node: Node, turn: Callable[[], None], flusher: Flusher, reader: Reader) -> Sockets:
+def make_sockets(
+    kind: Kind, node: Node, turn: Callable[[], None], flusher: Flusher, reader: Reader, throttle: Throttle
+) -> Sockets:
     """Return the sockets of *node*.
 
     Args:
@@ -23,6 +26,7 @@ def make_sockets(kind: Kind, node: Node, turn: Callable[[], None], flusher: Flus
         turn: tells the core the time; called each time before the core gets anything. (The reactor does that itself.)
         flusher: syncs the store; it is closed with the sockets.
         reader: reads the store's records from the disk; it is closed with the sockets.
+        throttle: tells how long a connection is not read after it has written.
 
     Raises:
         ConfigError: this system does not have that implementation.
@@ -30,7 +34,7 @@ def make_sockets(kind: Kind, node: Node, turn: Callable[[], None], flusher: Flus
     if kind != "streams" and sys.platform == "linux":
         from dynafast.net.reactor import ReactorSockets  # here: it can be imported on Linux only
 
-        return ReactorSockets(node, flusher, reader)
+        return ReactorSockets(node, flusher, reader, throttle)
     if kind == "reactor":
         raise ConfigError(f"sockets must be auto or streams on {sys.platform}, which has no epoll, got 'reactor'")
-    return StreamSockets(node, turn, flusher, reader)
+    return StreamSockets(node, turn, flusher, reader, throttle)

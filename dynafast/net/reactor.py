@@ -16,6 +16,7 @@ from dynafast.shell.stalling import CHECK_NS, STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.reading import Reader
+from dynafast.storage.throttle import Throttle
 
 # With 2 and 1 ms, rounds through trio took a quarter of the processor time of a node with 300 requests a second.
 LIMIT_NS = 10_000_000  # one turn of the reactor; other tasks wait at most that long
@@ -25,7 +26,7 @@ PATIENCE_MS = 5  # the reactor itself waits so long for more events, which is ch
 class ReactorSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
-    def __init__(self, node: Node, flusher: Flusher, reader: Reader) -> None:
+    def __init__(self, node: Node, flusher: Flusher, reader: Reader, throttle: Throttle) -> None:
         self._node = node
         self._flusher = flusher
         self._reader = reader
@@ -41,6 +42,7 @@ class ReactorSockets:
             arrived=partial(end_reads, node, reader),
             go_on=node.go_on,
             gap_ms=GAP_MS,
+            throttle=throttle,
         )
 
     def listen(self, listener: socket.socket, make: Make) -> None:

@@ -37,6 +37,7 @@ from dynafast.net.start import Start, begin
 from dynafast.security.keys import NodeKeys
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
+from dynafast.storage.budget import MIB, cgroup_limit, plan
 from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.reading import Reader
 from dynafast.storage.rocks import RocksStore
@@ -78,7 +79,9 @@ def run(settings: Settings) -> bool:
     configure_logging()
     ignore_early(settings.node.keys)
     raise_limit()
-    store = RocksStore(settings.node.data)
+    workers = settings.node.workers if isinstance(settings.node.workers, int) else 1
+    budget = plan(settings.node.memory, settings.node.cache, limit=cgroup_limit(), workers=workers)
+    store = RocksStore(settings.node.data, budget)
     clean = False
     try:
         with contextlib.ExitStack() as sockets:
@@ -171,7 +174,7 @@ class _Server:
         self._node = self._make_node(start, address)
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
         kind, flusher, reader = self._settings.node.sockets, self._store.flusher(), Reader(self._store.get_many)
-        self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader)
+        self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
         try:
             await self._serve(start, address)
         finally:
@@ -293,12 +296,15 @@ class _Server:
         told: dict[str, object] = {name: {"value": item.value, "source": item.source} for name, item in shown.items()}
         if self._resp is not None:
             told["resp"] = {"value": self._resp, "source": shown["resp"].source}
+        budget = self._store.budget
+        for name, size in (("memory", budget.total), ("cache", budget.record_cache)):
+            told[name] = {"value": size // MIB, "source": shown[name].source}
         node = Node(
             identity=start.identity,
             own=start.own,
             store=self._store,
             group=self._settings.node.durability == "group",
-            cache_bytes=self._settings.node.cache * 1024 * 1024,
+            cache_bytes=budget.record_cache,
             rest_ms=TIMEOUT_MAX_MS,
             seeds=[str(seed) for seed in self._settings.node.join],
             random64=partial(next, _random_numbers()),
@@ -318,6 +324,7 @@ class _Server:
         stopped = False
         while not stopped:
             self._turn()
+            self._store.tick()
             stopped = self._duties.tick(time.monotonic_ns())
             # Sleep after the last tick too: a signal that came but is not read yet would end the process.
             await trio.sleep(TICK_S)

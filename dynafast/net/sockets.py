@@ -5,7 +5,6 @@ connection has a trio task (`dynafast.net.transport`). May not: look into the by
 """
 
 import socket
-import time
 from typing import Protocol
 
 import structlog
@@ -14,7 +13,7 @@ import trio
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.node import Node
 from dynafast.storage.descriptors import for_connections
-from dynafast.storage.reading import TURN_S, Reader
+from dynafast.storage.reading import Reader
 
 TELL_S = 10.0  # between two lines of the log about refused connections
 
@@ -84,19 +83,10 @@ class ConnectionLimit:
             self._refused, self._told_s = 0, now
 
 
-def begin_reads(node: Node, reader: Reader) -> bool:
-    """Give the core records that it wants from the disk, or let idle threads of the reader read them.
-
-    Return whether the core has got any. Call `end_reads` when the reader's descriptor is readable.
-    """
-    until, any_found = time.monotonic() + TURN_S, False
+def begin_reads(node: Node, reader: Reader) -> None:
+    """Let idle threads read the records that the core wants. Call `end_reads` once `reader.done` is readable."""
     while reader.free and node.reads_wanted:
-        keys = node.take_reads()
-        found = reader.begin(keys, until)
-        if found:
-            node.read(keys[: len(found)], found)
-            any_found = True
-    return any_found
+        reader.begin(node.take_reads())
 
 
 def end_reads(node: Node, reader: Reader) -> None:

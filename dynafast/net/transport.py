@@ -7,6 +7,7 @@ take its output, nothing more is read from it: that is the back-pressure. May no
 import errno
 import math
 import socket
+import time
 from collections.abc import Callable
 
 import trio
@@ -18,6 +19,7 @@ from dynafast.shell.stalling import STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.reading import Reader
+from dynafast.storage.throttle import Throttle
 
 ACCEPT_PAUSE_S = 0.05
 READ_SIZE = 256 * 1024
@@ -27,11 +29,14 @@ STALLED_S = STALLED_NS / 1e9
 class StreamSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
-    def __init__(self, node: Node, turn: Callable[[], None], flusher: Flusher, reader: Reader) -> None:
+    def __init__(
+        self, node: Node, turn: Callable[[], None], flusher: Flusher, reader: Reader, throttle: Throttle
+    ) -> None:
         self._node = node
         self._turn = turn
         self._flusher = flusher
         self._reader = reader
+        self._throttle = throttle
         self._limit = ConnectionLimit()
         self._transports: dict[Connection, Transport] = {}
         self._listeners: list[tuple[socket.socket, Make]] = []
@@ -47,19 +52,17 @@ class StreamSockets:
         """See `Sockets`."""
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        transport = Transport(sock, connection, self._turn, self.pump)
+        transport = Transport(sock, connection, self._turn, self.pump, self._throttle)
         self._transports[connection] = transport
         self._nursery.start_soon(self._serve, connection, transport)
 
     def pump(self) -> None:
         """See `Sockets`."""
-        more = True
-        while more:
-            for connection in self._node.take_dirty():
-                transport = self._transports.get(connection)
-                if transport is not None:
-                    transport.push()
-            more = begin_reads(self._node, self._reader)
+        for connection in self._node.take_dirty():
+            transport = self._transports.get(connection)
+            if transport is not None:
+                transport.push()
+        begin_reads(self._node, self._reader)
         if self._node.flush_wanted:
             self.flush()
         if self._node.has_work:
@@ -151,15 +154,22 @@ class Transport:
         connection: the core's connection.
         turn: tells the core the time; called each time before the core gets anything.
         pump: sends what the core has produced for any connection; called each time after the core got something.
+        throttle: tells how long the connection is not read after it has written.
     """
 
     def __init__(
-        self, sock: socket.socket, connection: Connection, turn: Callable[[], None], pump: Callable[[], None]
+        self,
+        sock: socket.socket,
+        connection: Connection,
+        turn: Callable[[], None],
+        pump: Callable[[], None],
+        throttle: Throttle,
     ) -> None:
         self._sock = sock
         self._connection = connection
         self._turn = turn
         self._pump = pump
+        self._throttle = throttle
         self._nursery: trio.Nursery | None = None
         self._rest = memoryview(b"")
         self._sending = False
@@ -243,6 +253,16 @@ class Transport:
         if (stalled or self._connection.closing) and self._nursery is not None:
             self._nursery.cancel_scope.cancel()
 
+    async def _feed(self, data: bytes) -> None:
+        """Hand *data* to the core, and wait if it has caused writes while writers are throttled."""
+        now_ns = time.monotonic_ns()
+        self._throttle.charge(now_ns)  # what others have written
+        if data:
+            self._connection.feed(data)
+        self._pump()
+        if until_ns := self._throttle.charge(now_ns):
+            await trio.sleep((until_ns - now_ns) / 1e9)
+
     async def _read(self) -> None:
         while not self._connection.closing:
             patience_s = STALLED_S if self._connection.unfinished else math.inf
@@ -269,9 +289,7 @@ class Transport:
                     self.push()  # says why, if the other side understands it
                     return
                 self.push()  # the handshake may have something to say
-            if data:
-                self._connection.feed(data)
-            self._pump()
+            await self._feed(data)
             while not self._connection.may_read():
                 self._taken = trio.Event()
                 await self._taken.wait()

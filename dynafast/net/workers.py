@@ -266,6 +266,7 @@ class Supervisor:
             seeds=seeds,
             listen_port=member.listen,
             resp_port=member.resp,
+            count=len(self._workers),
         )
         worker.why, worker.ready_since = {}, None
         try:

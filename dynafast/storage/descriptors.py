@@ -6,7 +6,7 @@ The store comes first: it refuses all writes once it cannot open a file.
 import resource
 
 LIMIT_MAX = 1 << 20  # the limit to use if the system sets none, or a higher one
-STORE_MAX = 512
+STORE_MAX = 4096  # SST files of 64 MiB each
 PEERS_MAX = 32  # connections that other nodes may open above the limit
 _OTHERS = 64 + PEERS_MAX  # for logs, listeners, pipes of threads, and connections to other nodes
 

@@ -1,9 +1,9 @@
 """The interface of a store. RocksDB and memory implement it, and pass the same tests.
 
-The core calls a store from one thread. On the request path these calls never wait for a disk: `put` and `write` hand a
-change to the store's log without syncing it, and `glance` reads only what is in memory. Two methods are called from
-other threads: `sync`, which makes everything durable that was accepted so far, and `get_many`, which reads from the
-disk. A store does not know what a record means.
+The core calls a store from one thread. On the request path these calls do not wait for a slow disk: `put` and `write`
+hand a change to the store's log without syncing it, and `glance` reads the disk only while that is fast. Two methods
+are called from other threads: `sync`, which makes everything durable that was accepted so far, and `get_many`, which
+reads from the disk. A store does not know what a record means.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -111,7 +111,7 @@ class Store(Protocol):
         """
 
     def glance(self, key: bytes) -> bytes | Place | None:
-        """Do as `get`, but without reading the disk. Return `ON_DISK` if only the disk has the object, or can tell."""
+        """Do as `get`, but return `ON_DISK` if that would take a read from a slow disk."""
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
         """Return what `get` would return or raise for each of at most `READ_MAX` keys. Staged writes are not seen.
@@ -166,6 +166,13 @@ class Store(Protocol):
     @property
     def pauses(self) -> bool:
         """Whether the store would refuse every write now with StoreBusyError, as far as it can tell. This is cheap."""
+
+    @property
+    def throttled(self) -> bool:
+        """Whether writers are being slowed down because compaction is behind. Bulk writes should wait then."""
+
+    def stats(self) -> dict[str, int]:
+        """Return the store's metrics for ``status``. Raises StoreError."""
 
     def usage(self) -> tuple[int, int]:
         """Return an estimate of the number of objects, and the bytes that the store takes. This is cheap.

@@ -19,6 +19,7 @@ class MemoryStore:
     """A `Store` made of dicts, each with a sorted list of its keys."""
 
     full = False  # a store in memory is never full
+    throttled = False
 
     def __init__(self) -> None:
         self._stored: dict[Family, dict[bytes, bytes]] = {family: {} for family in Family}
@@ -133,6 +134,10 @@ class MemoryStore:
     def pauses(self) -> bool:
         """See `Store`."""
         return False
+
+    def stats(self) -> dict[str, int]:
+        """See `Store`. This store has no caches and no compaction to report on."""
+        return {}
 
     def usage(self) -> tuple[int, int]:
         """See `Store`. The numbers of this store are exact."""

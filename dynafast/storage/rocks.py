@@ -9,10 +9,8 @@ always. So if a store has refused all writes for `REOPEN_S`, this module closes 
 there are enough room on the disk and free file descriptors. Accepted writes are in the logs, and so are not lost.
 """
 
-import os
 import re
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -20,31 +18,26 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from rocksdict import DbClosedError, Rdict, WriteBatch
+from rocksdict import Rdict, WriteBatch
 
 from dynafast._ext.checksum import SEAL_SIZE, put_sealed, seal, take_sealed, try_unseal, unseal
-from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError, StoreFormatError
+from dynafast._ext.lookup import Lookup
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
+from dynafast.storage.budget import Budget
+from dynafast.storage.directory import can_open, opening_error, prepare
+from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
-from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Batch, Family, Place, Until
-from dynafast.storage.logs import check_log
-from dynafast.storage.opening import FORMAT, begin, finish
-from dynafast.storage.tuning import database_options, family_options, write_options
+from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Batch, Family, Until
+from dynafast.storage.opening import begin, finish
+from dynafast.storage.throttle import Backlog, Throttle
+from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
 
 if sys.platform == "linux":
     from dynafast._ext.wire.flusher import LogFlusher
 
-_FAMILIES = {"default"} | {family.value for family in Family}  # RocksDB requires "default", which stays empty
-_LOG_FILE = re.compile(r"MANIFEST-\d+|\d+\.log")
-_DATA_FILE = re.compile(r"\d+\.(log|sst|blob)")
-_OWN_FILE = re.compile(
-    r"CURRENT|IDENTITY|LOCK|LOG|LOG\.old\.\d+|MANIFEST-\d+|OPTIONS-\d+(\.dbtmp)?|\d+\.(log|sst|blob|dbtmp)"
-    r"|rocksdict-config\.json|lost\+found"  # the root folder of a disk has a "lost+found"
-)
-_LOCKED = re.compile(r"lock hold by current process|While lock file")
-_IN_USE = "{} is open in another process: stop that one, or choose another folder"
 _NO_SPACE = re.compile(r"No space left on device|Disk quota exceeded")
-_PAUSES = ("rocksdb.is-write-stopped", "rocksdb.actual-delayed-write-rate")
-_SIZES = ("rocksdb.total-sst-files-size", "rocksdb.total-blob-file-size", "rocksdb.cur-size-all-mem-tables")
+_PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
+_SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
 _TIDIED = (Family.OBJECTS, Family.HINTS)  # the families with users' data
 _NOTHING = Batch()  # an empty batch, to write only what is staged
 
@@ -52,12 +45,14 @@ REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether
 REWRITE_RATE = 2 * 1024 * 1024  # bytes a second that `RocksStore.tidy` rewrites on average
 BLOB_CUTOFF = "blob_garbage_collection_age_cutoff"  # the share of blob files, the oldest, that a compaction rewrites
 TIDY_SHARE = 16  # of the 256 first bytes of all keys: what `RocksStore.tidy` compacts at once
-_OPENING_BYTES = 16 * 1024 * 1024  # free on the disk, before the database is opened again
-_OPENING_FILES = 32  # free file descriptors, the same
 
 
 class RocksStore:
     """A `Store` in the folder *path*, which is made if it does not exist.
+
+    Attributes:
+        budget: the memory that the store may use, and the share that it leaves to the record cache.
+        throttle: slows writers down while compaction is behind. The owner must call `tick` for that.
 
     Raises:
         StoreFormatError: the folder has other data, or that of another version, or another process uses it.
@@ -65,7 +60,8 @@ class RocksStore:
         StoreError: the folder cannot be read or written.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, budget: Budget | None = None) -> None:
+        self.budget = budget or Budget()
         self._is_open = False
         self._deletions = self._tidied = 0  # changes that deleted objects or hints, now and at the last `tidy`
         self._tidying = threading.Lock()
@@ -79,6 +75,11 @@ class RocksStore:
         self.staged: dict[bytes, bytes] = {}
         self.sequence = 0
         self._full_at: int | None = None  # `sequence` when a write was last refused because the disk was full
+        self._lookup = Lookup(self.staged, ON_DISK, store_error)
+        self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
+        self.throttle = Throttle(lambda: self._accepted_bytes)
+        self._stalls = 0  # writes that RocksDB refused because of its backlog
+        self._ticked = -1  # `sequence` at the last `tick`
         self._open()
         self._is_open = True
         try:
@@ -95,19 +96,22 @@ class RocksStore:
         self.sequence = 0
 
     def _open(self) -> None:
-        _prepare_folder(self._path)
+        prepare(self._path)
         try:
-            self._database = Rdict(str(self._path), database_options(), family_options())
+            self._database = Rdict(str(self._path), database_options(self.budget), family_options(self.budget))
         except Exception as error:
-            raise _opening_error(self._path, error) from error
+            raise opening_error(self._path, error) from error
         self._database.set_write_options(write_options())  # the column families inherit them
         self._families = {family: self._database.get_column_family(family.value) for family in Family}
         self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
         self._objects = self._families[Family.OBJECTS]
+        self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
+        self._partitioned = False  # whether new SST files get partitioned indexes and filters
 
     def _refused(self, error: Exception) -> StoreError:
         """Return the error to raise for a failed write. Open the database again if all writes fail for `REOPEN_S`."""
         refused = self._refusal(error)
+        self._stalls += isinstance(refused, StoreBusyError)
         if type(refused) is not StoreError:  # the database is damaged, or busy for a while
             return refused
         now = time.monotonic()
@@ -116,7 +120,7 @@ class RocksStore:
             self._refusing = self.sequence, now
         elif now - since >= REOPEN_S:
             self._refusing = self.sequence, now
-            if _can_open(self._path):
+            if can_open(self._path):
                 with suppress(StoreError):  # if this fails, a later write tries again
                     self._reopen()
         return refused
@@ -131,7 +135,7 @@ class RocksStore:
             try:
                 part.close()
             except RuntimeError as error:
-                raise _store_error(error) from error
+                raise store_error(error) from error
             except Exception:  # noqa: BLE001, S110 - RocksDB only repeats why it refuses writes
                 pass
             self._handles.clear()
@@ -154,35 +158,15 @@ class RocksStore:
         try:
             stored = self._objects.get(key)
         except Exception as error:
-            raise _store_error(error) from error
+            raise store_error(error) from error
         return None if stored is None else unseal(key, stored)
-
-    def glance(self, key: bytes) -> bytes | Place | None:
-        """See `Store`.
-
-        RocksDB calls this "key may exist". It looks only into its write buffers, its filters and the blocks in its
-        cache, and returns the object if it is there. It never finds values that are in blob files.
-        """
-        if key in self.staged:
-            return unseal(key, self.staged[key])
-        try:
-            # Ask without `fetch` first: with it, rocksdict 0.3.29 leaks 32 bytes for each key that does not exist.
-            if not self._objects.key_may_exist(key):
-                return None
-            # With `fetch` the result is a pair.
-            perhaps, stored = self._objects.key_may_exist(key, fetch=True)  # type: ignore[misc]
-        except Exception as error:
-            raise _store_error(error) from error
-        if stored:  # no object is empty: RocksDB returns an empty value if the index of a table is not in its cache
-            return unseal(key, stored)
-        return ON_DISK if perhaps else None
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
         """See `Store`. rocksdict releases the interpreter's lock for a list of keys, but not for a single key."""
         try:
             found: Any = self._objects.get(list(keys))
         except Exception as error:  # noqa: BLE001 - one of the keys failed: read each by itself to see which
-            return [_store_error(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
+            return [store_error(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
         return [None if stored is None else try_unseal(key, stored) for key, stored in zip(keys, found, strict=True)]
 
     def commit(self) -> None:
@@ -217,7 +201,7 @@ class RocksStore:
         try:
             stored = self._families[family].get(key)
         except Exception as error:
-            raise _store_error(error) from error
+            raise store_error(error) from error
         return None if stored is None else unseal(key, stored)
 
     def write(self, batch: Batch) -> int:
@@ -258,7 +242,7 @@ class RocksStore:
 
     def _refusal(self, error: Exception) -> StoreError:
         """Return the error for a refused write, and record whether the disk is full."""
-        mapped = _store_error(error)
+        mapped = store_error(error)
         no_space = _NO_SPACE.search(str(error))
         if no_space is None:
             return mapped
@@ -281,7 +265,7 @@ class RocksStore:
             finally:
                 del iterator  # else the traceback of an error would keep it alive, and so keep the folder locked
         except Exception as error:
-            raise _store_error(error) from error
+            raise store_error(error) from error
         return result
 
     def sync(self) -> int:
@@ -312,7 +296,7 @@ class RocksStore:
         try:
             sequence = sync()
         except Exception as error:
-            self._lost = _store_error(error)
+            self._lost = store_error(error)
             raise self._lost from error
         self._synced_bytes = accepted_bytes
         return sequence
@@ -343,7 +327,7 @@ class RocksStore:
                     return
             self._tidied = deletions
         except Exception as error:
-            raise _store_error(error) from error
+            raise store_error(error) from error
         finally:
             self._tidying.release()
 
@@ -360,19 +344,64 @@ class RocksStore:
     @property
     def pauses(self) -> bool:
         """See `Store`."""
+        return any(self._number(name) for name in _PAUSES)
+
+    @property
+    def throttled(self) -> bool:
+        """See `Store`."""
+        return self.throttle.rate > 0
+
+    def tick(self) -> None:
+        """Adapt the throttle to the backlog, and the index format to the store's size. Call this every 20 ms or so."""
+        if self._ticked == self.sequence and not self.throttled:
+            return
+        self._ticked = self.sequence
+        with suppress(StoreError):  # the database could not be reopened, which each write reports
+            backlog = self._backlog()
+            self.throttle.adjust(backlog.pressure)
+            if not self._partitioned and not indexes_fit(self.budget, self._number("estimate-num-keys"), backlog.size):
+                self._partitioned = True
+                try:
+                    self._objects.set_options(PARTITIONED_INDEXES)
+                except Exception as error:
+                    raise store_error(error) from error
+
+    def _number(self, name: str, family: Family = Family.OBJECTS) -> int:
+        """Return one of RocksDB's numeric properties."""
         try:
-            return any(self._objects.property_int_value(name) for name in _PAUSES)
+            return self._families[family].property_int_value(f"rocksdb.{name}") or 0
         except Exception as error:
-            raise _store_error(error) from error
+            raise store_error(error) from error
+
+    def _backlog(self) -> Backlog:
+        return Backlog(
+            level0_files=self._number("num-files-at-level0"),
+            debt=self._number("estimate-pending-compaction-bytes"),
+            size=self._number("live-sst-files-size"),
+            memtables=self._number("cur-size-all-mem-tables") / self.budget.memtable,
+        )
+
+    def stats(self) -> dict[str, int]:
+        """See `Store`."""
+        backlog = self._backlog()
+        return {
+            "memory_budget": self.budget.total,
+            "block_cache_bytes": self._number("block-cache-usage"),
+            "memtable_bytes": sum(self._number("size-all-mem-tables", family) for family in Family),
+            "lookups": self._lookup.lookups,
+            "disk_lookups": self._lookup.waited + self._lookup.deferred,
+            "level0_files": backlog.level0_files,
+            "compaction_debt": backlog.debt,
+            "write_limit": self.throttle.rate,
+            "throttled_ms": self.throttle.delayed_ns // 1_000_000,
+            "write_stalls": self._stalls,
+        }
 
     def usage(self) -> tuple[int, int]:
         """See `Store`. All writes of a key are counted until a flush or a compaction has merged them."""
-        try:
-            keys = self._objects.property_int_value("rocksdb.estimate-num-keys") or 0
-            size = sum(family.property_int_value(name) or 0 for family in self._families.values() for name in _SIZES)
-        except Exception as error:
-            raise _store_error(error) from error
-        return keys, size
+        return self._number("estimate-num-keys"), sum(
+            self._number(name, family) for family in Family for name in _SIZES
+        )
 
     def close(self, *, clean: bool = True) -> None:
         """See `Store`. Closing the store twice is no error."""
@@ -394,7 +423,7 @@ class RocksStore:
                     if self._logs is not None:
                         closing.callback(self._logs.close)
             except Exception as error:
-                raise _store_error(error) from error
+                raise store_error(error) from error
 
     def _check_open(self) -> None:
         if not self._is_open:
@@ -427,108 +456,3 @@ class _StoreFlusher:
     def close(self) -> None:
         """See `Flusher`."""
         self._logs.stop()
-
-
-def _store_error(error: Exception) -> StoreError:
-    """Return the `StoreError` for an error of rocksdict. Raise *error* itself if it is none of those: it is a bug.
-
-    rocksdict raises plain `Exception` objects with RocksDB's text, so the text decides.
-    """
-    if isinstance(error, StoreError):
-        return error
-    if isinstance(error, DbClosedError):
-        return StoreError("the store is closed")
-    if type(error) is RuntimeError and "borrowed" in str(error):
-        return StoreError("the store is in use by another thread, and cannot be closed")
-    if type(error) is not Exception:
-        raise error
-    text = str(error)
-    if text.startswith("Result incomplete"):
-        return StoreBusyError(f"the store asks for a pause: {text}")
-    if text.startswith("Corruption"):
-        return CorruptRecordError(text)
-    return StoreError(text)
-
-
-def _can_open(path: Path) -> bool:
-    """Return whether a database could be opened now: there is room on the disk, and file descriptors are free."""
-    with ExitStack() as held:
-        try:
-            file = held.enter_context(tempfile.TemporaryFile(dir=path))
-            for _ in range(_OPENING_FILES):
-                held.callback(os.close, os.dup(file.fileno()))
-            for _ in range(_OPENING_BYTES // SCAN_SIZE):
-                file.write(bytes(SCAN_SIZE))
-            file.flush()
-        except OSError:
-            return False
-    return True
-
-
-def _opening_error(path: Path, error: Exception) -> StoreError:
-    mapped = _store_error(error)
-    if _LOCKED.search(str(error)):
-        return StoreFormatError(_IN_USE.format(path))
-    if isinstance(mapped, CorruptRecordError):
-        return CorruptRecordError(
-            f"{path} is damaged and may lack acknowledged writes, so it is not opened ({error}): "
-            "move it away and let the node join again with an empty folder"
-        )
-    return type(mapped)(f"cannot open {path}: {error}")
-
-
-def _prepare_folder(path: Path) -> None:
-    """Make the folder if it does not exist. Refuse a folder with anything but a dynafast store, and do not change it.
-
-    A store that is not complete, because a crash interrupted its first opening, is accepted.
-    """
-    try:
-        try:
-            _make_folder(path)
-        except FileNotFoundError as error:  # no folder can be made there, as in /proc
-            raise StoreError(f"cannot make {path}: choose another folder") from error
-        sizes = {entry.name: entry.stat(follow_symlinks=False).st_size for entry in os.scandir(path)}
-    except (FileExistsError, NotADirectoryError) as error:
-        raise StoreFormatError(f"{path} is not a folder: choose another") from error
-    except FileNotFoundError as error:  # a file vanished after it was listed, so another process works here
-        raise StoreFormatError(_IN_USE.format(path)) from error
-    except OSError as error:
-        raise StoreError(f"cannot use {path}: {error.strerror}") from error
-    foreign = sorted(name for name in sizes if not _OWN_FILE.fullmatch(name))
-    has_data = any(size and _DATA_FILE.fullmatch(name) for name, size in sizes.items())
-    if "CURRENT" not in sizes:
-        if foreign:
-            raise StoreFormatError(f"{path} holds {foreign[0]}, so it is no store: choose an empty or new folder")
-        if has_data:  # RocksDB would take this for a new database, and delete the files
-            raise StoreFormatError(f"{path} holds data but lacks its file CURRENT: put it back, or choose another")
-        return
-    try:
-        for name in sizes:
-            if _LOG_FILE.fullmatch(name):
-                check_log(path / name)
-        families = set(Rdict.list_cf(str(path)))
-    except FileNotFoundError as error:
-        raise StoreFormatError(_IN_USE.format(path)) from error
-    except OSError as error:
-        raise StoreError(f"cannot read {path}: {error.strerror}") from error
-    except Exception as error:
-        raise _opening_error(path, error) from error
-    if families != _FAMILIES and (has_data or not families < _FAMILIES):
-        raise StoreFormatError(
-            f"{path} has the column families {', '.join(sorted(families))}, format version {FORMAT} has "
-            f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is damaged; "
-            "choose another folder"
-        )
-
-
-def _make_folder(path: Path) -> None:
-    """Make the folder *path* and all missing folders above it, and sync their names to disk."""
-    if path.exists():
-        return
-    _make_folder(path.parent)
-    path.mkdir(exist_ok=True)
-    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -1,29 +1,29 @@
 """RocksDB's settings for a node: all that differ from RocksDB's defaults, with their reasons.
 
-The sizes suit several nodes on one small machine. With them RocksDB takes some 10 MB of memory in an idle node, and
-less than 100 MB in a busy one.
+Memory sizes come from the node's budget (`dynafast.storage.budget`).
 """
 
-from rocksdict import (
-    BlockBasedIndexType,
-    BlockBasedOptions,
-    Cache,
-    DBCompressionType,
-    DBRecoveryMode,
-    Env,
-    Options,
-    WriteOptions,
-)
+from rocksdict import BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, WriteOptions
 
+from dynafast.storage.budget import MEMTABLES, Budget
 from dynafast.storage.descriptors import for_store
 from dynafast.storage.interface import Family
 
 _MIB = 1024 * 1024
-_CACHE_SIZE = 8 * _MIB  # for blocks of all families; the system's page cache has the others, still compressed
+_BLOCK_SIZE = 4096  # RocksDB's default
 _BLOB_SIZE_MIN = 4096  # smaller values stay in the tables
 
+# Cuts the index and the filter of new SST files into small blocks. That adds 2 µs to a lookup. But whole ones that do
+# not fit into the block cache make each lookup load a megabyte: 217 µs instead of 19.
+PARTITIONED_INDEXES = {"block_based_table_factory": "{index_type=kTwoLevelIndexSearch;partition_filters=true}"}
 
-def database_options() -> Options:
+
+def indexes_fit(budget: Budget, keys: int, size: int) -> bool:
+    """Return whether the whole indexes and filters of *keys* in SST files of *size* bytes fit half the block cache."""
+    return keys * 3 // 2 + size // 100 < budget.block_cache // 2
+
+
+def database_options(budget: Budget) -> Options:
     """Return the options of the whole database, and of its default column family, which stays empty."""
     options = Options(raw_mode=True)
     options.create_if_missing(create_if_missing=True)
@@ -34,12 +34,10 @@ def database_options() -> Options:
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     # Column families that are seldom written keep old logs alive. Above this size of all logs, RocksDB flushes those
     # families. So there is less to replay, the database opens quickly, and expired values leave the disk soon.
-    options.set_max_total_wal_size(20 * _MIB)
-    # Compactions wait for the processor, not requests. Nodes on one machine often compact at the same time.
-    background = Env()
-    background.lower_thread_pool_cpu_priority()  # only compactions: flushes have threads of their own
-    options.set_env(background)
-    options.set_max_background_jobs(2)  # one flush and one compaction, for several nodes on two cores
+    options.set_max_total_wal_size(2 * budget.memtable)
+    # One flush and one compaction, and up to two more compactions when they fall behind. They run at normal priority:
+    # at a lower one they starve on a busy machine.
+    options.set_max_background_jobs(4)
     options.set_max_open_files(for_store())
     options.set_max_file_opening_threads(2)
     options.set_bytes_per_sync(1 * _MIB)  # write tables to the disk as they grow, so that no burst delays an fsync
@@ -52,41 +50,43 @@ def database_options() -> Options:
     return options
 
 
-def family_options() -> dict[str, Options]:
+def family_options(budget: Budget) -> dict[str, Options]:
     """Return the options of each column family. All families share one block cache."""
     table = BlockBasedOptions()
-    table.set_block_cache(Cache(_CACHE_SIZE))
+    # The shards of the LRU cache are too small for whole filters, which would evict each other.
+    table.set_block_cache(Cache.new_hyper_clock_cache(budget.block_cache, _BLOCK_SIZE))
     # Keep index and filter blocks in the cache too. Otherwise their memory would grow with the data, without a limit.
     table.set_cache_index_and_filter_blocks(True)
     table.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    # Cut them into small blocks. As whole blocks, those of some million records do not fit into the cache, and each
-    # read would load a megabyte of them: with 6 million records, a get took 217 µs instead of 19.
-    table.set_index_type(BlockBasedIndexType.two_level_index_search())
-    table.set_partition_filters(True)
     table.set_metadata_block_size(4096)
     table.set_pin_top_level_index_and_filter(True)
     # 10 bits per key give 1 % false positives. A put reads first, and for a new key the filter makes that read cheap.
     table.set_bloom_filter(10, block_based=False)
-    return {family.value: _one_family(family, table) for family in Family}
+    return {family.value: _one_family(family, table, budget) for family in Family}
 
 
-def _one_family(family: Family, table: BlockBasedOptions) -> Options:
+def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Options:
     options = Options(raw_mode=True)
     options.set_block_based_table_factory(table)
-    options.set_compression_type(DBCompressionType.lz4())
-    options.set_max_write_buffer_number(4)  # three may wait for the disk before writes are refused
+    # The last level holds nine tenths of a large store. Data above it is rewritten too soon to be worth compressing.
+    options.set_compression_type(DBCompressionType.none())
+    options.set_bottommost_compression_type(DBCompressionType.lz4())
+    # RocksDB's own stalls are the last resort, far beyond the backlog at which `dynafast.storage.throttle` acts.
+    options.set_max_write_buffer_number(MEMTABLES + 2)
+    options.set_level_zero_slowdown_writes_trigger(64)
+    options.set_level_zero_stop_writes_trigger(96)
+    options.set_soft_pending_compaction_bytes_limit(0)
+    options.set_hard_pending_compaction_bytes_limit(0)
     if family is not Family.OBJECTS:
-        options.set_write_buffer_size(4 * _MIB)
+        options.set_write_buffer_size(budget.small_memtable)
         return options
-    options.set_write_buffer_size(12 * _MIB)
+    options.set_write_buffer_size(budget.memtable)
     # Most keys that are looked for are not in the write buffer. A filter spares the search there, which is a tenth of
     # what the store takes for a put of a new key, or for a get from a table.
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(0.02)
-    # Values that have ended take room until the new tables are merged into the first level below them. So this happens
-    # after three tables, not four, and that level is half as large as usual, so that each merge rewrites less.
-    options.set_level_zero_file_num_compaction_trigger(3)
-    options.set_max_bytes_for_level_base(128 * _MIB)
+    # Keys are hashed, so each merge of level 0 rewrites all of the level below. Up to this size that is the only level.
+    options.set_max_bytes_for_level_base(16 * budget.memtable)
     # Values of some KB are written once, to files of their own, and compaction moves only keys and pointers. At 2000
     # puts of 20 KB a second, the p99.9 of a put was 4 ms instead of 24 ms (2 cores, 0.7 GB of objects).
     options.set_enable_blob_files(True)

@@ -22,9 +22,10 @@ from dynafast.net import sockets
 from dynafast.net.choice import Kind, make_sockets
 from dynafast.net.sockets import Sockets
 from dynafast.protocol import Op
-from dynafast.storage import reading
+from dynafast.storage import reading, throttle
 from dynafast.storage.flushing import ThreadFlusher
 from dynafast.storage.reading import Reader
+from dynafast.storage.throttle import Throttle
 from tests.core.harness import Cluster, framed
 from tests.core.stories import okey
 
@@ -50,7 +51,10 @@ class Server:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.listener.setblocking(False)
         self.reader = Reader(self._get_many)
-        self.sockets: Sockets = make_sockets(kind, self.node, self._turn, ThreadFlusher(self._sync), self.reader)
+        self.throttle = Throttle(lambda: self.store._accepted_bytes)
+        self.sockets: Sockets = make_sockets(
+            kind, self.node, self._turn, ThreadFlusher(self._sync), self.reader, self.throttle
+        )
         self.sockets.listen(self.listener, self.node.accept)
 
     def _turn(self) -> None:
@@ -360,6 +364,20 @@ async def test_reads_of_a_disk_that_hangs_hold_up_nothing_else(kind: Kind) -> No
             assert (await client.ask(Op.PING, 1000 + id))[1] == 1000 + id
         server.may_read.set()
         assert (await client.receive())[:2] == [Op.FOUND, 900]
+
+
+async def test_the_throttle_delays_writers_and_refuses_nothing(kind: Kind) -> None:
+    async with serving(kind) as server:
+        writer, reader = await filled(server), await server.client()
+        server.throttle.adjust(1.0)
+        begun = time.monotonic()
+        for id in range(10, 14):
+            assert (await writer.ask(*put(id, b"%d" % id, bytes(throttle.RATE_MIN // 10))))[:2] == [Op.WRITTEN, id]
+        assert time.monotonic() - begun > 0.3
+        delayed_ns = server.throttle.delayed_ns
+        for id in range(20, 40):
+            assert (await reader.ask(Op.GET, id, b"hot", {}))[:2] == [Op.FOUND, id]
+        assert server.throttle.delayed_ns == delayed_ns
 
 
 async def test_requests_are_answered_while_a_scan_goes_on(kind: Kind) -> None:

@@ -9,6 +9,7 @@ import trio.testing
 
 from dynafast.net.transport import STALLED_S, Transport
 from dynafast.protocol import Op
+from dynafast.storage.throttle import Throttle
 from tests.core.harness import Cluster, framed
 
 HELLO = framed(cbor2.dumps([0, 0, {"version": 1, "role": "client"}]))
@@ -34,7 +35,9 @@ class Talk:
         for end in (self.near, far):
             end.setblocking(False)
         self.connection = self.member.node.accept()
-        self.transport = Transport(far, self.connection, lambda: self.cluster.enter(self.member), self.pump)
+        self.transport = Transport(
+            far, self.connection, lambda: self.cluster.enter(self.member), self.pump, Throttle(lambda: 0)
+        )
 
     def pump(self) -> None:
         for connection in self.member.node.take_dirty():

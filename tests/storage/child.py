@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from dynafast.errors import StoreError
+from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
@@ -69,7 +70,7 @@ def main() -> None:
             command, *arguments = json.loads(line)
             try:
                 if command == "open":
-                    store = RocksStore(folder)
+                    store = RocksStore(folder, Budget(72 * MIB, 0))  # memtables of 12 MiB, which tests fill
                     flusher = store.flusher()
                     result: Any = [store.boot, store.was_clean]
                 elif command == "flood":

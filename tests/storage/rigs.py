@@ -6,6 +6,7 @@ from typing import Protocol
 
 from rocksdict import Rdict
 
+from dynafast.storage.budget import Budget
 from dynafast.storage.interface import Family, Store
 from dynafast.storage.memory import MemoryStore
 from dynafast.storage.rocks import RocksStore
@@ -44,7 +45,7 @@ class RocksRig:
         return RocksStore(self.path)
 
     def alter(self, family: Family, key: bytes, change: Callable[[bytes], bytes]) -> None:
-        database = Rdict(str(self.path), database_options(), family_options())
+        database = Rdict(str(self.path), database_options(Budget()), family_options(Budget()))
         raw = database.get_column_family(family.value)
         raw.put(key, change(raw.get(key)))
         raw.close()

@@ -1,111 +1,92 @@
 """Who reads a record that is in no cache: the event loop by itself, or a thread."""
 
-import threading
 import time
-from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import pytest
 
-from dynafast.errors import StoreError
-from dynafast.storage import reading
+from dynafast._ext.checksum import seal
+from dynafast._ext.lookup import Lookup
+from dynafast.storage.failures import store_error
+from dynafast.storage.interface import ON_DISK
 from dynafast.storage.reading import Reader
+from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
-
-KEYS = [b"%d" % number for number in range(20)]
+from tests.ext.leaks import assert_no_leak
 
 
 class Disk:
-    """Returns each key as its own value, and notes which thread has read it."""
+    """A column family that has nothing in memory, and stores each key as its own value."""
 
     def __init__(self) -> None:
-        self.reading_s = 0.0
-        self.waiting_s = 0.0
-        self.by_loop: list[bytes] = []
+        self.computing_s = self.waiting_s = 0.0
+        self.calls: list[str] = []
+        self.lookup = Lookup({}, ON_DISK, store_error)
+        self.lookup.get, self.lookup.key_may_exist = self.get, self.key_may_exist
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
-        if threading.current_thread() is threading.main_thread():
-            self.by_loop += keys
+    def get(self, key: bytes) -> bytes:
+        self.calls.append("get")
         if self.waiting_s:
             time.sleep(self.waiting_s)
-        end = time.monotonic() + self.reading_s
+        end = time.monotonic() + self.computing_s
         while time.monotonic() < end:
             pass
-        return list(keys)
+        return seal(key, key)
+
+    def key_may_exist(self, _key: bytes, *, fetch: bool = False) -> object:
+        self.calls.append("key_may_exist")
+        return (True, b"") if fetch else True  # as when the index of an SST file is not in the block cache
 
 
-@pytest.fixture
-def disk() -> Disk:
-    return Disk()
+def slow_down(lookup: Lookup, waiting_s: float) -> None:
+    """Let *lookup* meet a disk that takes *waiting_s* for a read, until it leaves reads to threads."""
+    disk = Disk()
+    disk.waiting_s = waiting_s
+    own = lookup.get, lookup.key_may_exist
+    lookup.get, lookup.key_may_exist = disk.get, disk.key_may_exist
+    assert any(lookup.glance(b"key") is ON_DISK for _ in range(200))
+    lookup.get, lookup.key_may_exist = own
 
 
-@pytest.fixture
-def reader(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
-    monkeypatch.setattr(reading, "COLD_S", 0.0)
-    reader = Reader(disk.get_many)
-    yield reader
+@pytest.mark.parametrize("computing_s", [0.0, 0.001])
+def test_a_miss_is_one_lookup_unless_it_waits(computing_s: float) -> None:
+    disk = Disk()
+    disk.computing_s = computing_s
+    assert [disk.lookup.glance(b"key") for _ in range(50)] == [b"key"] * 50
+    assert disk.calls == ["get"] * 50
+
+
+@pytest.mark.parametrize("waiting_s", [0.0001, 0.006])
+def test_a_slow_disk_is_left_to_threads_for_a_while(waiting_s: float) -> None:
+    disk = Disk()
+    slow_down(disk.lookup, waiting_s)
+    assert disk.lookup.waited > 0
+    assert disk.lookup.deferred == 1
+    wait_until(lambda: disk.lookup.glance(b"key") == b"key", "the loop reads again")
+
+
+@pytest.mark.parametrize("size", [100, 5000])
+def test_a_slow_disk_does_not_delay_what_rocksdb_has_in_memory(tmp_path: Path, size: int) -> None:
+    """A value in an SST file is found once its block was read; one in a blob file never is."""
+    store = RocksStore(tmp_path)
+    for i in range(100):
+        store.put(b"%08d" % i, b"v" * size)
+    store.close()
+    store = RocksStore(tmp_path)
+    store.put(b"fresh", b"value")
+    slow_down(store._lookup, 0.2)  # threads read for the next 39 s
+    assert store.glance(b"fresh") == b"value"
+    assert store.glance(b"%08d" % 50) is ON_DISK
+    assert store.get_many([b"%08d" % 50, b"missing"]) == [b"v" * size, None]
+    assert store.glance(b"%08d" % 50) == (b"v" * size if size < 4096 else ON_DISK)
+    assert_no_leak(lambda i: (store.glance(b"%d" % i), store.glance(b"fresh")), per_turn=2)
+    store.close()
+
+
+def test_threads_return_what_they_have_read() -> None:
+    reader = Reader(lambda keys: [key * 2 for key in keys])
+    reader.begin([b"a", b"b"])
+    found: list[object] = []
+    wait_until(lambda: bool(found.extend(reader.end()) or found), "the keys are read")
+    assert (found, reader.busy) == ([([b"a", b"b"], [b"aa", b"bb"])], 0)
     reader.close()
-
-
-def read(reader: Reader, keys: list[bytes], turn_s: float = 0.5) -> None:
-    """Read *keys*, and check that each was found once."""
-    found: list[bytes] = []
-
-    def all_found() -> bool:
-        for wanted, values in reader.end():
-            assert wanted == values
-            found.extend(wanted)
-        return len(found) == len(keys)
-
-    found += reader.begin(keys, time.monotonic() + turn_s)
-    wait_until(all_found, "all keys are read")
-    assert found == keys
-    assert reader.busy == 0
-
-
-def test_the_loop_reads_by_itself_what_is_in_memory(reader: Reader, disk: Disk) -> None:
-    read(reader, KEYS[:2])
-    assert disk.by_loop == KEYS[:2]
-
-
-def test_after_long_waits_for_the_disk_threads_read_for_some_time(
-    reader: Reader, disk: Disk, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(reading, "WAITING", 1 / 400)
-    monkeypatch.setattr(reading, "SPARE_S", 0.0)
-    disk.waiting_s = 0.005
-    read(reader, KEYS)
-    assert len(disk.by_loop) == 1
-    disk.waiting_s = 0.0
-    read(reader, KEYS)
-    assert len(disk.by_loop) == 1
-
-    def loop_reads() -> bool:
-        read(reader, KEYS[:1])
-        return len(disk.by_loop) > 1
-
-    wait_until(loop_reads, "the loop reads again")
-
-
-def test_a_disk_that_is_slow_now_and_then_does_not_make_threads_read(
-    disk: Disk, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(reading, "COLD_S", -1.0)  # as if the node ran for that long
-    monkeypatch.setattr(reading, "WAITING", 1 / 2)
-    disk.waiting_s = 0.001
-    reader = Reader(disk.get_many)
-    read(reader, KEYS)
-    reader.close()
-    assert disk.by_loop == KEYS
-
-
-def test_a_long_list_does_not_keep_the_loop(reader: Reader, disk: Disk) -> None:
-    disk.reading_s = 0.0004
-    read(reader, KEYS, 0.001)
-    assert 1 <= len(disk.by_loop) <= 3
-
-
-def test_threads_read_at_first(disk: Disk) -> None:
-    reader = Reader(disk.get_many)
-    read(reader, KEYS)
-    reader.close()
-    assert disk.by_loop == []

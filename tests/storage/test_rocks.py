@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from rocksdict import Options, Rdict
@@ -17,7 +16,7 @@ from rocksdict import Options, Rdict
 from dynafast._ext.checksum import seal
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError, StoreFormatError
 from dynafast.storage import rocks
-from dynafast.storage.interface import ON_DISK, READ_MAX, Batch, Family, entries
+from dynafast.storage.interface import READ_MAX, Batch, Family, entries
 from dynafast.storage.opening import FORMAT, FORMAT_KEY
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
@@ -492,31 +491,6 @@ def test_no_damage_to_a_log_hangs_or_loses_in_silence(killed: Path, seed: int) -
         assert target.read_bytes() == content  # refused, and left as it was
 
 
-@pytest.mark.parametrize("size", [100, 5000])
-def test_a_glance_says_what_is_on_the_disk_alone(tmp_path: Path, size: int) -> None:
-    """A value in a table is found once its block was read; one in a blob file never is."""
-    store = RocksStore(tmp_path)
-    for i in range(100):
-        store.put(b"%08d" % i, b"v" * size)
-    store.close()
-    store = RocksStore(tmp_path)
-    assert store.glance(b"%08d" % 50) is ON_DISK
-    assert store.get_many([b"%08d" % 50, b"missing"]) == [b"v" * size, None]
-    assert store.glance(b"%08d" % 50) == (b"v" * size if size < 4096 else ON_DISK)
-    store.close()
-
-
-def test_a_glance_finds_no_damage_where_the_index_of_a_table_is_not_in_the_cache(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """RocksDB says of such a key that it may exist, and is empty; that takes more data than a test should write."""
-    store = RocksStore(tmp_path)
-    objects = SimpleNamespace(key_may_exist=lambda _key, *, fetch=False: (True, b"") if fetch else True)
-    monkeypatch.setattr(store, "_objects", objects)
-    assert store.glance(b"key") is ON_DISK
-    store.close()
-
-
 def test_a_glance_leaks_no_memory(tmp_path: Path) -> None:
     """Each put of a new key begins with a glance that finds nothing."""
     store = RocksStore(tmp_path)
@@ -544,7 +518,8 @@ def test_damage_is_told_for_each_of_many(tmp_path: Path) -> None:
     found = store.get_many(keys)
     bad = [key for key, value in zip(keys, found, strict=True) if isinstance(value, CorruptRecordError)]
     assert 0 < len(bad) < len(keys)
-    assert all(store.glance(key) is ON_DISK for key in bad)
+    with pytest.raises(CorruptRecordError):
+        store.glance(bad[0])
     store.close(clean=False)
 
 

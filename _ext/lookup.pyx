@@ -1,0 +1,142 @@
+"""Point lookups for the request path: one RocksDB ``get`` while the disk is fast, and no disk read while it is slow.
+
+Most records that miss the record cache are in the page cache, where a read takes about 10 µs. Handing a key to a thread
+and back costs several times that, so the event loop reads by itself. Each lookup is timed, which takes no system call.
+After a slow one, the thread's resource usage is sampled once a millisecond, to tell waiting from being preempted.
+
+Waits draw on two budgets. While either is exhausted, `glance` consults only RocksDB's memory, and reader threads
+(`dynafast.storage.reading`) do the rest:
+
+* Short waits, as on a local SSD, cost less than a thread does. They may take half of the time, 2 ms in a row.
+* Long waits may take 0.5 % of the time, 5 ms in a row.
+"""
+
+from dynafast._ext.checksum import unseal
+
+from libc.stdint cimport int64_t, uint64_t
+from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
+
+
+cdef extern from "<sys/resource.h>" nogil:
+    """
+    #ifndef RUSAGE_THREAD
+    #define RUSAGE_THREAD RUSAGE_SELF
+    #endif
+    """
+    struct rusage:
+        long ru_nvcsw
+        long ru_nivcsw
+
+    enum:
+        RUSAGE_THREAD
+
+    int getrusage(int who, rusage *usage)
+
+
+cdef enum:
+    CACHED_NS = 60_000              # a lookup that is faster has not waited for a disk
+    SAMPLE_NS = 1_000_000           # the age at which a sample of the resource usage is replaced
+    WATCH_NS = 1_000_000_000        # samples are taken for this long after a slow lookup
+    SHORT_NS = 250_000              # the longest short wait
+    SHORT_FACTOR = 2                # short waits may take the inverse of this as their share of the time
+    SHORT_BURST_NS = 2_000_000
+    LONG_FACTOR = 200
+    LONG_BURST_NS = 1_000_000_000
+
+__all__ = ["Lookup"]
+
+cdef object _unseal = unseal
+
+
+cdef inline int64_t _time_ns(int clock) noexcept:
+    cdef timespec at
+    clock_gettime(clock, &at)
+    return <int64_t>at.tv_sec * 1_000_000_000 + at.tv_nsec
+
+
+cdef class Lookup:
+    """Implements `Store.glance` for RocksDB.
+
+    Args:
+        staged: the store's staged writes.
+        on_disk: what `glance` returns if only the disk can tell.
+        failed: returns the error to raise for an error of rocksdict.
+
+    Attributes:
+        get, key_may_exist: these methods of the column family. The store sets them whenever it opens the database.
+        lookups: the number of keys looked up in RocksDB.
+        waited: how many of these lookups waited for the disk.
+        deferred: how many of them were left to a thread.
+    """
+
+    cdef public object get, key_may_exist
+    cdef readonly uint64_t lookups, waited, deferred
+    cdef dict staged
+    cdef object on_disk, failed
+    cdef int64_t short_until, long_until    # when each budget has recovered
+    cdef int64_t watch_until
+    cdef int64_t sampled_ns, sampled_cpu_ns
+    cdef long sleeps, preemptions
+
+    def __init__(self, dict staged not None, on_disk, failed):
+        self.staged = staged
+        self.on_disk = on_disk
+        self.failed = failed
+
+    def glance(self, bytes key not None):
+        """See `Store`."""
+        cdef int64_t begun, ended
+        if self.staged:
+            stored = self.staged.get(key)
+            if stored is not None:
+                return _unseal(key, stored)
+        self.lookups += 1
+        begun = _time_ns(CLOCK_MONOTONIC)
+        if begun < self.watch_until:
+            if begun < self.short_until or begun < self.long_until:
+                return self.from_memory(key)
+            if begun - self.sampled_ns > SAMPLE_NS:
+                self.sample(begun)
+        try:
+            stored = self.get(key)
+        except Exception as error:
+            raise self.failed(error) from error
+        ended = _time_ns(CLOCK_MONOTONIC)
+        if ended - begun > CACHED_NS:
+            self.charge(begun, ended)
+        return None if stored is None else _unseal(key, stored)
+
+    cdef object from_memory(self, bytes key):
+        """Look into the memtables, the filters and the block cache. Values in blob files are never found there."""
+        try:
+            # Ask without `fetch` first: with it, rocksdict 0.3.29 leaks 32 bytes for each key that does not exist.
+            if not self.key_may_exist(key):
+                return None
+            perhaps, stored = self.key_may_exist(key, fetch=True)
+        except Exception as error:
+            raise self.failed(error) from error
+        if stored:                          # no object is empty; RocksDB returns b"" if an index block is not cached
+            return _unseal(key, stored)
+        if not perhaps:
+            return None
+        self.deferred += 1
+        return self.on_disk
+
+    cdef void sample(self, int64_t now) noexcept:
+        cdef rusage usage
+        getrusage(RUSAGE_THREAD, &usage)
+        self.sleeps, self.preemptions = usage.ru_nvcsw, usage.ru_nivcsw
+        self.sampled_ns, self.sampled_cpu_ns = now, _time_ns(CLOCK_THREAD_CPUTIME_ID)
+
+    cdef void charge(self, int64_t begun, int64_t ended) noexcept:
+        """Charge a slow lookup to the budgets if the thread has slept and was not preempted since the last sample."""
+        cdef long sleeps = self.sleeps, preemptions = self.preemptions
+        cdef int64_t since = self.sampled_ns, cpu = self.sampled_cpu_ns, wait
+        self.sample(ended)
+        wait = min(ended - begun, ended - since - (self.sampled_cpu_ns - cpu))
+        if begun - since <= SAMPLE_NS and self.sleeps != sleeps and self.preemptions == preemptions and wait > 0:
+            self.waited += 1
+            self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * SHORT_FACTOR
+            if wait > SHORT_NS:
+                self.long_until = max(self.long_until, begun - LONG_BURST_NS) + (wait - SHORT_NS) * LONG_FACTOR
+        self.watch_until = max(ended, self.long_until) + WATCH_NS

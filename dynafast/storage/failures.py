@@ -1,0 +1,26 @@
+"""Translates the errors of rocksdict into those of `dynafast.errors`."""
+
+from rocksdict import DbClosedError
+
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
+
+
+def store_error(error: Exception) -> StoreError:
+    """Return the `StoreError` for an error of rocksdict. Raise *error* itself if it is none of those: it is a bug.
+
+    rocksdict raises plain `Exception` objects with RocksDB's text, so the text decides.
+    """
+    if isinstance(error, StoreError):
+        return error
+    if isinstance(error, DbClosedError):
+        return StoreError("the store is closed")
+    if type(error) is RuntimeError and "borrowed" in str(error):
+        return StoreError("the store is in use by another thread, and cannot be closed")
+    if type(error) is not Exception:
+        raise error
+    text = str(error)
+    if text.startswith("Result incomplete"):
+        return StoreBusyError(f"the store asks for a pause: {text}")
+    if text.startswith("Corruption"):
+        return CorruptRecordError(text)
+    return StoreError(text)

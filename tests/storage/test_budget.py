@@ -1,0 +1,77 @@
+"""The memory budget: its parts, and the cgroup limit."""
+
+from pathlib import Path
+
+import pytest
+
+from dynafast.config import load
+from dynafast.errors import ConfigError
+from dynafast.storage.budget import MEMTABLES, MIB, Budget, cgroup_limit, plan
+from dynafast.storage.rocks import RocksStore
+
+
+@pytest.mark.parametrize(
+    ("memory", "cache", "limit", "workers", "expected"),
+    [
+        (None, None, None, 1, (512, 256)),
+        (None, None, 8192, 4, (512, 256)),
+        (None, None, 512, 1, (284, 142)),
+        (None, None, 1024, 4, (92, 46)),
+        (None, None, 128, 1, (32, 16)),
+        (None, 1000, None, 1, (1256, 1000)),
+        (None, 0, None, 1, (256, 0)),
+        (2048, None, 512, 1, (2048, 1024)),
+        (32, 16, None, 1, (32, 16)),
+    ],
+)
+def test_the_budget(
+    memory: int | None, cache: int | None, limit: int | None, workers: int, expected: tuple[int, int]
+) -> None:
+    budget = plan(memory, cache, limit=limit and limit * MIB, workers=workers)
+    assert (budget.total // MIB, budget.record_cache // MIB) == expected
+    assert budget.block_cache >= 4 * MIB
+    assert budget.record_cache + budget.block_cache + MEMTABLES * budget.memtable <= budget.total
+
+
+def test_a_cache_that_leaves_no_memory_is_refused() -> None:
+    with pytest.raises(ConfigError, match="raise memory"):
+        load({"data": "d", "memory": "100", "cache": "90"}, environ={})
+
+
+def test_workers_learn_their_number() -> None:
+    settings = load({"data": "d", "workers": "auto"}, environ={}).for_worker(0, name="n", host="h", count=6)
+    assert settings.from_json(settings.to_json()).node.workers == 6
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "expected"),
+    [
+        ("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": "700", "a/memory.high": "900"}, 700),
+        ("0::/", {"memory.max": "500\n"}, 500),
+        ("4:memory:/docker/x\n1:cpu:/\n0::/", {"memory/memory.limit_in_bytes": "300"}, 300),
+        ("0::/a", {"a/memory.max": "max"}, None),
+    ],
+)
+def test_the_cgroup_limit(tmp_path: Path, groups: str, files: dict[str, str], expected: int | None) -> None:
+    assert cgroup_limit(tmp_path) is None
+    for name, text in {"proc/self/cgroup": groups, **{f"sys/fs/cgroup/{n}": t for n, t in files.items()}}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert cgroup_limit(tmp_path) == expected
+
+
+@pytest.mark.parametrize(("total", "partitioned"), [(512 * MIB, False), (MIB // 8, True)])
+def test_indexes_are_partitioned_once_they_outgrow_the_block_cache(
+    tmp_path: Path, total: int, *, partitioned: bool
+) -> None:
+    store = RocksStore(tmp_path)
+    store.budget = Budget(total, 0)
+    for number in range(15_000):
+        store.put(b"%08d" % number, b"value")
+    store.tick()
+    store._objects.flush()
+    assert (
+        "index partitions" in str(store._objects.property_value("rocksdb.aggregated-table-properties"))
+    ) == partitioned
+    assert store.glance(b"%08d" % 7) == b"value"
+    store.close()
