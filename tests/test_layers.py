@@ -1,7 +1,6 @@
 """The rooms of the code and who may enter which, read from the syntax trees, of ``.pyx`` files too."""
 
 import ast
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,7 +18,7 @@ NATIVE_ROOMS = {
     "client": ["arguments", "messages", "ring", "link", "core", "exchange", "caller", "limiter"],
     "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
-    "request": ["coordinator", "view"],
+    "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
 NATIVE_STORAGE = ["lookup", "wire/flusher"]
@@ -78,15 +77,10 @@ class _CythonNames(TreeVisitor):  # type: ignore[misc]
         self.names.add(str(node.name))
 
 
-INCLUDE = re.compile(r'^include "(.*)"$', re.MULTILINE)
-
-
 def cython_names(*paths: Path) -> _CythonNames:
     found = _CythonNames()
     for path in paths:
-        parts = [path, *(path.parent / name for name in INCLUDE.findall(path.read_text()))]
-        for part in parts:
-            found.visit(parse_from_strings(path.stem, INCLUDE.sub("", part.read_text())))
+        found.visit(parse_from_strings(path.stem, path.read_text()))
     return found
 
 

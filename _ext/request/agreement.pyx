@@ -1,11 +1,78 @@
-# Changes of atomic keys: the agreements that this node leads, and those in which it only votes.
+"""The proposer's side of atomic keys: the agreements that this node leads."""
+
+from contextlib import suppress
+
+from dynafast.errors import RequestError, StoreError
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint64_t
+
+from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
+from dynafast._ext.data.atomic cimport STEPS, Register, accepted, promise_of, promised, register_of, with_register
+from dynafast._ext.data.change cimport READ, Change
+from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.request.acceptor cimport cast_vote
+from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
+from dynafast._ext.request.operation cimport STALE_WAIT_NS
+from dynafast._ext.request.pending cimport BUCKET_NS
+from dynafast._ext.request.quorum cimport ASKED
+from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
+
+cdef enum:
+    AGREE_MS = 5000                 # how long an agreement waits for the seats before it starts again
+    BATCH_MAX = 64                  # changes of a key that one agreement takes
+    AGREEMENTS_MAX = 16384          # atomic keys whose last state and promise the node remembers
+
+
+cdef enum Phase:                    # of an `Agreement`
+    RESTING = 0
+    PREPARING = 1
+    ACCEPTING = 2
+    ANSWERING = 3
+    PAUSING = 4
+
+
+cdef class Proposer:
+    """The agreements that one node leads, by key."""
+
+    def __init__(self, RequestTable table not None):
+        self.table = table
+        self.agreements = {}
+
+    cdef int agree(self, bytes object_key, ChangeRequest request) except -1:
+        """Have the nodes agree on a change, or on what a read shows. The answer goes to the client of *request*."""
+        cdef Agreement agreement = self.agreements.get(object_key)
+        if agreement is None:
+            if len(self.agreements) >= AGREEMENTS_MAX:
+                self._forget_agreements()
+            agreement = self.agreements[object_key] = Agreement.__new__(Agreement)
+            agreement.address(self.table, object_key)
+            agreement.line, agreement.batch = [], []
+        agreement.line.append(request)
+        return agreement.advance() if agreement.phase == RESTING else 0
+
+    cdef int _forget_agreements(self) except -1:
+        """Forget the promises for atomic keys that nobody changes at the moment. It costs the next change one trip."""
+        cdef Agreement agreement
+        self.agreements = {key: agreement for key, agreement in self.agreements.items() if agreement.phase != RESTING}
+        return 0
+
+    def end_value(self, bytes object_key not None):
+        """Delete the value of an atomic key if it has ended, by an agreement, so that it never comes back."""
+        cdef ChangeRequest request = ChangeRequest.__new__(ChangeRequest)
+        request.change = Change(READ)
+        request.started_ns = self.table.now_ns
+        self.table.enlist(request, AGREE_MS)
+        self.agree(object_key, request)
 
 
 cdef class Agreement(Ballot):
     """The agreements about one key that this node leads, one after the other.
 
-    Each asks the seats for a promise (PREPARE), applies all waiting changes to the newest state that they have told, and
-    has a majority accept the result (ACCEPT). After that the promise still holds, so the next changes need only the
+    Each asks the seats for a promise (PREPARE), applies all waiting changes to the newest state that they have told,
+    and has a majority accept the result (ACCEPT). After that the promise still holds, so the next changes need only the
     second step, until another node leads or a round begins. Between two changes, a large state is not kept here: the
     record of this node has it.
     """
@@ -53,24 +120,24 @@ cdef class Agreement(Ballot):
         cdef Record own = None
         self.shed = False
         with suppress(StoreError):
-            own = self.table.glance(self.object_key, &local)
+            own = self.table.peek(self.object_key, &local)
             if own is not None and accepted(own) == self.ballot and promised(own) == promise_of(self.ballot):
                 self.register = register_of(own)
         return 0
 
     cdef int prepare(self) except -1:
         """Ask for a promise that is above all ballots heard of."""
-        cdef Coordinator table = self.table
+        cdef RequestTable table = self.table
         cdef Local local
         cdef Record own
         self.register = None
         self.phase = PREPARING
         try:
             self.open(AGREE_MS)
-            own = table.glance(self.object_key, &local)
+            own = table.peek(self.object_key, &local)
             if own is None:
-                table.check_deferred(0)
-                return table.await_read(self)
+                table.backlog.check_deferred(0)
+                return table.backlog.await_read(self)
             self.high = max(self.high, promised(own), accepted(own))
         except RequestError as error:
             return self.abandon(error.code, str(error))
@@ -88,7 +155,7 @@ cdef class Agreement(Ballot):
 
     cdef int propose(self, Register register, uint64_t ballot) except -1:
         """Apply the changes that wait to *register*, and ask the seats to accept the result."""
-        cdef Coordinator table = self.table
+        cdef RequestTable table = self.table
         cdef ChangeRequest request
         cdef uint64_t now
         try:
@@ -100,11 +167,11 @@ cdef class Agreement(Ballot):
             self.batch, self.line = self.batch[:BATCH_MAX], self.batch[BATCH_MAX:]
         register = register.ended(now)
         for request in self.batch:
-            if table.breaks("nameless-change"):
+            if breaks(table, "nameless-change"):
                 request.change.name = table.random64()
-            if table.breaks("old-change"):
+            if breaks(table, "old-change"):
                 request.change.sent = now
-            if table.breaks("forget-refusal"):
+            if breaks(table, "forget-refusal"):
                 request.tried, request.change.repeat = request.tried or request.change.repeat, False
             request.outcome = register.apply(request.change, now, self.round, request.tried)
             request.tried = request.change.name != 0
@@ -120,12 +187,12 @@ cdef class Agreement(Ballot):
 
     cdef int ask_all(self, Record proposal) except -1:
         """Vote, and send PREPARE, or ACCEPT with *proposal*."""
-        cdef Coordinator table = self.table
+        cdef RequestTable table = self.table
         cdef OwnVote vote = self.own_vote()
         self.proposal = proposal
         try:
-            if table.vote(vote, self.partition, self.ballot, self.round, proposal):
-                return table.bound_staged()
+            if cast_vote(table, vote, self.partition, self.ballot, self.round, proposal):
+                return table.commits.bound_staged()
         except (RequestError, StoreError) as error:
             if isinstance(error, RequestError):
                 self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))
@@ -133,7 +200,7 @@ cdef class Agreement(Ballot):
         return self.fail(self.place(table.me))
 
     cdef int ask_others(self) except -1:
-        cdef Coordinator table = self.table
+        cdef RequestTable table = self.table
         cdef Buffer out = table.scratch
         cdef Peer peer
         cdef int i
@@ -148,13 +215,13 @@ cdef class Agreement(Ballot):
         else:
             self.proposal.write(out)
         for i in range(self.count):
-            peer = self.peers[i]
+            peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and not peer.me:
                 self.slots[i].sent_ns = table.now_ns
                 peer.link.send_message(self.rid, out.data, out.size)
         return out.drop(out.size)           # frees the memory of a large message
 
-    cdef int weigh(self) except -1:
+    cdef int check_quorum(self) except -1:
         cdef Record best = None
         cdef Record record
         cdef ChangeRequest request
@@ -183,8 +250,8 @@ cdef class Agreement(Ballot):
         return self.abandon("unavailable", "a majority of the replicas cannot be reached")
 
     cdef int again(self) except -1:
-        """Begin anew, after a pause that grows, since another node leads too or a round has begun."""
-        cdef Coordinator table = self.table
+        """Start again, after a pause that grows, since another node leads too or a round has begun."""
+        cdef RequestTable table = self.table
         cdef int64_t pause_ns = (table.random64() % (BUCKET_NS << min(self.tries, 4))) if self.tries else 0
         cdef uint64_t round = self.told_round
         if round > table.replica.round:     # this node may yet be asked to agree to that round
@@ -224,83 +291,3 @@ cdef class Agreement(Ballot):
         if self.phase != PAUSING and self.table.now_ns + BUCKET_NS < self.deadline_ns:
             return 0
         return self.advance()
-
-
-cdef class ChangeRelay(Operation):
-    """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back."""
-
-    cdef Connection client
-    cdef uint64_t client_id
-    cdef bytes key
-    cdef Change change
-    cdef list left                  # replicas not asked yet, the best last
-    cdef Peer asked
-    cdef int64_t arrived_ns
-
-    cdef int next(self) except -1:
-        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
-        cdef Buffer out
-        while self.left and left_ms > 0:
-            self.asked = self.left.pop()
-            if self.asked.reachable():
-                out = self.table.scratch
-                out.size = 0
-                put_head(out, ARRAY, 7)
-                put_uint(out, CHANGE)
-                put_uint(out, self.rid)
-                put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-                self.change.write(out, <uint64_t>left_ms)
-                self.asked.link.send_message(self.rid, out.data, out.size)
-                return out.drop(out.size)
-        return self.fail("unavailable", "no replica of the key can be reached")
-
-    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        cdef uint64_t fields = 0
-        cdef Py_ssize_t size
-        if who is not self.asked:
-            return 0
-        code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
-        if code in _ASK_ANOTHER:
-            return self.next()
-        read_expect(body, ARRAY, &fields)
-        self.table.pending.pop(self.rid, None)
-        size = rest.end - rest.at
-        if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
-            self.table.put_off_atomic(
-                self.client, self.client_id, _object_key(hash_bytes(_ATOMIC + self.key, 0), _ATOMIC + self.key),
-                self.change, size, self.deadline_ns,
-            )
-            return 0
-        if op == OK:
-            self.table.answered(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.arrived_ns)
-        elif op == ERROR and self.client.role_code == CLIENT:
-            self.table.failed(code)
-        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
-
-    cdef int gone(self, Peer who) except -1:
-        if who is not self.asked:
-            return 0
-        if self.change.name:
-            return self.fail("uncertain", "the coordinating replica was lost: the change may or may not be done")
-        return self.next()
-
-    cdef int expired(self) except -1:
-        return self.fail("timeout", "the replicas of the key did not answer in time")
-
-    cdef int fail(self, str code, str message) except -1:
-        self.table.pending.pop(self.rid, None)
-        self.client.fail(self.client_id, code, message)
-        return 0
-
-
-cdef class DeferredChange(Deferred):
-    """A PREPARE or an ACCEPT: the voter's part of an agreement."""
-
-    cdef uint64_t round
-    cdef uint64_t ballot
-    cdef bytes proposal
-
-    cdef int begin(self) except -1:
-        if self.proposal is None:
-            return self.table.prepare(self.conn, self.id, self.key, self.round, self.ballot)
-        return self.table.accept(self.conn, self.id, self.key, self.round, self.proposal)

@@ -1,37 +1,86 @@
-# Gets, from this node's own record to read repair.
+"""Gets, from this node's own record to read repair."""
+
+from contextlib import suppress
+
+from dynafast.errors import RequestError, StoreError
+
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport memset
+
+from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
+from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
+from dynafast._ext.request.operation cimport deadline_of, timeout_of
+from dynafast._ext.request.pending cimport BUCKET_NS
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot
+from dynafast._ext.request.stats cimport READING
+from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport FETCHED, LARGE, REPAIR, Connection, Options
+
+cdef enum:
+    READ_PATIENCE_NS = 50_000_000   # how long a get waits for this node's disk before it asks the other replicas
+    LINGER_NS = 100_000_000         # how long an answered get waits for late answers, to repair those replicas too
 
 
-cdef int _put_live(Buffer out, Record record, uint64_t now, bint newest) except -1:
-    """Append the versions that a client sees, or with *newest* the latest one alone."""
-    cdef Py_ssize_t i
-    cdef const Version *latest = record.latest(now) if newest else NULL
-    cdef Version *dot
-    put_head(out, ARRAY, <uint64_t>(latest != NULL if newest else record.live_count(now)))
-    for i in range(record.dot_count):
-        dot = &record.dots[i]
-        if dot != latest if newest else not record.shown(i, now):
-            continue
-        put_head(out, ARRAY, 6 if dot.end else 5)
-        put_uint(out, dot.actor)
-        put_uint(out, dot.counter)
-        put_uint(out, dot.time)
-        put_bytes(out, dot.id, ID_SIZE)
-        put_bytes(out, dot.value, dot.size)
-        if dot.end:
-            put_uint(out, dot.end)
+cdef int coordinate_get(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options
+) except -1:
+    cdef Get get = Get.__new__(Get)
+    get.newest = options.newest
+    try:
+        get.start(table, conn, id, key, position, options.need or table.read_quorum, options.primaries, options.strict)
+        return get.begin(options.timeout_ms)
+    except RequestError as error:
+        conn.fail(id, error.code, str(error), error.details)
     return 0
-
-
-cdef int _put_context(Buffer out, Record record, bytes key, uint64_t seal) except -1:
-    cdef bytes sealed
-    if record.entry_count == 0:
-        return put_byte(out, CBOR_NULL)
-    sealed = close_context(record, key, seal)
-    return put_bytes(out, PyBytes_AS_STRING(sealed), PyBytes_GET_SIZE(sealed))
 
 
 cdef class Get(Quorum):
     """One get: merges the answers of R seats, then repairs stale replicas. Source: Dynamo, sections 4.5 and 5."""
+
+    cdef int begin(self, int timeout_ms) except -1:
+        """Count this node's own record, and ask the other replicas unless it is enough.
+
+        Returns 1 if the get must first wait, for the disk or for room, else 0. If too many requests wait for the disk
+        already, this node's record is left out; the other replicas may be enough.
+        """
+        cdef RequestTable table = self.table
+        cdef int mine = self.place(table.me)
+        cdef Local local
+        cdef Record record
+        cdef Py_ssize_t size
+        self.found = Record.__new__(Record)
+        self.round = table.replica.round
+        if table.room is not None:
+            self.room = table.room
+        try:
+            record = table.peek(self.object_key, &local)
+            if record is None:
+                table.backlog.check_deferred(0)
+        except StoreError:
+            self.slots[mine].state = FAILED  # an unreadable record is no answer, never "not found"
+        else:
+            if record is not None:
+                size = record.value_bytes()
+                if size >= LARGE:
+                    self.deadline_ns = deadline_of(table.now_ns, timeout_ms)
+                    if not self.takes(size):
+                        return 1
+                self.count_own(record)
+                if self.met():
+                    self.conclude_alone()
+                    return 0
+        self.check_reachable()
+        table.enlist(self, timeout_ms)
+        if self.slots[mine].state == ASKED:
+            table.backlog.await_read(self)
+            table.pending.remind(self, table.now_ns + READ_PATIENCE_NS)
+            return 1
+        self.ask_all()
+        return 0
 
     cdef bint met(self) noexcept:
         # At least one seat must answer, because a fallback may know nothing of a key that all seats have. If no seat
@@ -47,37 +96,28 @@ cdef class Get(Quorum):
         return Quorum.lacking(self, asked) or self.short_of("primaries", 1, 1, asked, True, False)
 
     cdef int ask(self, int place) except -1:
-        cdef Peer peer = self.peers[place]
-        cdef Py_ssize_t start
+        cdef Peer peer = <Peer>self.slots[place].peer
         if self.slots[place].state != ASKED or peer.me:
             return 0
         self.slots[place].sent_ns = self.table.now_ns
-        start = peer.link.begin_message(4, FETCH, self.rid)
-        put_bytes(peer.link.out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-        if self.digest:
-            put_uint(peer.link.out, self.digest)
-        else:
-            put_byte(peer.link.out, CBOR_NULL)
-        return peer.link.end_request(start)
+        return send_fetch(peer.link, self.rid, self.key, self.digest)
 
     cdef bint takes(self, Py_ssize_t size) except -1:
-        """Whether there is room for a record of *size* bytes. If not, this ends, and begins anew once there is."""
+        """Whether there is room for a record of *size* bytes. If not, this ends, and starts again once there is."""
         cdef Deferred later
         if size < LARGE or self.replied:    # after the reply, a record is needed only for repair, and soon freed
             return True
         if self.table.admit(self, self.client, self.client_id, size + self.found.value_bytes()):
             return True
-        later = self.anew()
+        later = self.deferred()
         later.arrived_ns = self.arrived_ns
         self.finish()
-        self.table.put_off(
-            later, self.client, self.client_id, self.key, self.object_key, size,
-            _left_ms(self.deadline_ns, self.table.now_ns),
-        )
+        later.bind(self.table, self.client, self.client_id, self.key, self.object_key)
+        later.await_memory(size, timeout_of(self.deadline_ns, self.table.now_ns))
         return False
 
-    cdef Deferred anew(self):
-        """Return a request that begins this one anew."""
+    cdef Deferred deferred(self):
+        """Return a request that begins this one again."""
         cdef DeferredGet later = DeferredGet.__new__(DeferredGet)
         memset(&later.options, 0, sizeof(Options))
         later.options.need = self.wanted
@@ -100,7 +140,7 @@ cdef class Get(Quorum):
         who.answered(self.table.now_ns - slot.sent_ns)
         if read_bool(rest, &same):
             slot.digest = self.digest
-            if self.table.any_broken and "same-is-now" in self.table.broken_rules:
+            if breaks(self.table, "same-is-now"):
                 with suppress(StoreError):
                     self.found = self.table.replica.read(self.object_key) or Record.__new__(Record)
             elif self.asked_with is not None and self.asked_with is not self.found:
@@ -119,7 +159,7 @@ cdef class Get(Quorum):
         if seats == 0 and slot.target < 0:
             slot.state = FAILED             # it has no seat any more: its record is merged, its answer does not count
             self.reroute()
-        return self.weigh()
+        return self.check_quorum()
 
     cdef int count_own(self, Record record) except -1:
         """Count this node's own record as its answer."""
@@ -153,9 +193,9 @@ cdef class Get(Quorum):
         cdef Record record = None
         if error is None:
             try:
-                record = self.table.glance(self.object_key, &local)
+                record = self.table.peek(self.object_key, &local)
                 if record is None:          # the key was written meanwhile, and its record has left the memory again
-                    return self.table.await_read(self)
+                    return self.table.backlog.await_read(self)
             except StoreError:
                 pass
         if record is None:
@@ -165,7 +205,7 @@ cdef class Get(Quorum):
         else:
             return 0
         if self.spread or self.hopeless():
-            return self.weigh()
+            return self.check_quorum()
         if self.met():
             return self.conclude_alone()
         return self.ask_all()
@@ -173,13 +213,13 @@ cdef class Get(Quorum):
     cdef int conclude(self) except -1:
         self.table.observe(self.found.newest())
         Quorum.conclude(self)
-        if self.table.pending.get(self.rid) is self:
-            self.table.remind(self, self.table.now_ns + LINGER_NS)
+        if self.table.pending.has(self):
+            self.table.pending.remind(self, self.table.now_ns + LINGER_NS)
         return 0
 
     cdef int reply(self) except -1:
-        self.table.answered(self.client, READING, self.arrived_ns)
-        return self.client.found(self.client_id, self, self.found.value_bytes() >= _DIRECT_MAX)
+        self.table.stats.note(self.client, READING, self.arrived_ns)
+        return self.client.found(self.client_id, self, self.found.value_bytes() >= DIRECT_MAX)
 
     cdef Record versions(self):
         return self.found
@@ -188,8 +228,8 @@ cdef class Get(Quorum):
         return close_context(self.found, self.key, self.table.seal) if self.found.entry_count else None
 
     cdef int fields(self, Buffer out) except -1:
-        _put_live(out, self.found, self.table.hybrid_now(), self.newest)
-        _put_context(out, self.found, self.key, self.table.seal)
+        put_live(out, self.found, self.table.hybrid_now(), self.newest)
+        put_context(out, self.found, self.key, self.table.seal)
         self.receipt(out)
         return put_uint(out, self.table.clock)
 
@@ -199,14 +239,14 @@ cdef class Get(Quorum):
 
     cdef int repair(self) except -1:
         """Read repair, after the reply: send the merged record to the seats whose answer differs from it."""
-        cdef Coordinator table = self.table
+        cdef RequestTable table = self.table
         cdef Peer peer
         cdef Buffer out = table.scratch
-        cdef uint64_t digest
+        cdef uint64_t digest, rid
         cdef int i
         if self.found.entry_count == 0 or table.replica.is_over(self.found):
             return 0
-        if table.any_broken and "skip-repair" in table.broken_rules:
+        if breaks(table, "skip-repair"):
             return 0
         if table.replica.was_reaped(self.object_key, self.found):
             return 0                        # an agreed round deleted the record; its leader tells the other replicas
@@ -214,7 +254,7 @@ cdef class Get(Quorum):
         for i in range(self.count):
             if self.slots[i].state != DONE or not self.slots[i].stated or self.slots[i].digest == digest:
                 continue
-            peer = self.peers[i]
+            peer = <Peer>self.slots[i].peer
             if peer.me:
                 if self.round >= table.replica.round and table.view.mine(self.partition):
                     try:
@@ -223,9 +263,9 @@ cdef class Get(Quorum):
                         pass                # a later get or anti-entropy repairs it
             elif peer.reachable():
                 out.size = 0
-                _put_store(out, table.next_rid, self.key, 0, REPAIR, self.round, self.found)
-                peer.link.send_message(table.next_rid, out.data, out.size)
-                table.next_rid += 1         # the id is in no table: the answer is ignored
+                rid = table.pending.new_rid()   # no operation has this id, so the response is ignored
+                put_store(out, rid, self.key, 0, REPAIR, self.round, self.found)
+                peer.link.send_message(rid, out.data, out.size)
         return 0
 
     cdef int give_up(self) except -1:
@@ -246,3 +286,11 @@ cdef class Get(Quorum):
         return self.refuse(
             "timeout", f"needed {needed} {what}, {have} answered in time", {"needed": needed, "answered": have},
         )
+
+
+cdef class DeferredGet(Deferred):
+    """A get, from a client or relayed by another node."""
+
+    cdef int begin(self) except -1:
+        self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
+        return self.table.begin_get(self.conn, self.id, self.key, &self.options)

@@ -1,5 +1,11 @@
-# How many requests of clients this node has answered, of which kind, how fast, and with which errors.
+"""How many requests of clients this node has answered, of which kind, how fast, and with which errors."""
 
+from libc.stdint cimport int64_t, uint64_t
+
+from dynafast._ext.wire.connection cimport CLIENT, Connection
+
+cdef extern from *:
+    int __builtin_clzll(unsigned long long) noexcept nogil
 
 _KINDS = ("get", "put", "delete", "atomic-get", "atomic-change", "scan")     # the names of `Kind`, in its order
 
@@ -14,7 +20,7 @@ cdef inline int _bucket_of(int64_t took_ns) noexcept:
     return bucket if bucket < BUCKETS else BUCKETS - 1
 
 
-cdef class Figures:
+cdef class Stats:
     """Counters since the start of the node.
 
     A request is noted when its answer is ready, and counted when the answers of the same turn have been sent: one
@@ -24,8 +30,22 @@ cdef class Figures:
     def __cinit__(self):
         self.errors = {}
 
-    cdef void note(self, int kind, int64_t arrived_ns) noexcept:
-        """Note that a request which arrived at *arrived_ns* has its answer."""
+    cdef void sample(self, int64_t took_ns) noexcept:
+        """Keep the duration of a request for `take_samples`."""
+        if self.sample_count < SAMPLES_MAX:
+            self.samples[self.sample_count] = <double>took_ns
+            self.sample_count += 1
+
+    def take_samples(self):
+        """Return the durations (ns) of the requests answered since the last call, SAMPLES_MAX at most."""
+        cdef list taken = [self.samples[i] for i in range(self.sample_count)]
+        self.sample_count = 0
+        return taken
+
+    cdef void note(self, Connection client, int kind, int64_t arrived_ns) noexcept:
+        """Note that a request has succeeded. One that another node has relayed counts there."""
+        if client.role_code != CLIENT:
+            return
         if self.noted == NOTED_MAX:         # a very long turn: its last answers are counted as if they took no time
             self.count(arrived_ns)
         self.kinds[self.noted] = kind
@@ -47,7 +67,7 @@ cdef class Figures:
         """Return the counters as STATUS shows them."""
         cdef int kind, i, last
         answered = {}
-        for kind in range(KINDS):
+        for kind in range(<int>KINDS):
             last = BUCKETS
             while last and self.buckets[kind][last - 1] == 0:
                 last -= 1

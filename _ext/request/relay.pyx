@@ -1,4 +1,53 @@
-# Requests for keys that this node does not serve: it passes them on to a replica.
+"""Gets and puts for keys that this node does not serve: it passes them on to a replica."""
+
+from dynafast.protocol import ERRORS, Next
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.string cimport memcpy
+
+from dynafast._ext.codec cimport (
+    ARRAY,
+    CBOR_FALSE,
+    CBOR_NULL,
+    CBOR_TRUE,
+    MAP,
+    Buffer,
+    Cursor,
+    decode_item,
+    put_byte,
+    put_bytes,
+    put_head,
+    put_raw,
+    put_text,
+    put_uint,
+    read_expect,
+)
+from dynafast._ext.request.get cimport DeferredGet, coordinate_get
+from dynafast._ext.request.messages cimport DIRECT_MAX
+from dynafast._ext.request.operation cimport ID_SIZE, object_key_of, timeout_of
+from dynafast._ext.request.pending cimport BUCKET_NS
+from dynafast._ext.request.stats cimport READING, REMOVING, WRITING
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, PUT, WRITTEN, Connection, Options
+from dynafast._ext.xxh3 cimport hash_bytes
+
+cdef enum:
+    HEDGE_MIN_NS = 2_000_000
+    HEDGE_FACTOR = 4                # a second replica is asked after so many times the usual latency of the first
+    HEDGE_SHARE = 20                # one in so many relayed gets may ask a second replica
+    SLOW_FACTOR = 4                 # a replica that is so many times slower than the fastest is asked last
+
+
+# Errors of another coordinator after which a relay asks the next one: nothing was done.
+_ASK_ANOTHER = frozenset(
+    code for code, meaning in ERRORS.items() if meaning.then is not Next.GIVE_UP and not meaning.unknown
+)
+
+
+cdef bint asks_another(object code) except -1:
+    return code in _ASK_ANOTHER
 
 
 cdef bytes _put_fields(bytes key, object value, bytes context, const uint8_t *write_id):
@@ -17,7 +66,91 @@ cdef bytes _put_fields(bytes key, object value, bytes context, const uint8_t *wr
     return out.take()
 
 
-cdef class Relay(Operation):
+cdef list by_speed(tuple holders, bint only):
+    """Return the holders that can be reached, the best last. Slow ones come first, whatever their preference.
+
+    With *only*, slow ones keep their place in the preference list, because puts with that option are exact while
+    one node coordinates all puts of a key.
+    """
+    cdef double fastest = 0
+    cdef Peer peer
+    cdef list reachable = []
+    for holder in holders:
+        peer = holder
+        if peer.reachable():
+            reachable.append(peer)
+            if peer.latency_ns and (fastest == 0 or peer.latency_ns < fastest):
+                fastest = peer.latency_ns
+    slow = [peer for peer in reachable if not only and (<Peer>peer).latency_ns > SLOW_FACTOR * fastest]
+    return [*slow[::-1], *[peer for peer in reversed(reachable) if peer not in slow]]
+
+
+cdef class Relayer:
+    """Starts the relays of one node, and keeps the budget for hedged gets."""
+
+    def __init__(self, RequestTable table not None):
+        self.table = table
+
+    cdef int get(self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, const Options *options) except -1:
+        """Relay a get; return 1, or 0 if it was refused."""
+        cdef Relay relay = self.forward(conn, id, GET, key, partition, options)
+        if relay is None:
+            return 0
+        self.table.scratch.size = 0
+        put_bytes(self.table.scratch, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+        relay.fields = self.table.scratch.take()
+        self.relayed += 1
+        relay.begin()
+        return 1
+
+    cdef int put(
+        self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, object value, bytes context,
+        const uint8_t *write_id, const Options *options,
+    ) except -1:
+        """Relay a put; return 1, or 0 if it was refused."""
+        cdef Py_ssize_t held
+        cdef Relay relay = self.forward(conn, id, PUT, key, partition, options)
+        if relay is None:
+            return 0
+        relay.value = value
+        relay.context = context
+        memcpy(relay.write_id, write_id, ID_SIZE)
+        relay.fields = _put_fields(key, value, context, write_id)
+        # The size of an answer with the live versions is not known yet: assume DIRECT_MAX.
+        held = PyBytes_GET_SIZE(relay.fields) + (DIRECT_MAX if options.give else 0)
+        if held >= LARGE:
+            relay.room = conn.hold(held)
+        relay.begin()
+        return 1
+
+    cdef Relay forward(
+        self, Connection conn, uint64_t id, int op, bytes key, Py_ssize_t partition, const Options *options
+    ):
+        """Return a relay that passes a request on to a replica. If it was relayed before, refuse it and return None."""
+        cdef Relay relay
+        if conn.role_code == PEER:
+            conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
+            return None
+        relay = Relay.__new__(Relay)
+        relay.relayer = self
+        relay.room = self.table.room
+        relay.client = conn
+        relay.client_id = id
+        relay.op = op
+        relay.key = key
+        relay.options = options[0]
+        relay.asked = []
+        relay.left = by_speed(self.table.view.holders[partition], options.only)
+        relay.need = options.need or (self.table.read_quorum if op == GET else self.table.write_quorum)
+        relay.started_ns = self.table.now_ns
+        relay.arrived_ns = self.table.arrival()
+        if relay.need > self.table.view.most:
+            relay.need = self.table.view.most
+        self.table.enlist(relay, options.timeout_ms)
+        return relay
+
+
+cdef class Relay(Request):
     """Passes a request on to the best replica of its key, and the answer back to the client.
 
     When a replica fails, a get asks the next one. When the first replica is slow, a get asks a second one as well, if
@@ -88,7 +221,9 @@ cdef class Relay(Operation):
             put_byte(out, CBOR_TRUE)
         peer.link.send_message(self.rid, out.data, out.size)
         if self.op == GET and peer.latency_ns and self.left:
-            self.table.remind(self, self.table.now_ns + max(HEDGE_MIN_NS, <int64_t>(HEDGE_FACTOR * peer.latency_ns)))
+            self.table.pending.remind(
+                self, self.table.now_ns + max(HEDGE_MIN_NS, <int64_t>(HEDGE_FACTOR * peer.latency_ns))
+            )
         return 1
 
     cdef int begin(self) except -1:
@@ -104,12 +239,13 @@ cdef class Relay(Operation):
         """Coordinate the request at this node, as a fallback: no replica can be asked, and none has done anything."""
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
         cdef uint64_t position = hash_bytes(self.key, 0)
-        self.table.pending.pop(self.rid, None)
+        self.table.pending.remove(self)
         self.options.timeout_ms = <int>max(1, left_ms)
         if self.op == GET:
-            return self.table.coordinate_get(self.client, self.client_id, self.key, position, &self.options)
+            return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options)
         return self.table.coordinate_put(
-            self.client, self.client_id, self.key, position, self.value, self.context, self.write_id, &self.options, None
+            self.client, self.client_id, self.key, position, self.value, self.context, self.write_id, &self.options,
+            None,
         )
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
@@ -126,35 +262,33 @@ cdef class Relay(Operation):
                     return 0
                 if not self.options.strict:
                     return self.take_over()
-        elif not ((self.op == GET and op == FOUND and fields == 6) or (self.op == PUT and op == WRITTEN and fields == 8)):
+        elif not (op == FOUND and fields == 6 if self.op == GET else op == WRITTEN and fields == 8):
             raise ValueError("no answer to the request")
         else:
             who.answered(self.table.now_ns - self.started_ns)
-            self.table.sample(self.table.now_ns - self.started_ns)
+            self.table.stats.sample(self.table.now_ns - self.started_ns)
             size = rest.end - rest.at
             if op == FOUND and size >= LARGE and not self.table.admit(self, self.client, self.client_id, size):
                 return self.put_off(size)
         if op != ERROR:
-            self.table.answered(
+            self.table.stats.note(
                 self.client, READING if op == FOUND else REMOVING if self.value is None else WRITING, self.arrived_ns
             )
         elif self.client.role_code == CLIENT:
             self.table.failed(message[2])
         if not self.client.lost:
             self.client.relayed(self.client_id, op, fields, rest)   # may raise: then the request is still pending
-        self.table.pending.pop(self.rid, None)
+        self.table.pending.remove(self)
         return 0
 
     cdef int put_off(self, Py_ssize_t size) except -1:
-        """End a get whose answer is too large for the room that is left. It begins anew once there is room."""
+        """End a get whose answer is too large for the room that is left. It starts again once there is room."""
         cdef DeferredGet later = DeferredGet.__new__(DeferredGet)
         later.options = self.options
         later.arrived_ns = self.arrived_ns
-        self.table.pending.pop(self.rid, None)
-        return self.table.put_off(
-            later, self.client, self.client_id, self.key, _object_key(hash_bytes(self.key, 0), self.key), size,
-            _left_ms(self.deadline_ns, self.table.now_ns),
-        )
+        self.table.pending.remove(self)
+        later.bind(self.table, self.client, self.client_id, self.key, object_key_of(hash_bytes(self.key, 0), self.key))
+        return later.await_memory(size, timeout_of(self.deadline_ns, self.table.now_ns))
 
     cdef int lost(self, Peer who) except -1:
         if who not in self.asked:
@@ -174,15 +308,15 @@ cdef class Relay(Operation):
         return 0
 
     cdef int expired(self) except -1:
-        cdef Coordinator table = self.table
+        cdef RequestTable table = self.table
         if table.now_ns + BUCKET_NS < self.deadline_ns:
-            if len(self.asked) == 1 and table.hedged * HEDGE_SHARE < table.relayed:
-                table.hedged += self.next()
+            if len(self.asked) == 1 and self.relayer.hedged * HEDGE_SHARE < self.relayer.relayed:
+                self.relayer.hedged += self.next()
             return 0
         return self.fail("timeout", f"needed {self.need} replicas, none answered in time",
                          {"needed": self.need, "answered": 0})
 
     cdef int fail(self, str code, str message, object details) except -1:
-        self.table.pending.pop(self.rid, None)
+        self.table.pending.remove(self)
         self.client.fail(self.client_id, code, message, details)
         return 0

@@ -1,14 +1,42 @@
-# Quorums: which nodes a request asks, which have answered, with which seats, and whether that is enough.
+"""Quorums: which nodes a request asks, which have answered, with which seats, and whether that is enough.
+
+Quorums count distinct seats on distinct hosts, as the answering nodes state them. At most one fallback counts for the
+seat of the node that it stands in for.
+"""
+
+from dynafast.errors import BadRequestError, UnavailableError
+
+from cpython.mem cimport PyMem_Free, PyMem_Malloc
+from cpython.object cimport PyObject
+from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport memcpy, memset
+
+from dynafast._ext.codec cimport ARRAY, Buffer, put_head, put_uint
+from dynafast._ext.request.operation cimport object_key_of
+from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.view cimport SEATS_MAX, Peer, View, count_seats
+from dynafast._ext.wire.connection cimport PEER, Connection
+
+cdef enum:
+    FLAG_SLOPPY = 1                 # of a receipt
+    FLAG_FORWARDED = 2
+    FLAG_NO_PRIMARY = 4
 
 
-cdef int _count_bits(uint8_t mask) noexcept:
+cdef int count_bits(uint8_t mask) noexcept:
     cdef int i, count = 0
     for i in range(SEATS_MAX):
         count += mask >> i & 1
     return count
 
 
-cdef class Quorum(Operation):
+cdef object too_many(int asked, int replicas):
+    return BadRequestError(
+        f"a quorum of {asked} is more than the {replicas} replicas of this cluster", {"replicas": replicas}
+    )
+
+
+cdef class Quorum(Request):
     """A client's request that this node coordinates. It has a slot for each node that it asks."""
 
     def __cinit__(self):
@@ -17,6 +45,68 @@ cdef class Quorum(Operation):
     def __dealloc__(self):
         if self.slots != self.usual:
             PyMem_Free(self.slots)
+
+    cdef int start(
+        self, RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, int need, int primaries,
+        bint strict,
+    ) except -1:
+        """Fill in the nodes that a request asks: the partition's holders, and this node as a fallback if it is none."""
+        cdef View view = table.view
+        cdef Py_ssize_t partition = view.locate(position)
+        if need > view.replicas or primaries > view.replicas:
+            raise too_many(max(need, primaries), view.replicas)
+        self.table = table
+        self.client = conn
+        self.client_id = id
+        self.forwarded = conn.role_code == PEER
+        self.strict = strict
+        self.key = key
+        self.object_key = object_key_of(position, key)
+        self.partition = partition
+        self.enter_holders()
+        self.wanted = need
+        self.need = need if need < self.hosts else self.hosts
+        self.wanted_primaries = primaries
+        self.primaries = primaries if primaries < self.hosts else self.hosts
+        if self.started_ns == 0:
+            self.started_ns = table.now_ns
+            self.arrived_ns = table.arrival()
+        if view.mine(partition) == 0:
+            if self.count == 0:
+                raise UnavailableError("nobody is known to serve the key", {"needed": need, "reachable": 0})
+            self.enter(table.me, self.slots[0].expected, 0, False)
+        return 0
+
+    cdef int check_reachable(self) except -1:
+        """Add fallbacks for the holders that cannot be asked.
+
+        Raises:
+            UnavailableError: even so, the quorum cannot be met; nothing was done.
+        """
+        cdef int i, j, holders = self.count
+        cdef int full
+        cdef bint stood
+        for i in range(holders):
+            if self.slots[i].target < 0 and self.slots[i].state == FAILED and not (<Peer>self.slots[i].peer).me:
+                stood = False
+                for j in range(self.count):
+                    stood = stood or self.slots[j].target == i
+                self.slots[i].covered = stood or self.stand_in(i) >= 0
+        if self.hopeless():
+            what, needed, could = self.lacking(True)
+            full = self.full_disks()
+            details = {"needed": needed, "reachable": could}
+            if full:
+                raise UnavailableError(
+                    f"needed {needed} {what}, reachable {could}: the disks of {full} more take no writes",
+                    {**details, "full": full},
+                )
+            raise UnavailableError(f"needed {needed} {what}, reachable {could}", details)
+        return 0
+
+    cdef int full_disks(self) noexcept:
+        """Return how many of the nodes cannot take this request because their disk is full."""
+        return 0
 
     cdef int make_room(self) except -1:
         """Move the slots out of this object, into memory for SLOTS_MAX of them. Pointers to slots are invalid then."""
@@ -37,7 +127,7 @@ cdef class Quorum(Operation):
         """Return the index of a node's slot, or -1."""
         cdef int i
         for i in range(self.count):
-            if self.peers[i] is who:
+            if self.slots[i].peer == <PyObject *>who:
                 return i
         return -1
 
@@ -55,7 +145,9 @@ cdef class Quorum(Operation):
         slot.target = target
         slot.extra = extra
         slot.expected = expected
-        self.peers.append(who)
+        slot.peer = <PyObject *>who
+        if self.count >= len(self.holders):
+            self.others = [who] if self.others is None else [*self.others, who]
         self.count += 1
         return self.count - 1
 
@@ -64,7 +156,8 @@ cdef class Quorum(Operation):
         cdef const uint8_t *masks = self.table.view.row(self.partition)
         cdef tuple holders = self.table.view.holders[self.partition]
         cdef int i, j
-        self.peers = []
+        self.holders = holders
+        self.others = None
         self.count = self.hosts = 0
         for i in range(len(holders)):
             for j in range(i):
@@ -154,14 +247,14 @@ cdef class Quorum(Operation):
             masks[i] = mask
             every |= mask
             some += 1
-        self.united = some if plain else _count_bits(every)
+        self.united = some if plain else count_bits(every)
         self.voters = some
-        if self.table.any_broken and "count-nodes" in self.table.broken_rules:
+        if breaks(self.table, "count-nodes"):
             return self.count_nodes(masks, hosts, asked)
         return some if plain else count_seats(masks, hosts, self.count)
 
     cdef int count_nodes(self, const uint8_t *masks, const int *hosts, bint asked) noexcept:
-        """A broken rule: count nodes instead of seats, even nodes that state no seat."""
+        """An injected bug: count nodes instead of seats, even nodes that state no seat."""
         cdef int i, total = 0
         for i in range(self.count):
             if masks[i] or self.slots[i].state == DONE or (asked and self.slots[i].state == ASKED):
@@ -189,7 +282,7 @@ cdef class Quorum(Operation):
             return True
         if self.seats(primaries, asked, False) < least:
             return False
-        if self.table.any_broken and "count-nodes" in self.table.broken_rules:
+        if breaks(self.table, "count-nodes"):
             return True
         return self.united >= (self.wanted_primaries if primaries else self.wanted)
 
@@ -217,7 +310,7 @@ cdef class Quorum(Operation):
             return what, wanted, self.united
         return None
 
-    cdef int weigh(self) except -1:
+    cdef int check_quorum(self) except -1:
         """Answer the client as soon as the outcome is certain. End the request when no node can answer any more."""
         if not self.replied:
             if self.met():
@@ -232,14 +325,14 @@ cdef class Quorum(Operation):
         """Note that a node will not answer, or has refused."""
         if self.slots[place].state == ASKED:
             self.slots[place].state = FAILED
-            self.make_up(place)
-            return self.weigh()
+            self.ask_fallback(place)
+            return self.check_quorum()
         return 0
 
     cdef int ask(self, int place) except -1:
         return 0
 
-    cdef int make_up(self, int place) except -1:
+    cdef int ask_fallback(self, int place) except -1:
         """Ask a fallback in the place of a node that failed or is silent."""
         cdef Slot *slot = &self.slots[place]
         cdef int origin = place if slot.target < 0 else slot.target
@@ -271,7 +364,7 @@ cdef class Quorum(Operation):
     cdef int conclude(self) except -1:
         """Answer the client, because the quorum is met; go on while other nodes may still answer."""
         self.replied = True
-        self.table.sample(self.table.now_ns - self.started_ns)
+        self.table.stats.sample(self.table.now_ns - self.started_ns)
         if not self.client.lost:
             self.reply()
         if self.room is not None:
@@ -290,7 +383,7 @@ cdef class Quorum(Operation):
         return self.finish()
 
     cdef int finish(self) except -1:
-        self.table.pending.pop(self.rid, None)
+        self.table.pending.remove(self)
         return 0
 
     cdef int gone(self, Peer who) except -1:
@@ -304,7 +397,7 @@ cdef class Quorum(Operation):
         """
         cdef int place = self.place(who)
         if place >= 0 and self.slots[place].state == ASKED:
-            self.make_up(place)
+            self.ask_fallback(place)
             if not self.replied and self.needs_suspected():
                 return self.send_away()
         return 0
@@ -315,7 +408,7 @@ cdef class Quorum(Operation):
         cdef bint hopeless
         cdef int i
         for i in range(self.count):
-            silent[i] = self.slots[i].state == ASKED and (<Peer>self.peers[i]).suspected
+            silent[i] = self.slots[i].state == ASKED and (<Peer>self.slots[i].peer).suspected
             if silent[i]:
                 self.slots[i].state = FAILED
         hopeless = self.hopeless()
@@ -328,7 +421,7 @@ cdef class Quorum(Operation):
         """Answer that this node cannot tell."""
         cdef int i
         for i in range(self.count):
-            if self.slots[i].state == ASKED and (<Peer>self.peers[i]).suspected:
+            if self.slots[i].state == ASKED and (<Peer>self.slots[i].peer).suspected:
                 self.slots[i].state = FAILED
         return self.give_up()
 

@@ -1,0 +1,16 @@
+"""See ``_ext/request/acceptor.pyx``."""
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.operation cimport Operation
+from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.wire.connection cimport Connection
+
+
+cdef bint cast_vote(
+    RequestTable table, Operation voter, Py_ssize_t partition, uint64_t ballot, uint64_t round, Record proposal
+) except -1
+cdef int on_ballot(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot, bytes proposal
+) except -1

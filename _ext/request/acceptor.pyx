@@ -1,0 +1,114 @@
+"""The acceptor's side of agreements about atomic keys: promises ballots and accepts proposals."""
+
+from dynafast.errors import RefusedError, RequestError, StoreError
+
+from cpython.bytes cimport PyBytes_GET_SIZE
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.data.atomic cimport accepted, is_atomic, promise_of, promised, with_promise
+from dynafast._ext.data.record cimport Local, Record, decode_record
+from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
+from dynafast._ext.request.operation cimport Operation, object_key_of
+from dynafast._ext.request.responder cimport Acknowledgement, show_record
+from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.wire.connection cimport Connection
+from dynafast._ext.xxh3 cimport hash_bytes
+
+
+cdef bint cast_vote(
+    RequestTable table, Operation voter, Py_ssize_t partition, uint64_t ballot, uint64_t round, Record proposal
+) except -1:
+    """Promise *ballot*, or accept *proposal* under it. *voter* goes on once the store has accepted that.
+
+    *voter* has the object key, and is given the record before as `held`. Its answer must await a flush. Return False
+    if the record must first be read from the disk.
+
+    Raises:
+        RefusedError: this node has promised more, or has no vote. StoreError: there is no record to vote with.
+    """
+    cdef Local local
+    cdef Record held
+    cdef uint64_t promise, state
+    if table.view.mine(partition) == 0:
+        raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
+    if round < table.replica.round and not breaks(table, "late-ballot"):
+        raise RefusedError(
+            f"this node is in round {table.replica.round}", {"round": table.replica.round}, code="stale-round"
+        )
+    held = table.peek(voter.object_key, &local)
+    if held is None:
+        return False
+    promise, state = promised(held), accepted(held)
+    if proposal is None:
+        refused = ballot < promise or (ballot == promise and not breaks(table, "promise-twice")) or ballot <= state
+    else:
+        refused = promise_of(ballot) < promise or ballot < state
+        refused = refused and not (ballot == state and breaks(table, "accept-known"))
+    if refused:
+        raise RefusedError("a higher ballot was promised", {"ballot": max(promise, state)}, code="outbid")
+    voter.held = held
+    if proposal is None:
+        voter.written = with_promise(held, ballot)
+    elif ballot != state or promise != promise_of(ballot):
+        voter.written = proposal
+    if voter.written is not None:
+        table.replica.keep(voter.object_key, held, voter.written, &local, 0, True)
+    table.commits.stage(voter)
+    return True
+
+
+cdef int on_ballot(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot, bytes proposal
+) except -1:
+    """Respond to a PREPARE of *ballot*, or to an ACCEPT of *proposal*."""
+    cdef uint64_t position = hash_bytes(key, 0)
+    cdef Py_ssize_t partition = table.view.locate(position)
+    cdef bytes object_key = object_key_of(position, key)
+    cdef Record state = None
+    cdef Acknowledgement acceptance
+    cdef Operation answer
+    cdef DeferredChange deferred
+    if table.refuses_early(conn, id):
+        return 0
+    try:
+        if proposal is None:
+            answer = show_record(table, conn, id, partition)
+        else:
+            state = decode_record(proposal)
+            ballot = accepted(state)
+            answer = acceptance = Acknowledgement.__new__(Acknowledgement)
+            acceptance.table = table
+            acceptance.peer = conn
+            acceptance.peer_id = id
+            acceptance.seats = table.view.mine(partition)
+            acceptance.flush = not breaks(table, "vote-before-flush")
+        answer.object_key = object_key
+        if not is_atomic(object_key) or ballot == 0 or ballot >> 63:
+            raise ValueError("the key is not atomic, or there is no ballot")
+        table.observe(ballot)
+        if not cast_vote(table, answer, partition, ballot, round, state):
+            deferred = DeferredChange.__new__(DeferredChange)
+            deferred.round, deferred.ballot, deferred.proposal = round, ballot, proposal
+            size = 0 if proposal is None else PyBytes_GET_SIZE(proposal)
+            deferred.bind(table, conn, id, key, object_key)
+            return deferred.await_record(size, DEFERRED_MS)
+    except ValueError as error:
+        conn.fail(id, "bad-request", f"malformed ballot: {error}")
+        return 0
+    except RequestError as error:
+        conn.fail(id, error.code, str(error), error.details)
+        return 0
+    except StoreError as error:
+        return table.fail_store(conn, id, error)
+    return table.commits.bound_staged()
+
+
+cdef class DeferredChange(Deferred):
+    """A PREPARE or an ACCEPT: the voter's part of an agreement."""
+
+    cdef uint64_t round
+    cdef uint64_t ballot
+    cdef bytes proposal
+
+    cdef int begin(self) except -1:
+        return on_ballot(self.table, self.conn, self.id, self.key, self.round, self.ballot, self.proposal)

@@ -1,0 +1,48 @@
+"""See ``_ext/request/ballot.pyx``."""
+
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.data.atomic cimport Outcome as ChangeOutcome, Register
+from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.quorum cimport Quorum
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.wire.connection cimport Connection
+
+
+cdef class Ballot
+
+
+cdef class OwnVote(Request):
+    cdef Ballot ballot
+    cdef uint64_t number            # `ballot.rid` when this node voted
+    cdef uint8_t seats
+    cdef bint timely(self)
+
+
+cdef class Ballot(Quorum):
+    cdef list records               # per slot the record that the node had; None: no answer yet
+    cdef uint64_t round             # the round number under which this asks
+    cdef uint64_t told_ballot       # the highest ballot for which a node has refused a lower one
+    cdef uint64_t told_round        # the highest round number that a node has told
+    cdef int address(self, RequestTable table, bytes object_key) except -1
+    cdef int open(self, int64_t patience_ms) except -1
+    cdef int ask_others(self) except -1
+    cdef OwnVote own_vote(self)
+    cdef bint majority(self, bint asked, bint same, uint64_t digest) noexcept
+    cdef int heard(self, int place, uint8_t seats, Record record) except -1
+
+
+cdef class ChangeRequest(Request):
+    cdef Connection client          # None: nobody waits, but an ended value has to be deleted
+    cdef uint64_t client_id
+    cdef Change change
+    cdef bint tried                 # a state with the change was sent to other nodes
+    cdef bint over                  # it was answered
+    cdef ChangeOutcome outcome
+    cdef Register register          # whose version and end the answer tells
+    cdef int64_t started_ns
+    cdef int answer(self, Register register) except -1
+    cdef bint end(self) except -1
+    cdef int refuse(self, str code, str message) except -1
+    cdef int give_up(self, str code, str message) except -1

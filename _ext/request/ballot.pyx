@@ -1,0 +1,228 @@
+"""Atomic keys: the seats of a key's partition as voters, and the clients that wait for their decision."""
+
+from dynafast.errors import RefusedError
+
+from cpython.bytes cimport PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.codec cimport (
+    ARRAY,
+    Buffer,
+    Cursor,
+    decode_item,
+    encode_item,
+    put_head,
+    put_uint,
+    read_bool,
+    read_null,
+    read_uint,
+)
+from dynafast._ext.data.atomic cimport Register
+from dynafast._ext.data.change cimport READ, RUN
+from dynafast._ext.data.record cimport Record, decode_record
+from dynafast._ext.request.messages cimport DIRECT_MAX
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot, count_bits
+from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.view cimport Peer, count_seats
+from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED
+
+
+cdef class Ballot(Quorum):
+    """Asks all seats of a key. Each answer has the voter's record; a majority of seats on distinct hosts decides.
+
+    Fallbacks and copies without a seat have no vote. While fewer hosts than a majority serve the partition, all of its
+    seats must answer.
+    """
+
+    cdef int address(self, RequestTable table, bytes object_key) except -1:
+        """Say which key this is about."""
+        self.table = table
+        self.object_key = object_key
+        self.key = object_key[8:]
+        self.partition = table.replica.partition_of(object_key)
+        return 0
+
+    cdef int open(self, int64_t patience_ms) except -1:
+        """Begin to ask: fill in the seats. Raises RefusedError if this node serves none of them itself."""
+        cdef RequestTable table = self.table
+        cdef int replicas = table.view.replicas, majority = replicas // 2 + 1
+        self.finish()
+        if table.view.mine(self.partition) == 0:
+            raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
+        self.enter_holders()
+        self.wanted = majority if self.hosts >= majority else replicas
+        self.need = min(majority, self.hosts)
+        self.records = [None] * self.count
+        self.told_ballot = self.told_round = 0
+        return table.enlist(self, patience_ms)
+
+    cdef bint majority(self, bint asked, bint same, uint64_t digest) noexcept:
+        """Whether the answers are a majority.
+
+        Args:
+            asked: include those that may still come.
+            same: of the answers, count only those whose record has *digest*.
+        """
+        cdef uint8_t[SLOTS_MAX] masks
+        cdef int[SLOTS_MAX] hosts
+        cdef Slot *slot
+        cdef uint8_t every = 0
+        cdef int i
+        for i in range(self.count):
+            slot = &self.slots[i]
+            hosts[i] = slot.host
+            masks[i] = 0
+            if slot.state == DONE and (not same or slot.digest == digest):
+                masks[i] = slot.stated
+            elif slot.state == ASKED and asked:
+                masks[i] = slot.expected
+            every |= masks[i]
+        return count_bits(every) >= self.wanted and count_seats(masks, hosts, self.count) >= self.need
+
+    cdef int heard(self, int place, uint8_t seats, Record record) except -1:
+        """Count an answer: *record* is what the node had; None: nothing, or it does not matter."""
+        cdef Slot *slot = &self.slots[place]
+        if slot.state == ASKED:
+            slot.state = DONE if seats else FAILED
+            slot.stated = seats
+            slot.digest = record.hash() if record is not None and record.entry_count else 0
+            self.records[place] = record
+            return self.check_quorum()
+        return 0
+
+    cdef int ask_others(self) except -1:
+        return 0
+
+    cdef OwnVote own_vote(self):
+        """Return the vote of this node. It has yet to be given its record, and must wait for a flush."""
+        cdef OwnVote vote = OwnVote.__new__(OwnVote)
+        vote.table = self.table
+        vote.ballot = self
+        vote.number = self.rid
+        vote.seats = self.table.view.mine(self.partition)
+        vote.object_key = self.object_key
+        return vote
+
+    cdef int ask_fallback(self, int place) except -1:
+        return 0                            # nobody can vote for another node
+
+    cdef int suspected(self, Peer who) except -1:
+        return self.gone(who)
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef uint64_t seats = 0, number = 0
+        cdef bint same = False
+        cdef Record record = None
+        cdef int place = self.place(who)
+        if place < 0 or self.slots[place].state != ASKED:
+            return 0
+        if op == ERROR:
+            message = decode_item(body.at, body.end - body.at)
+            details = message[4] if len(message) == 5 and isinstance(message[4], dict) else {}
+            ballot, round = details.get("ballot"), details.get("round")
+            if isinstance(ballot, int) and 0 < ballot < 2**63:
+                self.told_ballot = max(self.told_ballot, <uint64_t>ballot)
+            if isinstance(round, int) and 0 < round < 2**63:
+                self.told_round = max(self.told_round, <uint64_t>round)
+            return self.fail(place)
+        if op not in (FETCHED, STORED) or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &number):
+            return self.fail(place)
+        who.answered(self.table.now_ns - self.slots[place].sent_ns)
+        if op == STORED or read_null(rest):
+            record = None
+        elif read_bool(rest, &same):
+            record = self.records[self.place(self.table.me)]
+            if record is None:
+                return self.fail(place)     # this node has told of none
+        else:
+            record = decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at))
+        return self.heard(place, <uint8_t>seats, record)
+
+
+cdef class OwnVote(Request):
+    """The vote of the coordinator's own node. It counts once a flush covers the record."""
+
+    cdef bint timely(self):
+        """Whether the ballot still asks what this is the answer to."""
+        return self.ballot.rid == self.number and self.table.pending.get(self.number) is self.ballot
+
+    cdef int accepted(self) except -1:
+        if self.timely():
+            self.ballot.ask_others()
+            return self.table.commits.await_sync(self)
+        return 0
+
+    cdef int rejected(self, object error) except -1:
+        if self.timely():                   # the other seats may be enough
+            self.ballot.ask_others()
+            return self.ballot.fail(self.ballot.place(self.table.me))
+        return 0
+
+    cdef int covered(self) except -1:
+        if self.timely():
+            return self.ballot.heard(self.ballot.place(self.table.me), self.seats, self.held)
+        return 0
+
+
+cdef class ChangeRequest(Request):
+    """A client that waits for the outcome of its change, or of its read."""
+
+    cdef int answer(self, Register register) except -1:
+        """Answer with the result, and the version and the end that *register* has."""
+        cdef Py_ssize_t size
+        if self.outcome.code is not None:
+            return self.refuse(self.outcome.code, _PROBLEMS[self.outcome.code])
+        if self.end() and not self.client.lost:
+            self.table.stats.sample(self.table.now_ns - self.started_ns)
+            self.table.stats.note(
+                self.client, ATOMIC_READING if self.change.action == READ else ATOMIC_CHANGING, self.started_ns
+            )
+            self.register = register
+            if self.change.action == RUN:   # the connection of a redis client takes the replies as they are
+                self.client.reply(
+                    self.client_id, [self.outcome.result, register.version, register.end, self.table.clock]
+                )
+            else:
+                size = 0 if register.value is None else PyBytes_GET_SIZE(register.value)
+                self.client.changed(self.client_id, self, self.change.action == READ and size >= DIRECT_MAX)
+        return 0
+
+    cdef int fields(self, Buffer out) except -1:
+        put_head(out, ARRAY, 4)
+        encode_item(out, self.register.value if self.change.action == READ else self.outcome.result, 0)
+        put_uint(out, self.register.version)
+        put_uint(out, self.register.end)
+        return put_uint(out, self.table.clock)
+
+    cdef bint end(self) except -1:
+        """End the request; return whether somebody waits for an answer."""
+        cdef bint first = not self.over
+        self.over = True
+        self.table.pending.remove(self)
+        return first and self.client is not None
+
+    cdef int refuse(self, str code, str message) except -1:
+        if self.end():
+            self.client.fail(
+                self.client_id, code, message, {"time": max(self.table.hybrid_now(), self.table.replica.round)}
+            )
+        return 0
+
+    cdef int give_up(self, str code, str message) except -1:
+        """Answer with an error after which nothing was done, or say that nobody knows."""
+        if self.tried:
+            return self.refuse("uncertain", f"the change may or may not be done: {message}")
+        return self.refuse(code, message)
+
+    cdef int expired(self) except -1:
+        return self.give_up("unavailable", "a majority of the replicas did not agree in time")
+
+
+_PROBLEMS = {
+    "conflict": "the key has another version: read it again",
+    "fenced": "a change with a higher fencing number was done before",
+    "not-a-number": "the value is no integer of 64 bits, or would not be any more",
+    "late": "the change was first sent so long ago that nobody could recognise a copy: nothing was done",
+    "uncertain": "the key was changed so often since that nobody can tell whether the change was done",
+}

@@ -1,0 +1,80 @@
+"""Group commit: the store accepts the writes of one turn together, and one fsync covers all that wait for it.
+
+No message that mentions a write is sent before the store has accepted it.
+"""
+
+from dynafast.errors import StoreError
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.data.replica cimport Replica
+from dynafast._ext.request.operation cimport Operation
+
+cdef enum:
+    STAGED_MAX = 256                # writes that the store accepts together
+    STAGED_BYTES_MAX = 256 * 1024   # of their values
+
+
+cdef class GroupCommit:
+    """The operations that wait for *store* to accept their writes, or to sync them."""
+
+    def __init__(self, Replica replica not None, store):
+        self.replica = replica
+        self.store = store
+        self.staged = []
+        self.waiting = []
+
+    cdef int stage(self, Operation request) except -1:
+        """Let a request go on once the store has accepted its staged write."""
+        self.staged.append(request)
+        if request.written is not None:
+            self.staged_bytes += request.written.value_bytes()
+        return 0
+
+    cdef int bound_staged(self) except -1:
+        """Commit early when much is staged, because nothing else runs while the store takes a batch."""
+        if self.staged_bytes >= STAGED_BYTES_MAX or len(self.staged) >= STAGED_MAX:
+            return self.commit()
+        return 0
+
+    cdef int commit(self) except -1:
+        """Have the store accept all staged writes, then let their requests go on; or undo and reject all of them."""
+        cdef list staged
+        cdef Operation request
+        while self.staged:
+            staged, self.staged = self.staged, []
+            self.staged_bytes = 0
+            try:
+                self.store.commit()
+            except StoreError as error:
+                for request in reversed(staged):
+                    if request.written is not None:
+                        self.replica.undo(request.object_key, request.held, request.written)
+                for request in staged:
+                    request.rejected(error)
+                continue
+            for request in staged:
+                request.accepted()
+        return 0
+
+    cdef int await_sync(self, Operation request) except -1:
+        """Call `Operation.covered` once everything that the store has accepted so far is durable."""
+        request.sequence = self.store.sequence
+        self.waiting.append(request)
+        return 0
+
+    cdef int synced(self, uint64_t sequence) except -1:
+        """Continue the operations that waited for an fsync up to *sequence*."""
+        cdef list covered
+        cdef Py_ssize_t count
+        if self.replica.unsynced:
+            self.replica.synced(sequence)
+        while self.waiting and (<Operation>self.waiting[0]).sequence <= sequence:
+            count = 1
+            while count < len(self.waiting) and (<Operation>self.waiting[count]).sequence <= sequence:
+                count += 1
+            covered = self.waiting[:count]
+            del self.waiting[:count]
+            for request in covered:
+                (<Operation>request).covered()
+        return 0

@@ -1,0 +1,95 @@
+"""Requests that have not started: they wait for their record to be read, or for memory for a large value."""
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.request.operation cimport RETRY_AFTER_MS
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.wire.connection cimport LARGE, Connection
+
+
+cdef class Deferred(Request):
+    """A request that begins once the record of its key has been read, or has room. Nothing of it has been done yet.
+
+    If its connection closes before that, the request never begins, like input that was never read: a write that another
+    node sent before an agreed round must not take effect after it.
+    """
+
+    cdef int arrived(self, object error) except -1:
+        self.table.pending.remove(self)
+        if self.conn.closing:
+            return 0
+        if error is not None:
+            return self.table.fail_store(self.conn, self.id, error)
+        return self.start()
+
+    cdef int start(self) except -1:
+        self.table.room = self.room         # the request that `begin` makes takes these over
+        self.table.arrived_ns = self.arrived_ns
+        self.begin()
+        self.table.room = None
+        self.table.arrived_ns = 0
+        return 0
+
+    cdef int begin(self) except -1:
+        return 0
+
+    cdef int expired(self) except -1:
+        cdef str late = "the answers before this one were not read" if self.needed else "the disk has not answered"
+        self.table.pending.remove(self)
+        self.conn.fail(self.id, "overloaded", f"{late} in time, and nothing was done",
+                       {"retry_after_ms": RETRY_AFTER_MS})
+        return 0
+
+    cdef int bind(self, RequestTable table, Connection conn, uint64_t id, bytes key, bytes object_key) except -1:
+        """Say which request this is; call it before one of the methods that wait."""
+        self.table = table
+        self.conn = conn
+        self.id = id
+        self.key = key
+        self.object_key = object_key
+        self.arrived_ns = self.arrived_ns or table.arrival()
+        return 0
+
+    cdef int await_record(self, Py_ssize_t size, int timeout_ms) except -1:
+        """Start once the record of the key has been read; *size* bytes are to be written. Raises StoreBusyError."""
+        self.table.backlog.check_deferred(size)
+        self.deferred_bytes = size
+        self.room = self.table.room
+        self.table.enlist(self, timeout_ms)
+        return self.table.backlog.await_read(self)
+
+    cdef int await_memory(self, Py_ssize_t needed, int timeout_ms) except -1:
+        """Start once the connection may hold *needed* more bytes. Returns 1."""
+        self.needed = needed
+        self.table.enlist(self, timeout_ms)
+        self.conn.wait_for_room(self)
+        self.table.crowded[self.conn] = None
+        return 1
+
+
+cdef int start_waiting(RequestTable table, Connection conn) except -1:
+    """Start the requests of a connection that waited for memory, as far as there is some."""
+    cdef Deferred request
+    cdef Py_ssize_t i = 0
+    while conn.put_off and i < len(conn.put_off):
+        request = conn.put_off[i]
+        if not table.pending.has(request):    # its deadline has passed
+            del conn.put_off[i]
+        elif conn.has_room(request.id, request.needed):
+            del conn.put_off[i]
+            table.pending.remove(request)
+            request.room = conn.hold(request.needed)
+            request.start()
+        elif conn.ready_bytes < LARGE:
+            break                       # no request behind it has room either
+        else:
+            i += 1                      # the answer to a request behind it may be the next one to be sent
+    return 0
+
+
+cdef int wake_crowded(RequestTable table) except -1:
+    """Have the shell look at the connections whose requests wait for memory: others may have freed some."""
+    table.crowded = {conn: None for conn in table.crowded if (<Connection>conn).put_off}
+    for conn in table.crowded:
+        (<Connection>conn).touch()
+    return 0

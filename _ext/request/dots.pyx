@@ -1,0 +1,145 @@
+"""Gives each write its dot, and recognises a write that has taken effect already.
+
+The actor rule: a dot is issued only under an actor whose whole history for the key this node holds.
+"""
+
+from dynafast.errors import BadContextError, RefusedError, TooLargeError, WriteUncertainError
+from dynafast.limits import RECORD_MAX, VERSIONS_MAX_COUNT
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.data.record cimport REPEAT_ENDING_MS, REPEAT_MS, Local, Record, Version, last_of, write_name
+from dynafast._ext.request.table cimport CLOCK_FOLLOW_MS, RequestTable, breaks
+from dynafast._ext.wire.connection cimport Options
+
+cdef Py_ssize_t _RECORD_MAX = RECORD_MAX
+cdef Py_ssize_t _VERSIONS_MAX = VERSIONS_MAX_COUNT
+
+
+cdef inline uint64_t _end_of(const Version *version, const Options *options) noexcept:
+    """Return when the value of a put ends. It counts from when the put was first sent, so all its copies end as one."""
+    if options.ttl_ms == 0 or version.size < 0:
+        return 0
+    return (options.sent or version.time) + (options.ttl_ms << 16)
+
+
+cdef class DotIssuer:
+    """The dots of one node. *boot* is a random number, new at every start."""
+
+    def __init__(self, RequestTable table not None, uint64_t boot):
+        self.table = table
+        self.boot = boot
+
+    cdef bint is_late(self, const Options *options) noexcept:
+        """Whether a put comes too late to take effect, since what it replaces, or what replaced it, may be forgotten.
+
+        That is so if it was first sent before the last agreed round, or longer ago than `last_of` allows.
+        """
+        cdef uint64_t most_ms = REPEAT_MS
+        cdef bint too_old
+        if options.ttl_ms and not breaks(self.table, "ended-put"):
+            most_ms = min(most_ms, max(options.ttl_ms, <uint64_t>REPEAT_ENDING_MS))
+        too_old = options.sent + (most_ms << 16) < self.table.hybrid_now()    # `clock` stands still while nobody writes
+        if too_old and not breaks(self.table, "old-put"):
+            return True
+        return options.sent < self.table.replica.round and not breaks(self.table, "late-put")
+
+    cdef Record settled(self, Version *version, Record known, const Options *options):
+        """Return the record that shows that a write took effect before, and fill in its dot; None if it did not.
+
+        Raises:
+            WriteUncertainError: the key was written so often since the write was first sent that nobody can tell.
+        """
+        cdef const Version *earlier = known.find_write(version.id)
+        cdef uint64_t since = options.sent
+        if earlier != NULL:
+            version[0] = earlier[0]
+            return known
+        if not known.outlived(version.id):
+            if since > self.table.clock + (<uint64_t>CLOCK_FOLLOW_MS << 16):
+                since = 0                   # from a clock too far ahead to be followed: nobody knows what is later
+            if not options.repeat or not known.forgets(since) or breaks(self.table, "forget-nothing"):
+                return None
+            if not options.overwrite or since == 0:
+                raise WriteUncertainError(
+                    "the key was written so often since that nobody can tell what became of the write"
+                )
+            # The last writer wins: even if this write took effect, later ones have replaced it.
+        version.actor, version.counter, version.time = write_name(version.id), 1, options.sent
+        version.end = _end_of(version, options)
+        return known.merged(Record([(version.actor, 1, version.time)], (), last_of(version)))
+
+    cdef Record new_version(
+        self, bytes key, Version *version, Record held, Record seen, const Options *options, Local *local
+    ):
+        """Give a new version its dot, and return the record with it; *local* becomes the record's private part."""
+        cdef bytes named
+        if options.overwrite and seen.entry_count == 0:
+            seen = held
+        elif options.overwrite:             # it replaces what the client was not shown too
+            named = held.names_beyond(seen) + (seen.named or b"")
+            seen = seen.merged(held)
+            seen.named = named
+        self._check_limits(version.size, held, seen)
+        if options.repeat and not breaks(self.table, "new-dot"):
+            self._repeat_dot(version, seen, options.sent)
+        else:
+            self._choose_dot(key, version, held, seen, local)
+            local.actor = version.actor
+            local.boot = self.boot
+            local.counter = version.counter
+        version.end = _end_of(version, options)
+        if version.end and breaks(self.table, "ends-apart"):
+            version.end = self.table.clock + (options.ttl_ms << 16)
+        return held.with_put(version, seen)
+
+    cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1:
+        """Give a repeated write its dot and time. They follow from the write alone, so every node gives it the same."""
+        version.actor, version.counter, version.time = write_name(version.id), 1, sent
+        if seen.covers(version.actor, 1):
+            raise BadContextError("the context has seen the very write that it comes with")
+        return 0
+
+    cdef int _choose_dot(
+        self, bytes key, Version *version, Record held, Record seen, const Local *local
+    ) except -1:
+        """Choose the dot of a new version by the actor rule.
+
+        This node goes on with its actor for the key only if it issued the last dot since its start, and if the record
+        still has that dot. Otherwise it draws a new actor.
+        """
+        cdef uint64_t actor = local.actor
+        cdef bint ours = local.boot == self.boot and actor and held.counter_of(actor) == local.counter
+        if breaks(self.table, "counter-from-context"):
+            version.actor = self.table.me.number
+            version.counter = max(held.counter_of(self.table.me.number), seen.counter_of(self.table.me.number)) + 1
+            version.time = self.table.tick_clock()
+            return 0
+        if ours and seen.counter_of(actor) > local.counter:
+            ours = False
+            self.table.node.amnesia(key)
+        while not ours and (actor == 0 or held.counter_of(actor) or seen.counter_of(actor) or actor == local.actor):
+            actor = self.table.random64()
+        version.actor = actor
+        version.counter = local.counter + 1 if ours else 1
+        version.time = self.table.tick_clock()
+        return 0
+
+    cdef int _check_limits(self, Py_ssize_t size, Record held, Record seen) except -1:
+        """Check the limits on the versions of a key. They hold for client writes, not for repair or replication."""
+        cdef Py_ssize_t i, live = 0, total = 0
+        for i in range(held.dot_count):
+            if held.shown(i, self.table.clock) and not seen.supersedes(&held.dots[i]):
+                live += 1
+                total += held.dots[i].size
+        if live >= _VERSIONS_MAX:
+            raise RefusedError(
+                f"the key has {live} versions that this write does not replace: get it, resolve, and put with the"
+                " context", {"versions": live}, code="too-many-versions",
+            )
+        if size >= 0 and total + size > _RECORD_MAX:
+            raise TooLargeError(
+                f"the versions of the key would have {total + size} bytes together, at most {_RECORD_MAX}:"
+                " get it, resolve, and put with the context", {"bytes": total + size},
+            )
+        return 0

@@ -1,0 +1,34 @@
+"""See ``_ext/request/get.pyx``."""
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.quorum cimport Quorum
+from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.wire.connection cimport Connection, Options
+
+
+cdef class Get(Quorum):
+    cdef Record found               # all answers merged
+    cdef Record asked_with          # this node's record, whose digest the other replicas get; None: no digest
+    cdef uint64_t digest            # of `asked_with`; 0: none
+    cdef uint64_t round             # the least round number of the merged records
+    cdef bint spread                # the other replicas have been asked
+    cdef bint newest                # see `Options`
+    cdef int begin(self, int timeout_ms) except -1
+    cdef int count_own(self, Record record) except -1
+    cdef int conclude_alone(self) except -1
+    cdef int ask_all(self) except -1
+    cdef bint takes(self, Py_ssize_t size) except -1
+    cdef Deferred deferred(self)
+    cdef int repair(self) except -1
+
+
+cdef class DeferredGet(Deferred):
+    cdef Options options
+
+
+cdef int coordinate_get(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options
+) except -1

@@ -1,0 +1,94 @@
+"""Encodes the messages and fields that several roles send."""
+
+from dynafast.limits import FRAME_MAX
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t, uint64_t
+
+from dynafast._ext.codec cimport ARRAY, CBOR_NULL, Buffer, put_byte, put_bytes, put_head, put_uint, store_be
+from dynafast._ext.data.record cimport Record, Version, close_context
+from dynafast._ext.request.operation cimport ID_SIZE
+from dynafast._ext.wire.connection cimport FETCH, STORE, Connection
+
+DIRECT_MAX = FRAME_MAX // 2
+
+
+cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -1:
+    """Append the versions that a client sees, or with *newest* the latest one alone."""
+    cdef Py_ssize_t i
+    cdef const Version *latest = record.latest(now) if newest else NULL
+    cdef Version *dot
+    put_head(out, ARRAY, <uint64_t>(latest != NULL if newest else record.live_count(now)))
+    for i in range(record.dot_count):
+        dot = &record.dots[i]
+        if dot != latest if newest else not record.shown(i, now):
+            continue
+        put_head(out, ARRAY, 6 if dot.end else 5)
+        put_uint(out, dot.actor)
+        put_uint(out, dot.counter)
+        put_uint(out, dot.time)
+        put_bytes(out, dot.id, ID_SIZE)
+        put_bytes(out, dot.value, dot.size)
+        if dot.end:
+            put_uint(out, dot.end)
+    return 0
+
+
+cdef int put_context(Buffer out, Record record, bytes key, uint64_t seal) except -1:
+    cdef bytes sealed
+    if record.entry_count == 0:
+        return put_byte(out, CBOR_NULL)
+    sealed = close_context(record, key, seal)
+    return put_bytes(out, PyBytes_AS_STRING(sealed), PyBytes_GET_SIZE(sealed))
+
+
+cdef int put_written(
+    Buffer out, Record record, const Version *version, bytes key, bint give, uint64_t seal, uint64_t now
+) except -1:
+    """Append the result of a put: its dot, the number of live versions, and a context if the client may have one."""
+    cdef Py_ssize_t live = record.live_count(now)
+    cdef const Version *dot = record.find(version.actor, version.counter)   # NULL: a later write has replaced this one
+    cdef bint alone = dot != NULL and live == record.shown(dot - record.dots, now)
+    put_head(out, ARRAY, 3)
+    put_uint(out, version.actor)
+    put_uint(out, version.counter)
+    put_uint(out, version.time)
+    put_uint(out, <uint64_t>live)
+    if give or alone:
+        return put_context(out, record, key, seal)
+    return put_byte(out, CBOR_NULL)         # with the context, the client would overwrite siblings that it has not seen
+
+
+cdef int put_given(Buffer out, Record record, bint give, uint64_t now) except -1:
+    """Append the live versions if the put asked for them, else null."""
+    return put_live(out, record, now, False) if give else put_byte(out, CBOR_NULL)
+
+
+cdef int put_store(
+    Buffer out, uint64_t rid, bytes key, uint64_t target, int flags, uint64_t round, Record record
+) except -1:
+    """Append a STORE message."""
+    cdef uint8_t[8] id
+    put_head(out, ARRAY, 7)
+    put_uint(out, STORE)
+    put_uint(out, rid)
+    put_bytes(out, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+    if target:
+        store_be(id, target, 8)
+        put_bytes(out, id, 8)
+    else:
+        put_byte(out, CBOR_NULL)
+    put_uint(out, flags)
+    put_uint(out, round)
+    return record.write(out)
+
+
+cdef int send_fetch(Connection link, uint64_t rid, bytes key, uint64_t digest) except -1:
+    """Send a FETCH. *digest*: of the record that this node has; 0: none."""
+    cdef Py_ssize_t start = link.begin_message(4, FETCH, rid)
+    put_bytes(link.out, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+    if digest:
+        put_uint(link.out, digest)
+    else:
+        put_byte(link.out, CBOR_NULL)
+    return link.end_request(start)

@@ -1,0 +1,49 @@
+"""See ``_ext/request/put.pyx``."""
+
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.data.record cimport Local, Record, Version
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.dots cimport DotIssuer
+from dynafast._ext.request.quorum cimport Quorum
+from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport Connection, Options
+
+
+cdef class Writer:
+    cdef RequestTable table
+    cdef DotIssuer dots
+    cdef Record unseen              # stands for the context of a put without one: an empty record
+    cdef list stale                 # (put, slot, round number, since): writes that a peer refused for an old round
+    cdef int coordinate(
+        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
+        const uint8_t *write_id, const Options *options, Record asked,
+    ) except -1
+    cdef int retry_stale(self) except -1
+
+
+cdef class Put(Quorum):
+    cdef Writer writer
+    cdef Record record
+    cdef Record told                # of an overwrite: versions of replicas that `record` does not cover; None: none
+    cdef Version version            # the version that this put writes
+    cdef object value               # keeps the bytes of `version` alive
+    cdef bytes context              # as the client gave it
+    cdef Record asked               # of a repeated put: the record that other nodes have; else None
+    cdef Options options
+    cdef uint64_t round             # the round number when the record was read
+    cdef int rounds                 # of an overwrite: how often it was written again
+    cdef int64_t patience_ms        # time that is left once it is written
+    cdef int compare(self, Record theirs) except -1
+    cdef int again(self) except -1
+    cdef bint outlived(self) except -1
+    cdef int vote(self, bint synced) except -1
+    cdef bint synced_enough(self, bint asked) noexcept
+    cdef int most(self, int asked) noexcept
+    cdef int send(self, int place, Record record) except -1
+    cdef int take_owners(self, object owners) except -1
+    cdef int write(self, Record held, Local *local, Record seen, Record asked) except -1
+    cdef Deferred deferred(self)
+    cdef int pause(self) except -1
+    cdef int keep_hint(self, Peer target) except -1

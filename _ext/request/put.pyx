@@ -1,0 +1,545 @@
+"""Puts and deletes, from the client's request to the last acknowledgement or hint.
+
+A coordinator sends its whole merged record, never the new version alone, with the GC epoch that its node had when it
+read the record.
+"""
+
+from dynafast.errors import RefusedError, RequestError, StoreBusyError, StoreError, UnavailableError
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.object cimport PyObject
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.string cimport memcpy
+
+from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
+from dynafast._ext.data.record cimport Local, Record, Version, decode_record, read_context
+from dynafast._ext.request.bugs cimport trimmed, version_alone
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.dots cimport DotIssuer
+from dynafast._ext.request.messages cimport DIRECT_MAX, STORED_KEPT, STORED_SYNCED, put_given, put_store, put_written
+from dynafast._ext.request.operation cimport ID_SIZE, STALE_WAIT_NS, Operation
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot, too_many
+from dynafast._ext.request.retry cimport inquire, later_put
+from dynafast._ext.request.stats cimport REMOVING, WRITING
+from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport DURABLE, ERROR, LARGE, REPAIR, REPORT, STORED, Connection, Options
+from dynafast._ext.xxh3 cimport hash_bytes
+
+cdef enum:
+    STALE_MAX = 4096                # writes that a peer refused for an old round number, and that are to be sent again
+
+
+cdef class Writer:
+    """Coordinates the puts of one node."""
+
+    def __init__(self, RequestTable table not None, DotIssuer dots not None):
+        self.table = table
+        self.dots = dots
+        self.unseen = Record()
+        self.stale = []
+
+    cdef int coordinate(
+        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
+        const uint8_t *write_id, const Options *options, Record asked,
+    ) except -1:
+        """Coordinate a put at this node. *asked*: for a repeated put, the record that other nodes have; else None."""
+        cdef RequestTable table = self.table
+        cdef Deferred later
+        cdef Put put
+        cdef Record seen, held
+        cdef Local local
+        cdef Py_ssize_t needed
+        if asked is not None and options.strict and not table.view.mine(table.view.locate(position)):
+            # This node has lost its seat while it asked other nodes, and sloppy=false allows no fallback.
+            return table.begin_put(conn, id, key, value, context, write_id, options)
+        if options.sent and self.dots.is_late(options):
+            conn.fail(id, "late", "the write was first sent so long ago that it could bring back deleted data",
+                      {"time": max(table.hybrid_now(), table.replica.round)})
+            return 0
+        if options.repeat and asked is None and not breaks(table, "ask-nobody"):
+            return inquire(table, conn, id, key, position, value, context, write_id, options)
+        put = Put.__new__(Put)
+        put.writer = self
+        put.room = table.room
+        put.options = options[0]
+        put.value = value
+        put.context = context
+        put.asked = asked
+        _fill_version(&put.version, value, write_id)
+        try:
+            if options.durable > table.view.replicas:
+                raise too_many(options.durable, table.view.replicas)
+            put.start(
+                table, conn, id, key, position, options.need or table.write_quorum, options.primaries,
+                options.strict,
+            )
+            put.check_reachable()
+            if table.backlog.stalled:
+                return put.pause()
+            seen = self.unseen if context is None else read_context(context, key, table.seal)
+            if breaks(table, "nameless-context"):
+                seen.named = None
+            if breaks(table, "endless-context"):
+                seen.last = 0
+            held = table.peek_staged(put.object_key, &local)
+            if held is None:
+                later = put.deferred()
+                later.await_record(later.deferred_bytes, options.timeout_ms)
+                return 1
+            needed = held.value_bytes() + put.version.size
+            if needed >= LARGE and not table.admit(put, conn, id, needed):
+                return put.deferred().await_memory(needed, options.timeout_ms)
+            put.write(held, &local, seen, asked)
+        except RequestError as error:
+            conn.fail(id, error.code, str(error), error.details)
+            return 0
+        except StoreBusyError:
+            return put.pause()
+        except StoreError as error:
+            return table.fail_store(conn, id, error)
+        put.patience_ms = options.timeout_ms
+        table.commits.bound_staged()
+        return 0
+
+    cdef int retry_stale(self) except -1:
+        """Send writes again that a peer refused for an old round number, once this node has the new number too.
+
+        The records are read again.
+        """
+        cdef list stale = self.stale
+        cdef Put put
+        cdef Record held
+        cdef Local local
+        self.stale = []
+        for request, place, number, since in stale:
+            put = request
+            if not self.table.pending.has(put) or put.slots[<int>place].state != ASKED:
+                continue
+            if self.table.replica.round < number:
+                if self.table.now_ns - since >= STALE_WAIT_NS:
+                    self.table.node.follow_round(number)  # this node was not asked to agree to that round
+                self.stale.append((put, place, number, since))
+                continue
+            try:
+                held = self.table.replica.load(put.object_key, &local)
+            except StoreError:
+                continue                    # it ends at its deadline
+            if not held.covers(put.version.actor, put.version.counter):
+                put.fail(place)             # the record here was damaged, and restored from replicas without this write
+                continue
+            put.record = held
+            put.round = self.table.replica.round
+            put.send(place, put.record)
+        return 0
+
+
+cdef class Put(Quorum):
+    """One put or delete. It answers after W acknowledgements, and goes on until each replica, or a hint, has the write.
+
+    Source: Dynamo, sections 4.5 and 4.6.
+    """
+
+    cdef int start(
+        self, RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, int need, int primaries,
+        bint strict,
+    ) except -1:
+        """See `Quorum`. A put also goes to the targets that have no seat yet."""
+        Quorum.start(self, table, conn, id, key, position, need, primaries, strict)
+        for peer in <tuple>table.view.extras[self.partition]:
+            if peer is not table.me and (<Peer>peer).reachable():
+                self.enter(peer, 0, -1, True)
+        return 0
+
+    cdef int write(self, Record held, Local *local, Record seen, Record asked) except -1:
+        """Issue the dot and store the new record, or find that the write has taken effect already.
+
+        *asked*: for a repeated put, the record that other nodes have; else None.
+        """
+        cdef RequestTable table = self.table
+        cdef Record known = held if asked is None or asked.entry_count == 0 else held.merged(asked)
+        cdef Record record = None if self.rounds else self.writer.dots.settled(&self.version, known, &self.options)
+        cdef int mine = self.place(table.me)
+        cdef uint64_t target = 0
+        if self.slots[mine].target >= 0:
+            target = (<Peer>self.slots[self.slots[mine].target].peer).number
+        self.round = table.replica.round
+        self.written = None
+        self.held = held
+        if record is None:
+            if self.options.only and not breaks(table, "ignore-only"):
+                _check_only(known, seen)
+            self.record = self.writer.dots.new_version(self.key, &self.version, known, seen, &self.options, local)
+            if table.any_broken:
+                self.inject_bugs()
+        elif breaks(table, "found-is-done"):
+            self.wanted = self.need = 1
+            self.wanted_primaries = self.primaries = self.options.durable = 0
+            self.record = record
+        elif record is held or held.relation(record) & 1:
+            self.record = held               # nothing new, but the write may still lack replicas
+            if target:
+                table.replica.merge(self.object_key, held, (<Peer>self.slots[self.slots[mine].target].peer).id)
+            return table.commits.stage(self)
+        else:
+            self.record = record
+        if table.replica.keep(self.object_key, held, self.record, local, target, True):
+            self.written = self.record
+        return table.commits.stage(self)
+
+    def inject_bugs(self):
+        """Injected bugs: a truncated context, a version without names, messages before the store has accepted."""
+        cdef int i
+        if breaks(self.table, "trim-early") and self.record.entry_count > 3:
+            self.record = trimmed(self.record)
+        if breaks(self.table, "nameless-version"):
+            self.record = Record(self.record.context, self.record.versions)
+        if breaks(self.table, "send-before-write"):
+            self.table.enlist(self, self.options.timeout_ms)
+            for i in range(self.count):
+                self.ask(i)
+
+    cdef Deferred deferred(self):
+        """Return a request that starts this put again."""
+        cdef Deferred later = later_put(self.key, self.value, self.context, self.version.id, &self.options, self.asked)
+        later.arrived_ns = self.arrived_ns
+        later.bind(self.table, self.client, self.client_id, self.key, self.object_key)
+        return later
+
+    cdef int pause(self) except -1:
+        """Let a put that the store refused, or would refuse now, start again once the store takes writes. Returns 1."""
+        cdef RequestTable table = self.table
+        cdef Deferred later = self.deferred()
+        later.room = self.room
+        if later.room is not None:          # its connection has counted the value
+            later.deferred_bytes = 0
+        try:
+            table.backlog.check_deferred(later.deferred_bytes)
+        except StoreError as error:
+            table.fail_store(self.client, self.client_id, error)
+            return 1
+        table.enlist(later, self.options.timeout_ms)
+        table.backlog.pause(later)
+        return 1
+
+    cdef int keep_hint(self, Peer target) except -1:
+        """Keep the record as a hint for a holder that does not have it. This does not count for the quorum."""
+        cdef RequestTable table = self.table
+        if target.me or breaks(table, "drop-hint"):
+            return 0
+        try:
+            table.replica.add_hint(self.object_key, target.id)
+        except StoreError:
+            pass                            # too many hints, or the disk refuses: anti-entropy brings the record
+        return 0
+
+    cdef int full_disks(self) noexcept:
+        cdef int i, full = 0
+        for i in range(self.count):
+            full += (<Peer>self.slots[i].peer).full
+        return full
+
+    cdef bint can_ask(self, Peer who) noexcept:
+        return who.reachable() and (who.me or not who.full)
+
+    cdef bint met(self) noexcept:
+        if breaks(self.table, "ack-before-w"):
+            return self.seats(False, False, False) >= 1
+        return Quorum.met(self) and self.synced_enough(False)
+
+    cdef bint synced_enough(self, bint asked) noexcept:
+        """Whether enough nodes have fsynced the write (option dw). *asked*: include the answers that may still come."""
+        cdef int wanted = self.options.durable
+        return wanted == 0 or (self.seats(False, asked, True) >= self.most(wanted) and self.united >= wanted)
+
+    cdef bint hopeless(self) noexcept:
+        return Quorum.hopeless(self) or not self.synced_enough(True)
+
+    def lacking(self, bint asked):
+        """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
+        cdef int wanted = self.options.durable
+        return Quorum.lacking(self, asked) or self.short_of(
+            "synced replicas", self.most(wanted), wanted, asked, False, True
+        )
+
+    cdef int most(self, int asked) noexcept:
+        """Return *asked*, or the number of hosts that serve the partition if that is less."""
+        return asked if asked < self.hosts else self.hosts
+
+    cdef int vote(self, bint synced) except -1:
+        """Count this node's own record as its answer."""
+        cdef int place = self.place(self.table.me)
+        cdef Slot *slot
+        if place < 0 or self.slots[place].state != ASKED:
+            return 0
+        slot = &self.slots[place]
+        slot.state = DONE
+        slot.synced = synced
+        if slot.target < 0:
+            slot.stated = self.table.view.mine(self.partition)
+        else:
+            slot.kept = True
+        return self.check_quorum()
+
+    cdef int ask(self, int place) except -1:
+        return self.send(place, self.record)
+
+    cdef int send(self, int place, Record record) except -1:
+        """Send the whole merged record to one node."""
+        cdef Buffer out = self.table.scratch
+        cdef Slot *slot = &self.slots[place]
+        cdef Peer peer = <Peer>self.slots[place].peer
+        cdef Peer target
+        cdef int flags = (REPORT if self.options.overwrite else 0) | (DURABLE if self.options.durable else 0)
+        if slot.state != ASKED or peer.me:
+            return 0
+        slot.sent_ns = self.table.now_ns
+        out.size = 0
+        if slot.target >= 0:
+            target = <Peer>self.slots[slot.target].peer
+            put_store(out, self.rid, self.key, target.number, flags, self.round, record)
+        else:
+            put_store(out, self.rid, self.key, 0, REPAIR if slot.extra else flags, self.round, record)
+        return peer.link.send_message(self.rid, out.data, out.size)
+
+    cdef int ask_fallback(self, int place) except -1:
+        """Ask a fallback in the place of a node. If there is none, this node keeps a hint, which does not count."""
+        cdef Slot *slot = &self.slots[place]
+        cdef int origin = place if slot.target < 0 else slot.target
+        cdef int i
+        if slot.covered or slot.extra or slot.expected == 0:
+            return 0
+        Quorum.ask_fallback(self, place)
+        if self.slots[origin].state == DONE and self.slots[origin].stated:
+            return 0
+        for i in range(self.count):
+            if self.slots[i].target == origin and self.slots[i].state in (ASKED, DONE) and not self.slots[i].covered:
+                return 0
+        return self.keep_hint(<Peer>self.slots[origin].peer)
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef uint64_t seats = 0, flags = 0
+        cdef Slot *slot
+        cdef int place = self.place(who)
+        if place < 0 or self.slots[place].state != ASKED:
+            return 0
+        slot = &self.slots[place]
+        if op == ERROR:
+            message = decode_item(body.at, body.end - body.at)
+            if len(message) == 5 and message[2] == "stale-round" and isinstance(message[4], dict):
+                number = message[4].get("round")
+                if isinstance(number, int) and 0 <= number < 2**63 and len(self.writer.stale) < STALE_MAX:
+                    self.writer.stale.append((self, place, number, self.table.now_ns))
+                    return 0
+            who.full = len(message) == 5 and message[2] == "store-error"    # until a heartbeat tells otherwise
+            return self.fail(place)
+        if op != STORED or not read_uint(rest, &seats) or seats > 0xFF or not read_uint(rest, &flags):
+            return self.fail(place)
+        who.answered(self.table.now_ns - slot.sent_ns)
+        if read_null(rest):
+            if not read_null(rest):
+                self.compare(decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at)))
+        else:
+            self.take_owners(decode_item(body.at, body.end - body.at)[4])
+            slot = &self.slots[place]       # `take_owners` may have moved the slots
+        slot.state = DONE
+        slot.stated = <uint8_t>seats
+        slot.synced = flags & STORED_SYNCED
+        slot.kept = slot.target >= 0 and flags & STORED_KEPT
+        if slot.target >= 0 and not slot.kept:
+            slot.state = FAILED
+            self.ask_fallback(place)
+        elif seats == 0 and slot.target < 0 and not slot.extra:
+            self.reroute()
+        return self.check_quorum()
+
+    cdef int take_owners(self, object owners) except -1:
+        """Ask the *owners* of the partition's seats too, which a node without a seat has named in its answer."""
+        cdef int at
+        if not isinstance(owners, list):
+            raise ValueError("owners must be a list")
+        for owner in owners:
+            if not isinstance(owner, list) or len(owner) != 2 or type(owner[1]) is not int or not 0 < owner[1] < 256:
+                raise ValueError("owners must be [node id, seats]")
+            peer = self.table.node.peers.get(owner[0]) if isinstance(owner[0], bytes) else None
+            if peer is not None and self.place(peer) < 0:
+                at = self.enter(peer, owner[1], -1, False)
+                if at >= 0:
+                    self.ask(at)
+        return 0
+
+    cdef int compare(self, Record theirs) except -1:
+        """Remember the record of a replica if it has versions that this overwrite does not cover."""
+        cdef Py_ssize_t i
+        cdef Version *dot
+        for i in range(theirs.dot_count):
+            dot = &theirs.dots[i]
+            if not self.record.covers(dot.actor, dot.counter):
+                self.told = theirs if self.told is None else self.told.merged(theirs)
+        return 0
+
+    cdef int conclude(self) except -1:
+        if self.told is not None and self.rounds == 0 and not self.outlived():
+            return self.again()
+        return Quorum.conclude(self)
+
+    cdef bint outlived(self) except -1:
+        """Whether this is a late copy of a repeated write that was replaced meanwhile: then it must not win."""
+        cdef Local local
+        if self.told.outlived(self.version.id):
+            return True
+        try:
+            return self.table.replica.load(self.object_key, &local).outlived(self.version.id)
+        except StoreError:
+            return False
+
+    cdef int reply(self) except -1:
+        self.table.stats.note(self.client, REMOVING if self.value is None else WRITING, self.arrived_ns)
+        return self.client.written(self.client_id, self, self.options.give and self.record.value_bytes() >= DIRECT_MAX)
+
+    cdef int fields(self, Buffer out) except -1:
+        cdef bint give = self.options.give or breaks(self.table, "put-context")
+        cdef uint64_t now = self.table.hybrid_now()
+        put_written(out, self.record, &self.version, self.key, give, self.table.seal, now)
+        self.receipt(out)
+        put_uint(out, self.table.clock)
+        return put_given(out, self.record, self.options.give, now)
+
+    cdef int again(self) except -1:
+        """Write an overwrite once more, so that it covers the versions that replicas have told of.
+
+        An overwrite that is answered with ok wins over everything that was acknowledged before it was sent. One more
+        round is enough for that. Any two write quorums meet, so the first answers have told of all such versions. What
+        later answers tell of was written at the same time, and either value may win.
+        """
+        cdef RequestTable table = self.table
+        cdef Local local
+        cdef Record held, seen = self.told.merged(self.record)
+        cdef int64_t left_ms = (self.deadline_ns - table.now_ns) // 1_000_000
+        self.rounds += 1
+        table.observe(self.told.newest())
+        self.told = None
+        self.finish()
+        try:
+            self.start(
+                table, self.client, self.client_id, self.key, hash_bytes(self.key, 0), self.wanted,
+                self.wanted_primaries, self.strict,
+            )
+            if self.strict and table.view.mine(self.partition) == 0:     # this node would be a fallback
+                raise UnavailableError("this node has given its seat of the key away", {"needed": self.need})
+            self.check_reachable()
+            held = table.replica.load(self.object_key, &local)   # rarely from the disk: the key was just written
+            self.options.repeat = False     # the dot of a repeat is used up
+            self.write(held, &local, seen, None)
+        except (StoreError, RequestError) as error:
+            return self.rejected(error)
+        self.patience_ms = left_ms if left_ms > 1 else 1
+        return 0
+
+    cdef int accepted(self) except -1:
+        """Send the whole merged record to the other nodes. This node's own record counts once a flush covers it."""
+        cdef RequestTable table = self.table
+        cdef Buffer out = table.scratch
+        cdef Peer peer
+        cdef Record sent = self.record
+        cdef int i, flags = (REPORT if self.options.overwrite else 0) | (DURABLE if self.options.durable else 0)
+        cdef bint flush = (table.group or self.options.durable) and not breaks(table, "ack-before-flush")
+        if self.count == 1 and not flush:    # there is no other node to wait for
+            return self.vote(table.group)
+        if not table.pending.has(self):
+            table.enlist(self, self.patience_ms)
+        if breaks(table, "new-version-only"):
+            sent = version_alone(self.record, self.version.actor, self.version.counter)
+        out.size = 0
+        put_store(out, self.rid, self.key, 0, flags, self.round, sent)
+        for i in range(self.count):
+            peer = <Peer>self.slots[i].peer
+            if self.slots[i].state == ASKED and self.slots[i].target < 0 and not self.slots[i].extra and not peer.me:
+                self.slots[i].sent_ns = table.now_ns
+                peer.link.send_message(self.rid, out.data, out.size)
+        for i in range(self.count):
+            if self.slots[i].state == ASKED and (self.slots[i].target >= 0 or self.slots[i].extra):
+                self.send(i, sent)
+            elif self.slots[i].state == FAILED:
+                self.ask_fallback(i)
+        out.drop(out.size)                  # frees the memory of a large message
+        if flush:
+            return table.commits.await_sync(Vote(self) if self.rounds else self)
+        return self.vote(table.group)
+
+    cdef int covered(self) except -1:
+        return self.vote(True) if self.rounds == 0 and self.table.pending.has(self) else 0
+
+    cdef int rejected(self, object error) except -1:
+        if self.rounds:
+            return self.refuse("uncertain", f"the overwrite was beaten and could not be repeated: {error}", {})
+        self.finish()
+        if isinstance(error, StoreBusyError):
+            return self.pause()
+        return self.table.fail_store(self.client, self.client_id, error)
+
+    cdef int give_up(self) except -1:
+        """Answer that the outcome is unknown: too few replicas are left, but this node and perhaps others have it."""
+        what, needed, have = self.lacking(False)
+        return self.refuse(
+            "uncertain", f"write not confirmed: needed {needed} {what}, {have} answered",
+            {"needed": needed, "answered": have},
+        )
+
+    cdef int send_away(self) except -1:
+        """Answer that the outcome is unknown, and go on, so that each replica or a hint has the write."""
+        what, needed, have = self.lacking(False)
+        self.replied = True
+        self.room = None
+        self.client.fail(
+            self.client_id, "uncertain",
+            f"write not confirmed: needed {needed} {what}, {have} answered, others are silent",
+            {"needed": needed, "answered": have},
+        )
+        return 0
+
+    cdef int expired(self) except -1:
+        cdef int i
+        for i in range(self.count):
+            if self.slots[i].state == ASKED:
+                self.slots[i].state = FAILED
+                if self.slots[i].target < 0 and self.slots[i].expected and not self.slots[i].covered:
+                    self.keep_hint(<Peer>self.slots[i].peer)
+        if self.replied:
+            return self.finish()
+        what, needed, have = self.lacking(False)
+        return self.refuse(
+            "timeout", f"write not confirmed in time: needed {needed} {what}, {have} answered",
+            {"needed": needed, "answered": have},
+        )
+
+
+cdef class Vote(Operation):
+    """Counts this node's own record for an overwrite that was written again, once an fsync covers it."""
+
+    cdef Put put
+
+    def __init__(self, Put put not None):
+        self.put = put
+
+    cdef int covered(self) except -1:
+        return self.put.vote(True) if self.put.table.pending.has(self.put) else 0
+
+
+cdef int _check_only(Record held, Record seen) except -1:
+    """Refuse a put with the option ``only`` when there is a version that its client was not shown."""
+    cdef Py_ssize_t i
+    for i in range(held.dot_count):
+        if not seen.supersedes(&held.dots[i]):
+            raise RefusedError("the key has been written since it was read: read it again", code="conflict")
+    return 0
+
+
+cdef int _fill_version(Version *to, object value, const uint8_t *write_id) noexcept:
+    """Fill a version without its dot. It points into *value*, which must live longer; None makes a tombstone."""
+    to.size = -1 if value is None else PyBytes_GET_SIZE(value)
+    to.value = NULL if value is None else <uint8_t *>PyBytes_AS_STRING(value)
+    to.owner = NULL if value is None else <PyObject *>value
+    to.end = 0
+    memcpy(to.id, write_id, ID_SIZE)
+    return 0

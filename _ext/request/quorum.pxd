@@ -1,0 +1,97 @@
+"""See ``_ext/request/quorum.pyx``."""
+
+from cpython.object cimport PyObject
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.codec cimport Buffer
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport Connection
+
+
+cdef enum:
+    SLOTS_USUAL = 4                 # slots inside a request: for three replicas, and one more node
+    SLOTS_MAX = 32                  # nodes that one request can ask: holders, targets without a seat, fallbacks
+
+
+cdef enum State:
+    ASKED = 1
+    DONE = 2
+    FAILED = 3
+
+
+cdef struct Slot:                   # one node that a request asks
+    PyObject *peer                  # borrowed from `holders` or `others` of the request
+    int state
+    int host
+    int target                      # of a fallback: index of the slot that it stands in for; else -1
+    bint extra                      # a target without a seat: it gets the write, but the quorum does not need it
+    bint kept                       # DONE: the fallback stored the write as a hint, or has answered a read
+    bint synced                     # DONE: the node has fsynced the write
+    bint covered                    # not DONE, but a fallback or a hint makes up for it
+    uint8_t expected                # the node's seats, as this node's view has them; of a fallback, those of its target
+    uint8_t stated                  # the node's seats, as its answer states them
+    uint64_t digest                 # of the record that the node answered to a get; 0: none
+    int64_t sent_ns
+
+
+cdef class Quorum(Request):
+    cdef Connection client
+    cdef uint64_t client_id
+    cdef bint forwarded
+    cdef bint strict                # sloppy=false: no fallbacks
+    cdef bint replied
+    cdef bytes key
+    cdef Py_ssize_t partition
+    cdef int wanted                 # distinct seats, as the client asked
+    cdef int need                   # distinct seats on distinct hosts: `wanted`, or `hosts` if that is less
+    cdef int wanted_primaries       # how many of `wanted` must answer themselves, not through fallbacks
+    cdef int primaries              # how many of `need`, likewise
+    cdef int hosts                  # that serve the partition, as this node's view has it
+    cdef int united                 # distinct seats, on whatever hosts, in the last count of `seats`
+    cdef int voters                 # nodes that have these seats, in the last count of `seats`
+    cdef int64_t started_ns
+    cdef int64_t arrived_ns         # before `started_ns` if the request was deferred
+    cdef tuple holders              # the `Peer` objects of the first slots
+    cdef list others                # those of further slots; None: there are none
+    cdef Slot *slots                # `usual`, or owned; freed in __dealloc__
+    cdef Slot[SLOTS_USUAL] usual
+    cdef int count
+    cdef int start(
+        self, RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, int need, int primaries,
+        bint strict,
+    ) except -1
+    cdef int check_reachable(self) except -1
+    cdef int full_disks(self) noexcept
+    cdef int make_room(self) except -1
+    cdef bint can_ask(self, Peer who) noexcept
+    cdef int place(self, Peer who) noexcept
+    cdef int enter(self, Peer who, uint8_t expected, int target, bint extra) except -2
+    cdef int enter_holders(self) except -1
+    cdef int stand_in(self, int place) except -2
+    cdef int count_nodes(self, const uint8_t *masks, const int *hosts, bint asked) noexcept
+    cdef int seats(self, bint primaries, bint asked, bint synced) noexcept
+    cdef bint enough(self, bint primaries, bint asked) noexcept
+    cdef object short_of(self, str what, int least, int wanted, bint asked, bint primaries, bint synced)
+    cdef bint counted(self, int place) noexcept
+    cdef bint waits(self) noexcept
+    cdef bint met(self) noexcept
+    cdef bint hopeless(self) noexcept
+    cdef int check_quorum(self) except -1
+    cdef int fail(self, int place) except -1
+    cdef int ask(self, int place) except -1
+    cdef int ask_fallback(self, int place) except -1
+    cdef int reroute(self) except -1
+    cdef int conclude(self) except -1
+    cdef int give_up(self) except -1
+    cdef int settle(self) except -1
+    cdef int finish(self) except -1
+    cdef int reply(self) except -1
+    cdef bint needs_suspected(self) noexcept
+    cdef int send_away(self) except -1
+    cdef int refuse(self, str code, str message, object details) except -1
+    cdef int receipt(self, Buffer out) except -1
+
+
+cdef int count_bits(uint8_t mask) noexcept
+cdef object too_many(int asked, int replicas)

@@ -1,0 +1,319 @@
+"""Requests about atomic keys: where they start, reads in one round trip, and relays."""
+
+from dynafast.errors import RequestError, StoreError
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint32_t, uint64_t
+
+from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
+from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
+from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.request.agreement cimport Proposer
+from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.messages cimport send_fetch
+from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout_of
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
+from dynafast._ext.request.relay cimport asks_another, by_speed
+from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
+from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport CHANGE, CLIENT, DEFAULT_TIMEOUT_MS, ERROR, LARGE, OK, PEER, Connection, Held
+from dynafast._ext.xxh3 cimport hash_bytes
+
+cdef enum:
+    READ_HEDGE_MS = 10              # how long a read in one trip waits for the fastest seats before it asks the others
+    AGREE_PATIENCE_MS = 40          # how long it waits for all of them before it asks for an agreement
+
+cdef bytes _ATOMIC = ATOMIC_PREFIX
+cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
+
+
+cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, bytes key, Change change) except -1:
+    """Start a read or a change of an atomic key, or relay it."""
+    cdef RequestTable table = proposer.table
+    cdef ChangeRequest request
+    cdef AtomicRead read
+    cdef bytes object_key
+    cdef uint64_t position
+    cdef Held room = table.room
+    cdef Py_ssize_t size = change.size()
+    cdef int timeout_ms = <int>change.timeout_ms or DEFAULT_TIMEOUT_MS
+    if PyBytes_GET_SIZE(key) > _ATOMIC_KEY_MAX:
+        conn.fail(id, "too-large", f"the key of an atomic value must have 1 to {_ATOMIC_KEY_MAX} bytes")
+        return 0
+    table.observe(change.sent)
+    if change.sent > table.hybrid_now():
+        conn.fail(id, "bad-request", "the option time is more than 60 s ahead of this node's clock")
+        return 0
+    change.sent = change.sent or table.hybrid_now()
+    key = _ATOMIC + key
+    position = hash_bytes(key, 0)
+    object_key = object_key_of(position, key)
+    if size >= LARGE and room is None:
+        if not conn.has_room(id, size):
+            return _await_memory(table, conn, id, object_key, change, size, deadline_of(table.now_ns, timeout_ms))
+        room = conn.hold(size)
+    if table.view.mine(table.view.locate(position)) == 0:
+        return _relay_change(table, conn, id, key, change, table.view.locate(position), timeout_ms, room)
+    request = ChangeRequest.__new__(ChangeRequest)
+    request.client = conn
+    request.client_id = id
+    request.change = change
+    request.started_ns = table.arrival()
+    request.room = room
+    if change.name:
+        table.enlist(request, timeout_ms)
+        return proposer.agree(object_key, request)
+    request.table = table
+    request.deadline_ns = deadline_of(table.now_ns, timeout_ms)
+    read = AtomicRead.__new__(AtomicRead)
+    read.request = request
+    read.proposer = proposer
+    read.address(table, object_key)
+    return read.begin()
+
+
+cdef int _relay_change(
+    RequestTable table, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, int timeout_ms,
+    Held room,
+) except -1:
+    cdef ChangeRelay relay
+    if conn.role_code == PEER:
+        conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
+        return 0
+    relay = ChangeRelay.__new__(ChangeRelay)
+    relay.client = conn
+    relay.client_id = id
+    relay.key = key[len(_ATOMIC):]
+    relay.change = change
+    relay.room = room
+    relay.arrived_ns = table.arrival()
+    relay.left = by_speed(table.view.holders[partition], True)
+    table.enlist(relay, timeout_ms)
+    return relay.next()
+
+
+cdef int _await_memory(
+    RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change, Py_ssize_t size,
+    int64_t deadline_ns,
+) except -1:
+    """Let a request about an atomic key start again once there is room for its value of *size* bytes."""
+    cdef DeferredAtomic later = DeferredAtomic.__new__(DeferredAtomic)
+    later.change = change
+    later.bind(table, conn, id, object_key[8 + len(_ATOMIC):], object_key)
+    return later.await_memory(size, timeout_of(deadline_ns, table.now_ns))
+
+
+cdef class DeferredAtomic(Deferred):
+    """A read or a change of an atomic key, from a client or relayed by another node."""
+
+    cdef Change change
+
+    cdef int begin(self) except -1:
+        self.change.timeout_ms = <uint64_t>timeout_of(self.deadline_ns, self.table.now_ns)
+        return self.table.begin_change(self.conn, self.id, self.key, self.change)
+
+
+cdef class AtomicRead(Ballot):
+    """A read in one trip. It needs a majority with the same record and no higher promise.
+
+    Otherwise a change is in flight, or only half done. Then the read joins the next agreement about the key.
+
+    It asks no more nodes than a majority needs, the fastest first, and the others only if those are late or differ.
+    """
+
+    cdef Proposer proposer
+    cdef ChangeRequest request
+    cdef Record own
+    cdef uint32_t asked             # the slots whose nodes were asked, as bits
+
+    cdef int begin(self) except -1:
+        cdef RequestTable table = self.table
+        cdef Local local
+        cdef OwnVote vote
+        cdef Py_ssize_t size
+        cdef int me
+        self.asked = 0
+        try:
+            self.open(min(READ_HEDGE_MS, timeout_of(self.request.deadline_ns, table.now_ns)))
+            self.own = table.peek(self.object_key, &local)
+            if self.own is None:
+                table.backlog.check_deferred(0)
+                return table.backlog.await_read(self)
+        except RequestError as error:
+            self.finish()
+            return self.request.give_up(error.code, str(error))
+        except StoreError:                  # the other replicas may be enough
+            self.own = None
+            self.slots[self.place(table.me)].state = FAILED
+            return self.check_quorum()
+        size = self.own.value_bytes()
+        if size >= LARGE and not table.admit(self.request, self.request.client, self.request.client_id, size):
+            self.finish()
+            _await_memory(
+                table, self.request.client, self.request.client_id, self.object_key, self.request.change, size,
+                self.request.deadline_ns,
+            )
+            return 0
+        self.ask_others()
+        me = self.place(table.me)
+        self.records[me] = self.own
+        if self.object_key in table.replica.unsynced and not breaks(table, "read-unflushed"):
+            vote = self.own_vote()
+            vote.held = self.own
+            return table.commits.await_sync(vote)
+        return self.heard(me, table.view.mine(self.partition), self.own)
+
+    cdef int arrived(self, object error) except -1:
+        return self.begin()
+
+    cdef int ask_others(self) except -1:
+        cdef int i, best
+        for _ in range(self.need - 1):
+            best = -1
+            for i in range(self.count):
+                if self.unasked(i) and (best < 0 or self.latency(i) < self.latency(best)):
+                    best = i
+            if best >= 0:
+                self.ask(best)
+        return 0
+
+    cdef bint ask_the_rest(self) except -1:
+        """Ask the nodes that were not asked yet; return whether there are any."""
+        cdef int i
+        cdef bint some = False
+        for i in range(self.count):
+            if self.unasked(i):
+                self.ask(i)
+                some = True
+        return some
+
+    cdef bint unasked(self, int place) noexcept:
+        cdef Slot *slot = &self.slots[place]
+        return slot.state == ASKED and not self.asked >> place & 1 and not (<Peer>slot.peer).me
+
+    cdef double latency(self, int place) noexcept:
+        return (<Peer>self.slots[place].peer).latency_ns
+
+    cdef int ask(self, int place) except -1:
+        cdef Peer peer = <Peer>self.slots[place].peer
+        self.asked |= <uint32_t>1 << place
+        self.slots[place].sent_ns = self.table.now_ns
+        return send_fetch(
+            peer.link, self.rid, self.key, self.own.hash() if self.own is not None and self.own.entry_count else 0
+        )
+
+    cdef int check_quorum(self) except -1:
+        cdef int i
+        cdef bint waits = False
+        for i in range(self.count):
+            if self.slots[i].state == DONE and self.majority(False, True, self.slots[i].digest):
+                return self.settled(self.records[i])
+            waits = waits or (self.slots[i].state == ASKED and not self.unasked(i))
+        return 0 if waits or self.ask_the_rest() else self.join()
+
+    cdef int settled(self, Record record) except -1:
+        """Answer with the record that a majority has, unless it is only half agreed on, or its value has ended."""
+        cdef RequestTable table = self.table
+        cdef uint64_t now = table.hybrid_now()
+        cdef Register register
+        if record is None:
+            register = Register()
+        elif promised(record) != promise_of(accepted(record)) and not breaks(table, "read-below-promise"):
+            return self.join()
+        else:
+            try:
+                register = register_of(record)
+            except StoreError:
+                return self.join()
+        if register.is_over(now):
+            if not breaks(table, "end-alone"):
+                return self.join()
+            register = Register(version=register.version)
+        self.finish()
+        self.request.outcome = register.apply(self.request.change, now, 0, False)
+        return self.request.answer(register)
+
+    cdef int expired(self) except -1:
+        cdef int64_t until_ns = self.table.now_ns + AGREE_PATIENCE_MS * <int64_t>1_000_000
+        if self.ask_the_rest():
+            return self.table.pending.remind(self, min(until_ns, self.request.deadline_ns))
+        return self.join()
+
+    cdef int join(self) except -1:
+        """Have the next agreement about the key settle what there is to read."""
+        self.finish()
+        self.table.enlist(self.request, timeout_of(self.request.deadline_ns, self.table.now_ns))
+        return self.proposer.agree(self.object_key, self.request)
+
+
+cdef class ChangeRelay(Request):
+    """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back."""
+
+    cdef Connection client
+    cdef uint64_t client_id
+    cdef bytes key
+    cdef Change change
+    cdef list left                  # replicas not asked yet, the best last
+    cdef Peer asked
+    cdef int64_t arrived_ns
+
+    cdef int next(self) except -1:
+        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
+        cdef Buffer out
+        while self.left and left_ms > 0:
+            self.asked = self.left.pop()
+            if self.asked.reachable():
+                out = self.table.scratch
+                out.size = 0
+                put_head(out, ARRAY, 7)
+                put_uint(out, CHANGE)
+                put_uint(out, self.rid)
+                put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
+                self.change.write(out, <uint64_t>left_ms)
+                self.asked.link.send_message(self.rid, out.data, out.size)
+                return out.drop(out.size)
+        return self.fail("unavailable", "no replica of the key can be reached")
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef uint64_t fields = 0
+        cdef Py_ssize_t size
+        if who is not self.asked:
+            return 0
+        code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
+        if asks_another(code):
+            return self.next()
+        read_expect(body, ARRAY, &fields)
+        self.table.pending.remove(self)
+        size = rest.end - rest.at
+        if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
+            _await_memory(
+                self.table, self.client, self.client_id,
+                object_key_of(hash_bytes(_ATOMIC + self.key, 0), _ATOMIC + self.key),
+                self.change, size, self.deadline_ns,
+            )
+            return 0
+        if op == OK:
+            self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.arrived_ns)
+        elif op == ERROR and self.client.role_code == CLIENT:
+            self.table.failed(code)
+        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
+
+    cdef int gone(self, Peer who) except -1:
+        if who is not self.asked:
+            return 0
+        if self.change.name:
+            return self.fail("uncertain", "the coordinating replica was lost: the change may or may not be done")
+        return self.next()
+
+    cdef int expired(self) except -1:
+        return self.fail("timeout", "the replicas of the key did not answer in time")
+
+    cdef int fail(self, str code, str message) except -1:
+        self.table.pending.remove(self)
+        self.client.fail(self.client_id, code, message)
+        return 0

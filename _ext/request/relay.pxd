@@ -1,0 +1,52 @@
+"""See ``_ext/request/relay.pyx``."""
+
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport Connection, Options
+
+
+cdef class Relay
+
+
+cdef class Relayer:
+    cdef RequestTable table
+    cdef int64_t relayed            # gets that were relayed
+    cdef int64_t hedged             # of these, gets that asked a second replica because the first was slow
+    cdef int get(self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, const Options *options) except -1
+    cdef int put(
+        self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, object value, bytes context,
+        const uint8_t *write_id, const Options *options,
+    ) except -1
+    cdef Relay forward(
+        self, Connection conn, uint64_t id, int op, bytes key, Py_ssize_t partition, const Options *options
+    )
+
+
+cdef class Relay(Request):
+    cdef Relayer relayer
+    cdef Connection client
+    cdef uint64_t client_id
+    cdef int op
+    cdef bytes key
+    cdef object value               # of a put
+    cdef bytes context
+    cdef uint8_t[16] write_id
+    cdef bytes fields               # of the message, between id and options; encoded
+    cdef Options options
+    cdef int need                   # for error messages only: the replica that coordinates does the counting
+    cdef list left                  # replicas not asked yet, the best last
+    cdef list asked                 # replicas whose answer may still come
+    cdef int64_t started_ns
+    cdef int64_t arrived_ns         # before `started_ns` if the request was deferred
+    cdef int next(self) except -1
+    cdef int begin(self) except -1
+    cdef int take_over(self) except -1
+    cdef int put_off(self, Py_ssize_t size) except -1
+    cdef int lost(self, Peer who) except -1
+    cdef int fail(self, str code, str message, object details) except -1
+
+
+cdef list by_speed(tuple holders, bint only)
+cdef bint asks_another(object code) except -1

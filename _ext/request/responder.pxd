@@ -1,0 +1,35 @@
+"""See ``_ext/request/responder.pyx``."""
+
+from libc.stdint cimport uint8_t, uint64_t
+
+from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.wire.connection cimport Connection
+
+
+cdef class Acknowledgement(Request):
+    cdef Connection peer
+    cdef uint64_t peer_id
+    cdef uint8_t seats
+    cdef bint kept
+    cdef bint flush                 # whether it must wait for a flush
+    cdef object owners              # the nodes that serve the partition, as [id, seats]; or None
+    cdef bytes record               # the merged record, encoded, for a put with `overwrite`; or None
+    cdef int send(self, bint synced) except -1
+
+
+cdef class RecordAnswer(Request):
+    cdef Connection peer
+    cdef uint64_t peer_id
+    cdef uint8_t seats
+    cdef uint64_t round
+    cdef bint same                  # the other node has the same record
+
+
+cdef int on_fetch(
+    RequestTable table, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest
+) except -1
+cdef int on_store(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
+    bytes record,
+) except -1
+cdef RecordAnswer show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition)

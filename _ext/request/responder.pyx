@@ -1,0 +1,264 @@
+"""The replica's side of gets and puts: responds to FETCH and STORE.
+
+An acknowledgement that promises an fsync is sent only once one covers the write.
+"""
+
+from dynafast.errors import StoreError
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t, uint64_t
+
+from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
+from dynafast._ext.data.record cimport Local, Record, decode_record
+from dynafast._ext.data.replica cimport GIVEN, NONE
+from dynafast._ext.request.bugs cimport by_dots, newest_only
+from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
+from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
+from dynafast._ext.request.operation cimport object_key_of
+from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
+from dynafast._ext.xxh3 cimport hash_bytes
+
+
+cdef int on_fetch(
+    RequestTable table, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest
+) except -1:
+    cdef uint64_t position = hash_bytes(key, 0)
+    cdef bytes object_key = object_key_of(position, key)
+    cdef DeferredFetch deferred
+    cdef RecordAnswer answer
+    cdef Local local
+    cdef Record record
+    cdef Py_ssize_t needed = 0
+    cdef bint same = False
+    if table.refuses_early(conn, id):
+        return 0
+    try:
+        record = table.peek(object_key, &local)
+        if record is not None:
+            same = has_digest and record.entry_count and record.hash() == digest
+            needed = 0 if same else record.value_bytes()
+        if record is None or (needed >= LARGE and table.room is None and not conn.has_room(id, needed)):
+            deferred = DeferredFetch.__new__(DeferredFetch)
+            deferred.has_digest = has_digest
+            deferred.digest = digest
+            deferred.bind(table, conn, id, key, object_key)
+            if record is not None:
+                return deferred.await_memory(needed, DEFERRED_MS)
+            return deferred.await_record(0, DEFERRED_MS)
+    except StoreError as error:
+        return table.fail_store(conn, id, error)
+    if object_key in table.replica.unsynced and not breaks(table, "read-unflushed"):
+        answer = show_record(table, conn, id, table.view.locate(position))
+        answer.held = record
+        answer.same = same
+        return table.commits.await_sync(answer)
+    return _send_fetched(
+        table, conn, id, table.view.mine(table.view.locate(position)), table.replica.round, record, same
+    )
+
+
+cdef int on_store(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
+    bytes record,
+) except -1:
+    cdef uint64_t position = hash_bytes(key, 0)
+    cdef Py_ssize_t partition = table.view.locate(position)
+    cdef uint8_t seats = table.view.mine(partition)
+    cdef uint8_t mode = table.replica.mode_at(partition)
+    cdef uint64_t asked_target = target
+    cdef bytes object_key
+    cdef Record incoming, held, merged
+    cdef Local local
+    cdef Acknowledgement answer
+    cdef DeferredStore deferred
+    cdef tuple holders
+    cdef bint kept = False, known = False
+    cdef int i, relation
+    if table.refuses_early(conn, id):
+        return 0
+    if round < table.replica.round and not breaks(table, "late-frame"):
+        conn.fail(id, "stale-round", f"the record was read before round {table.replica.round}: read it again",
+                  {"round": table.replica.round})
+        return 0
+    if flags & REPAIR and mode in (NONE, GIVEN):
+        conn.fail(id, "no-seat", "this node serves no seat of the key's partition")
+        return 0
+    if target == table.me.number:
+        target = 0
+    if not target and mode in (NONE, GIVEN):    # sent here by an old view: a hint for a node that serves the key
+        holders = table.view.holders[partition]
+        for i in range(len(holders)):
+            if not (<Peer>holders[i]).me and (target == 0 or (<Peer>holders[i]).reachable()):
+                target = (<Peer>holders[i]).number
+                if (<Peer>holders[i]).reachable():
+                    break
+        if not target:
+            conn.fail(id, "no-seat", "this node serves no seat of the key's partition, and knows nobody who does")
+            return 0
+    if target and table.draining:
+        conn.fail(id, "stopping", "this node ends, and keeps nothing more for others")
+        return 0
+    object_key = object_key_of(position, key)
+    answer = Acknowledgement.__new__(Acknowledgement)
+    try:
+        incoming = decode_record(record)
+        table.observe(incoming.newest())
+        if flags & REPAIR and table.replica.was_reaped(object_key, incoming):
+            conn.fail(id, "reaped", "an agreed round has taken this record away")
+            return 0
+        held = table.peek_staged(object_key, &local)
+        if held is None:
+            deferred = DeferredStore.__new__(DeferredStore)
+            deferred.target = asked_target
+            deferred.flags = flags
+            deferred.round = round
+            deferred.record = record
+            deferred.bind(table, conn, id, key, object_key)
+            return deferred.await_record(PyBytes_GET_SIZE(record), DEFERRED_MS)
+        for i in range(local.hint_count):
+            known = known or local.hints[i] == target
+        kept = target != 0
+        if kept and breaks(table, "drop-hint"):
+            target = 0
+        relation = held.relation(incoming) if held.entry_count else 2
+        if held.entry_count == 0 and table.replica.is_over(incoming):
+            relation, target = 1, 0     # as if it were merged, and deleted at once
+        if relation & 1:
+            merged = held
+            if target and not known:
+                table.replica.keep(object_key, held, held, &local, target, False)
+        else:
+            merged = incoming if relation & 2 else held.merged(incoming)
+            if breaks(table, "lww-merge"):
+                merged = newest_only(merged)
+            if breaks(table, "merge-by-dots"):
+                merged = by_dots(held, incoming)
+            if table.replica.keep(object_key, held, merged, &local, target, True):
+                answer.object_key, answer.held, answer.written = object_key, held, merged
+    except ValueError as error:
+        conn.fail(id, "bad-request", f"STORE without a record: {error}")
+        return 0
+    except StoreError as error:
+        return table.fail_store(conn, id, error)
+    answer.table = table
+    answer.peer = conn
+    answer.peer_id = id
+    answer.seats = seats
+    answer.kept = kept
+    if seats == 0 and not flags & REPAIR:
+        answer.owners = [[(<Peer>peer).id, mask] for peer, mask in table.view.seats(partition)]
+    elif flags & REPORT and merged.dot_count > 1:
+        answer.record = merged.encode()
+    if PyBytes_GET_SIZE(record) >= LARGE:
+        answer.room = conn.hold(PyBytes_GET_SIZE(record))
+    answer.flush = (table.group or flags & DURABLE) and not breaks(table, "ack-before-flush")
+    table.commits.stage(answer)
+    return table.commits.bound_staged()
+
+
+cdef class Acknowledgement(Request):
+    """A replica's answer to STORE. It waits until the store has accepted the write, and for a flush if it needs one."""
+
+    cdef int accepted(self) except -1:
+        if self.flush:
+            return self.table.commits.await_sync(self)
+        return self.send(self.table.group)
+
+    cdef int rejected(self, object error) except -1:
+        return self.table.fail_store(self.peer, self.peer_id, error)
+
+    cdef int covered(self) except -1:
+        return self.send(True)
+
+    cdef int send(self, bint synced) except -1:
+        cdef RequestTable table = self.table
+        cdef Connection conn = self.peer
+        cdef Buffer out = table.scratch
+        out.size = 0
+        put_head(out, ARRAY, 6)
+        put_uint(out, STORED)
+        put_uint(out, self.peer_id)
+        put_uint(out, self.seats)
+        put_uint(out, (STORED_SYNCED if synced else 0) | (STORED_KEPT if self.kept else 0))
+        if self.owners is None:
+            put_byte(out, CBOR_NULL)
+        else:
+            encode_item(out, self.owners, 0)
+        if self.record is None:
+            put_byte(out, CBOR_NULL)
+        else:
+            put_raw(out, PyBytes_AS_STRING(self.record), PyBytes_GET_SIZE(self.record))
+        conn.settle()
+        return conn.send_message(self.peer_id, out.data, out.size)
+
+
+cdef class RecordAnswer(Request):
+    """An answer to another node that shows a record, and waits for the flush of that record."""
+
+    cdef int accepted(self) except -1:
+        if breaks(self.table, "vote-before-flush"):
+            return self.covered()
+        return self.table.commits.await_sync(self)
+
+    cdef int rejected(self, object error) except -1:
+        return self.table.fail_store(self.peer, self.peer_id, error)
+
+    cdef int covered(self) except -1:
+        return _send_fetched(self.table, self.peer, self.peer_id, self.seats, self.round, self.held, self.same)
+
+
+cdef RecordAnswer show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition):
+    """Return an answer that shows a record, which the caller fills in as `held`."""
+    cdef RecordAnswer answer = RecordAnswer.__new__(RecordAnswer)
+    answer.table = table
+    answer.peer = conn
+    answer.peer_id = id
+    answer.seats = table.view.mine(partition)
+    answer.round = table.replica.round
+    return answer
+
+
+cdef int _send_fetched(
+    RequestTable table, Connection conn, uint64_t id, uint8_t seats, uint64_t round, Record record, bint same
+) except -1:
+    """Answer with FETCHED. *same*: the other node has the same record."""
+    cdef Buffer out = table.scratch
+    out.size = 0
+    put_head(out, ARRAY, 5)
+    put_uint(out, FETCHED)
+    put_uint(out, id)
+    put_uint(out, seats)
+    put_uint(out, round)
+    if record.entry_count == 0:
+        put_byte(out, CBOR_NULL)
+    elif same:
+        put_byte(out, CBOR_TRUE)
+    else:
+        record.write(out)
+    conn.settle()
+    conn.send_message(id, out.data, out.size)
+    return out.drop(out.size)               # frees the memory of a large answer
+
+
+cdef class DeferredFetch(Deferred):
+    """A FETCH: the replica's part of a get."""
+
+    cdef bint has_digest
+    cdef uint64_t digest
+
+    cdef int begin(self) except -1:
+        return on_fetch(self.table, self.conn, self.id, self.key, self.has_digest, self.digest)
+
+
+cdef class DeferredStore(Deferred):
+    """A STORE: the replica's part of a put."""
+
+    cdef uint64_t target
+    cdef int flags
+    cdef uint64_t round
+    cdef bytes record
+
+    cdef int begin(self) except -1:
+        return on_store(self.table, self.conn, self.id, self.key, self.target, self.flags, self.round, self.record)

@@ -1,0 +1,124 @@
+"""Puts that start later: those that must wait, and retries, which first ask what became of an earlier copy."""
+
+from dynafast.errors import RequestError
+
+from cpython.bytes cimport PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.string cimport memcpy
+
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.get cimport Get
+from dynafast._ext.request.operation cimport ID_SIZE, timeout_of
+from dynafast._ext.request.pending cimport BUCKET_NS
+from dynafast._ext.request.quorum cimport Quorum
+from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport Connection, Options
+from dynafast._ext.xxh3 cimport hash_bytes
+
+
+cdef class DeferredPut(Deferred):
+    """A put, from a client or relayed by another node."""
+
+    cdef object value
+    cdef bytes context
+    cdef uint8_t[16] write_id
+    cdef Options options
+    cdef Record asked                       # of a repeated put: the record that other nodes have; else None
+
+    cdef int begin(self) except -1:
+        self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
+        if self.asked is not None:
+            return self.table.coordinate_put(
+                self.conn, self.id, self.key, hash_bytes(self.key, 0), self.value, self.context, self.write_id,
+                &self.options, self.asked,
+            )
+        return self.table.begin_put(
+            self.conn, self.id, self.key, self.value, self.context, self.write_id, &self.options
+        )
+
+
+cdef Deferred later_put(
+    bytes key, object value, bytes context, const uint8_t *write_id, const Options *options, Record asked
+):
+    cdef DeferredPut later = DeferredPut.__new__(DeferredPut)
+    later.value = value
+    later.context = context
+    memcpy(later.write_id, write_id, ID_SIZE)
+    later.options = options[0]
+    later.asked = asked
+    later.deferred_bytes = PyBytes_GET_SIZE(key)
+    later.deferred_bytes += 0 if value is None else PyBytes_GET_SIZE(value)
+    later.deferred_bytes += 0 if context is None else PyBytes_GET_SIZE(context)
+    return later
+
+
+cdef class Inquiry(Get):
+    """Reads what other nodes have of the key, before a repeated put begins (docs/architecture.md, "Repeated writes").
+
+    It needs answers from so many seats that one of them has whatever a write quorum has acknowledged, such as a put
+    that replaced an earlier copy. Fallbacks do not count. With too few seats the repeat is refused, because it could
+    bring back what was deleted.
+    """
+
+    cdef object value
+    cdef bytes context
+    cdef uint8_t[16] write_id
+    cdef Options options
+
+    cdef bint met(self) noexcept:
+        return Quorum.met(self)
+
+    cdef int count_own(self, Record record) except -1:
+        Get.count_own(self, record)
+        self.slots[self.place(self.table.me)].kept = False
+        return 0
+
+    cdef Deferred deferred(self):
+        return later_put(self.key, self.value, self.context, self.write_id, &self.options, None)
+
+    cdef int suspected(self, Peer who) except -1:
+        return self.gone(who)
+
+    cdef int conclude(self) except -1:
+        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
+        self.finish()
+        if self.deadline_ns:                    # 0 if this node's record was enough: then no time has passed
+            self.options.timeout_ms = <int>max(1, left_ms)
+        if self.round < self.table.replica.round:
+            self.found = None                   # read before an agreed round: the put asks again
+        return self.table.coordinate_put(
+            self.client, self.client_id, self.key, hash_bytes(self.key, 0), self.value, self.context, self.write_id,
+            &self.options, self.found,
+        )
+
+    cdef int expired(self) except -1:
+        if self.table.now_ns + BUCKET_NS < self.deadline_ns:     # this node's disk is slow: ask the other replicas
+            return 0 if self.spread else self.ask_all()
+        return self.refuse(
+            "timeout", "the nodes that serve the key did not say in time what became of the write",
+            {"needed": self.need, "answered": self.seats(False, False, False)},
+        )
+
+
+cdef int inquire(
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
+    const uint8_t *write_id, const Options *options,
+) except -1:
+    """Ask other nodes about the earlier copies of a repeated put; the put begins after that. Returns 1."""
+    cdef Inquiry inquiry = Inquiry.__new__(Inquiry)
+    inquiry.value = value
+    inquiry.context = context
+    memcpy(inquiry.write_id, write_id, ID_SIZE)
+    inquiry.options = options[0]
+    inquiry.found = Record.__new__(Record)
+    inquiry.round = table.replica.round
+    try:
+        inquiry.start(
+            table, conn, id, key, position, table.view.replicas - table.write_quorum + 1, 0, True,
+        )
+        inquiry.begin(options.timeout_ms)
+    except RequestError as error:
+        conn.fail(id, error.code, str(error), error.details)
+    return 1

@@ -1,0 +1,80 @@
+"""See ``_ext/request/table.pyx``."""
+
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.codec cimport Buffer
+from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.data.replica cimport Replica
+from dynafast._ext.request.backlog cimport Backlog
+from dynafast._ext.request.commit cimport GroupCommit
+from dynafast._ext.request.operation cimport Operation
+from dynafast._ext.request.pending cimport Pending
+from dynafast._ext.request.stats cimport Stats
+from dynafast._ext.request.view cimport Peer, View
+from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options
+
+
+cdef enum:
+    CLOCK_FOLLOW_MS = 60_000        # a clock further ahead than this is not followed
+
+
+cdef class RequestTable
+
+
+cdef class Request(Operation):
+    cdef RequestTable table
+
+
+cdef class RequestTable(Handler):
+    cdef readonly Replica replica
+    cdef readonly View view
+    cdef Peer me
+    cdef object node
+    cdef object random64
+    cdef object broken_rules
+    cdef bint any_broken
+    cdef uint64_t seal              # of contexts, see `context_seal`
+    cdef int read_quorum
+    cdef int write_quorum
+    cdef bint group
+    cdef public bint draining       # the node is shutting down, and takes no new requests
+    cdef public bint starting       # the node does not know yet whether its folder is up to date, and takes none either
+    cdef Pending pending
+    cdef GroupCommit commits
+    cdef Backlog backlog
+    cdef Stats stats
+    cdef dict crowded               # as keys: connections whose requests were put off until there is room
+    cdef Held room                  # counted already for the request that now begins, if it was put off; else None
+    cdef int64_t arrived_ns         # of the deferred request that now begins; 0: it arrives now
+    cdef list dirty                 # connections with new output
+    cdef Buffer scratch
+    cdef readonly int64_t now_ns
+    cdef readonly int64_t wall_ms
+    cdef uint64_t clock             # hybrid logical time
+    cdef uint64_t clock_saved       # before `tick_clock` returns a time above it, a larger one is saved
+    cdef uint64_t tick_clock(self) except? 0
+    cdef int observe(self, uint64_t time) noexcept
+    cdef int64_t arrival(self) noexcept
+    cdef int enlist(self, Request request, int64_t timeout_ms) except -1
+    cdef Record peek(self, bytes object_key, Local *local)
+    cdef Record peek_staged(self, bytes object_key, Local *local)
+    cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1
+    cdef bint refuses_early(self, Connection conn, uint64_t id) except -1
+    cdef int fail_store(self, Connection conn, uint64_t id, object error) except -1
+    # A request that has waited starts again at one of these; `Coordinator` implements them.
+    cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1
+    cdef int begin_put(
+        self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
+        const Options *options,
+    ) except -1
+    cdef int coordinate_put(
+        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
+        const uint8_t *write_id, const Options *options, Record asked,
+    ) except -1
+    cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
+
+
+cdef inline bint breaks(RequestTable table, str rule) noexcept:
+    """Whether the simulator has injected this bug."""
+    return table.any_broken and rule in table.broken_rules

@@ -1,0 +1,131 @@
+"""What the requests of one node share: its settings, its view, the time, and the queues in which they wait."""
+
+from dynafast.errors import CorruptRecordError, HintsFullError, StoreBusyError
+
+from libc.stdint cimport int64_t, uint8_t, uint64_t
+
+from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, deadline_of
+from dynafast._ext.wire.connection cimport Connection, Handler, Options
+
+cdef enum:
+    CLOCK_AHEAD_MS = 1000           # hybrid time is saved this far ahead
+
+
+cdef class Request(Operation):
+    """An operation that knows its node."""
+
+
+cdef class RequestTable(Handler):
+    """The part of a coordinator that does not know what each request is for."""
+
+    cdef int enlist(self, Request request, int64_t timeout_ms) except -1:
+        """Give a request its id and its deadline."""
+        request.table = self
+        request.deadline_ns = deadline_of(self.now_ns, timeout_ms)
+        self.pending.add(request)
+        return self.pending.remind(request, request.deadline_ns)
+
+    cdef int64_t arrival(self) noexcept:
+        """Return when the request that now begins has arrived."""
+        return self.arrived_ns or self.now_ns
+
+    cdef Record peek(self, bytes object_key, Local *local):
+        """Return the record to answer with, which the store has accepted; None: call `await_read` first."""
+        if self.backlog.reads and object_key in self.backlog.reads:
+            return None                     # wait behind earlier requests for the key
+        if self.commits.staged and object_key in self.replica.staged:
+            self.commits.commit()
+        return self.replica.glance(object_key, local)
+
+    cdef Record peek_staged(self, bytes object_key, Local *local):
+        """Return the record that a write changes, which may only be staged yet; None: call `await_read` first."""
+        if self.backlog.reads and object_key in self.backlog.reads:
+            return None
+        return self.replica.glance(object_key, local)
+
+    cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1:
+        """Count *size* bytes as all large values that a request has in memory; False if there is no room for them."""
+        if request.room is None and not conn.has_room(id, size):
+            return False
+        if request.room is None or request.room.size < size:
+            request.room = conn.hold(size)
+        return True
+
+    cdef bint refuses_early(self, Connection conn, uint64_t id) except -1:
+        """Refuse a request if the node is `starting`; return whether it did."""
+        if self.starting:
+            conn.fail(id, "starting", "this node has just started, and has heard of no other yet: ask another")
+        return self.starting
+
+    cdef int fail_store(self, Connection conn, uint64_t id, object error) except -1:
+        """Answer a request that the store refused."""
+        if isinstance(error, StoreBusyError):
+            conn.fail(id, "overloaded", str(error), {"retry_after_ms": RETRY_AFTER_MS})
+        elif isinstance(error, CorruptRecordError):
+            conn.fail(id, "corrupt", str(error))
+        elif isinstance(error, HintsFullError):
+            conn.fail(id, "hints-full", str(error))
+        else:
+            conn.fail(id, "store-error", f"{self.me.name}: {error}")
+        return 0
+
+    # ---- time
+
+    def at(self, int64_t now_ns, int64_t wall_ms):
+        """Set the time: monotonic nanoseconds, and the wall clock in milliseconds for hybrid times."""
+        self.turn(now_ns, wall_ms)
+
+    cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1:
+        self.now_ns = now_ns
+        self.wall_ms = wall_ms
+        return 0
+
+    @property
+    def time(self):
+        """The hybrid time now."""
+        return self.hybrid_now()
+
+    def follow_clock(self, uint64_t time):
+        """Take in the hybrid time of a peer, so that what has ended there has ended here too."""
+        self.observe(time)
+
+    cdef uint64_t hybrid_now(self) noexcept:
+        return max(self.clock, <uint64_t>self.wall_ms << 16)
+
+    cdef uint64_t tick_clock(self) except? 0:
+        """Return a hybrid time above all that this node has given out or observed."""
+        cdef uint64_t wall = <uint64_t>self.wall_ms << 16
+        cdef uint64_t ahead
+        self.clock = wall if wall > self.clock else self.clock + 1
+        if self.clock > self.clock_saved:
+            ahead = self.clock + (<uint64_t>CLOCK_AHEAD_MS << 16)
+            self.node.save_clock(ahead)     # if this raises, the time is not given out, and the next call tries again
+            self.clock_saved = ahead
+        return self.clock
+
+    cdef int observe(self, uint64_t time) noexcept:
+        if time > self.clock and (time >> 16) <= <uint64_t>(self.wall_ms + CLOCK_FOLLOW_MS):
+            self.clock = time
+        return 0
+
+    # ---- where requests start
+
+    cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
+        raise NotImplementedError
+
+    cdef int begin_put(
+        self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
+        const Options *options,
+    ) except -1:
+        raise NotImplementedError
+
+    cdef int coordinate_put(
+        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
+        const uint8_t *write_id, const Options *options, Record asked,
+    ) except -1:
+        raise NotImplementedError
+
+    cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
+        raise NotImplementedError
