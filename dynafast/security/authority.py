@@ -41,7 +41,7 @@ ALGORITHM = "ES256"
 _NODES, _ISSUED = "nodes", "issued"
 _WITHDRAWN_BEGIN = "# The ids of certificates and tokens that are not valid any more"
 _WITHDRAWN_END = "# end"
-_HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
+_HOST = re.compile(r"\w([\w.-]{0,251}\w)?", re.ASCII)  # with underscores, which container names have
 _HERE = ("localhost", "127.0.0.1", "::1")
 
 
@@ -96,6 +96,7 @@ class Authority:
         _check_name("node", name)
         folder = self.folder / _NODES / name
         hosts = hosts or _hosts_in(folder / NODE_CERTIFICATE)
+        own = [name] if _HOST.fullmatch(name) else []  # a node name such as "db-" is not a host name
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, *([] if serves_web else [ExtendedKeyUsageOID.CLIENT_AUTH])]
@@ -105,7 +106,7 @@ class Authority:
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-            .add_extension(x509.SubjectAlternativeName(_names([name, *_HERE, *hosts])), critical=False)
+            .add_extension(x509.SubjectAlternativeName(_names([*own, *_HERE, *hosts])), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
             .sign(self._key, hashes.SHA256())
         )
@@ -229,7 +230,7 @@ def _names(hosts: Sequence[str]) -> list[x509.GeneralName]:
     names: list[x509.GeneralName] = []
     for host in dict.fromkeys(hosts):
         try:
-            names.append(x509.IPAddress(ipaddress.ip_address(host)))
+            names.append(x509.IPAddress(ipaddress.ip_address(host.removeprefix("[").removesuffix("]"))))
         except ValueError:
             if _HOST.fullmatch(host) is None:
                 raise ConfigError(f"a host must be a name or an IP address, without a port, got {host!r}") from None
