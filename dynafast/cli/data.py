@@ -7,7 +7,8 @@ from typing import Any
 
 import click
 
-from dynafast import Client, GetResult, PutResult
+from dynafast import AtomicValue, Client, GetResult, PutResult
+from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
 from dynafast.cli.options import (
     Function,
@@ -32,6 +33,26 @@ _sloppy_option = click.option(
     default=None,
     help="Whether fallbacks may stand in for primaries that cannot be reached. Default: yes.",
 )
+_atomic_option = click.option(
+    "--atomic", is_flag=True, help="Use the atomic key of that name, which is separate from the ordinary one."
+)
+_if_version_option = click.option(
+    "--if-version",
+    type=click.IntRange(0, 2**63 - 1),
+    metavar="V",
+    help="With --atomic: only if the key has this version, as --json printed it; 0: only if it has no value.",
+)
+
+
+def _check_atomic_options(*, atomic: bool, if_version: int | None = None, **others: object) -> None:
+    """Refuse options that do not apply to the kind of key. *others* are those of ordinary keys."""
+    if if_version is not None and not atomic:
+        raise click.UsageError("--if-version is for atomic keys: add --atomic")
+    for name, value in others.items():
+        if atomic and value is not None:
+            raise click.UsageError(
+                f"--{name} does not apply to atomic keys, which have one value and always use a majority: leave it out"
+            )
 
 
 def _write_options(command: Function) -> Function:
@@ -53,6 +74,8 @@ def _write_options(command: Function) -> Function:
 @_context_option
 @_write_options
 @click.option("--overwrite", is_flag=True, help="Replace all values of KEY, without having read them.")
+@_atomic_option
+@_if_version_option
 @click.option("--ttl", type=float, metavar="SECONDS", help="Let the value expire after so many seconds.")
 @json_option
 @node_options()
@@ -62,6 +85,8 @@ def put(
     value: str,
     context: str | None,
     overwrite: bool,
+    atomic: bool,
+    if_version: int | None,
     ttl: float | None,
     as_json: bool,
     at: str,
@@ -71,12 +96,18 @@ def put(
     """Store VALUE under KEY. If VALUE is - it is read from stdin; if it is @FILE, from that file.
 
     Without --context and --overwrite nothing is replaced: KEY keeps its other values beside the new one. Write --
-    before a KEY or VALUE that starts with -.
+    before a KEY or VALUE that starts with -. With --atomic, the value is always replaced.
     """
+    _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
     if overwrite and context is not None:
         raise click.UsageError("--overwrite replaces everything and --context just what was read: give one of them")
     seen, data = parse_context(context), read_value(value)
     with open_client(at, timeout) as client:
+        if atomic:
+            version = client.atomic.put(key, data, if_version=if_version, ttl=ttl)
+            if as_json:
+                print_json({"version": str(version)})
+            return
         written = client.put(key, data, context=seen, overwrite=overwrite, ttl=ttl, **needs)
     if as_json:
         print_json(_written_object(written))
@@ -93,32 +124,38 @@ def put(
 @click.option("--r", type=_QUORUM, help="Replicas that must answer. Default: the cluster's R.")
 @click.option("--pr", type=_QUORUM, help="How many of them must be primaries: nodes that serve the key.")
 @_sloppy_option
+@_atomic_option
 @json_option
 @node_options()
 @click.pass_context
-def get(ctx: click.Context, /, *, key: bytes, as_json: bool, at: str, timeout: float, **needs: Any) -> None:
+def get(
+    ctx: click.Context, /, *, key: bytes, atomic: bool, as_json: bool, at: str, timeout: float, **needs: Any
+) -> None:
     """Write the value of KEY to stdout, byte for byte.
 
     On a terminal, a line end follows. If KEY is not found (exit status 1) or has several values (exit status 3),
     nothing is written to stdout, and several values are shown on stderr, the oldest first. With --json the result is
     always written to stdout.
     """
+    _check_atomic_options(atomic=atomic, **needs)
     with open_client(at, timeout) as client:
-        found = client.get(key, **needs)
-    count = len(found.versions)
+        found = client.atomic.get(key) if atomic else client.get(key, **needs)
     if as_json:
-        print_json(_found_object(found))
-    elif count == 0:
+        print_json(_atomic_object(found) if isinstance(found, AtomicValue) else _found_object(found))
+    elif not found:
         click.echo("dynafast: not found", err=True)
-    elif count == 1:
-        value = found.versions[0].value
+    if not found:
+        ctx.exit(Exit.NOT_FOUND)
+    if isinstance(found, GetResult) and len(found.versions) > 1:
+        if not as_json:
+            _show_versions(found)
+        ctx.exit(Exit.SEVERAL_VERSIONS)
+    if not as_json:
+        value = found.value or b""
         with open_stdout() as out:
             out.write(value)
             if sys.stdout.isatty() and not value.endswith(b"\n"):
                 out.write(b"\n")
-    else:
-        _show_versions(found)
-    ctx.exit(Exit.NOT_FOUND if count == 0 else Exit.DONE if count == 1 else Exit.SEVERAL_VERSIONS)
 
 
 @click.command()
@@ -127,6 +164,8 @@ def get(ctx: click.Context, /, *, key: bytes, as_json: bool, at: str, timeout: f
 @click.option("--yes", is_flag=True, help="With --prefix: do not ask.")
 @_context_option
 @_write_options
+@_atomic_option
+@_if_version_option
 @json_option
 @node_options()
 def delete(
@@ -134,6 +173,8 @@ def delete(
     key: bytes | None,
     prefix: str | None,
     yes: bool,
+    atomic: bool,
+    if_version: int | None,
     context: str | None,
     as_json: bool,
     at: str,
@@ -147,34 +188,44 @@ def delete(
     """
     if (key is None) == (prefix is None) or (prefix is not None and context is not None):
         raise click.UsageError("give KEY, perhaps with --context, or --prefix")
+    if prefix is not None and if_version is not None:
+        raise click.UsageError("--if-version is for one KEY, not for --prefix")
+    _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
     seen = parse_context(context)
     with open_client(at, timeout) as client:
         if prefix is not None:
-            deleted = _delete_all(client, prefix, ask=not yes, needs=needs)
+            deleted = _delete_all(client, prefix, ask=not yes, atomic=atomic, needs=needs)
             if as_json:
                 print_json({"deleted": deleted})
             else:
                 click.echo(f"deleted {deleted}")
             return
         assert key is not None
+        if atomic:
+            existed = client.atomic.delete(key, if_version=if_version)
+            if as_json:
+                print_json({"deleted": existed})
+            return
         written = client.delete(key, context=seen, **needs)
     if as_json:
         print_json({"deleted": written is not None, **({} if written is None else _written_object(written))})
 
 
-def _delete_all(client: Client, prefix: str, *, ask: bool, needs: dict[str, Any]) -> int:
+def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: dict[str, Any]) -> int:
     """Delete the keys that begin with *prefix*, after a question if *ask*; return how many."""
-    start = prefix.encode(errors="surrogateescape")
     if ask:
-        number = sum(1 for _ in client.scan(start))
+        number = sum(1 for _ in scan_keys(client, prefix, atomic=atomic))
         if number == 0:
             return 0
-        click.confirm(f"Delete {count_text(number, 'key')} with the prefix {prefix!r}?", abort=True, err=True)
+        keys = count_text(number, "atomic key" if atomic else "key")
+        click.confirm(f"Delete {keys} with the prefix {prefix!r}?", abort=True, err=True)
+    if atomic:
+        return sum(client.atomic.delete(key) for key in scan_keys(client, prefix, atomic=True))
     deleted = 0
 
     def found() -> Iterator[bytes]:
         nonlocal deleted
-        for key in client.scan(start):
+        for key in scan_keys(client, prefix, atomic=False):
             deleted += 1
             yield key
 
@@ -223,6 +274,16 @@ def _found_object(found: GetResult) -> dict[str, object]:
         ],
         "context": context_text(found.context),
         "receipt": found.receipt._asdict(),
+    }
+
+
+def _atomic_object(found: AtomicValue) -> dict[str, object]:
+    """Return what ``get --atomic --json`` prints. The version is a string, since jq and JavaScript would round it."""
+    return {
+        "found": found.value is not None,
+        "value_b64": None if found.value is None else base64.b64encode(found.value).decode(),
+        "version": str(found.version),
+        "expires": None if found.expires is None else round(found.expires * 1000),  # Unix time in milliseconds
     }
 
 

@@ -31,7 +31,7 @@ def scan(*, prefix: str, atomic: bool, values: bool, at: str, timeout: float) ->
     """
     with open_client(at, timeout) as client, open_stdout() as out:
         if not values:
-            out.writelines(key + b"\n" for key in _keys(client, prefix, atomic=atomic))
+            out.writelines(key + b"\n" for key in scan_keys(client, prefix, atomic=atomic))
             return
         start = prefix.encode(errors="surrogateescape")
         for key, found in client.atomic.items(start) if atomic else client.items(start):
@@ -40,7 +40,8 @@ def scan(*, prefix: str, atomic: bool, values: bool, at: str, timeout: float) ->
             out.write(line.encode() + b"\n")
 
 
-def _keys(client: Client, prefix: str, *, atomic: bool) -> Iterator[bytes]:
+def scan_keys(client: Client, prefix: str, *, atomic: bool) -> Iterator[bytes]:
+    """Yield the ordinary or the atomic keys that begin with a prefix from the command line."""
     start = prefix.encode(errors="surrogateescape")
     return (key for key, _ in client.atomic.items(start)) if atomic else client.scan(start)
 
@@ -55,7 +56,7 @@ def count(*, prefix: str, atomic: bool, as_json: bool, at: str, timeout: float) 
     shown = sys.stderr.isatty()
     number = 0
     with open_client(at, timeout) as client:
-        for number, _ in enumerate(_keys(client, prefix, atomic=atomic), 1):
+        for number, _ in enumerate(scan_keys(client, prefix, atomic=atomic), 1):
             if shown and number % 10_000 == 0:
                 click.echo(f"\r{number}", nl=False, err=True)
     if shown and number >= 10_000:
