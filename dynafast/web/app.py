@@ -1,7 +1,8 @@
 """The HTTP application: its routes, and what protects the visitors of the page from other web sites."""
 
 import ipaddress
-from collections.abc import AsyncIterator, Sequence
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
-from dynafast.web import keys, metrics
+from dynafast.web import keys, metrics, search
 from dynafast.web.access import Visitors
 from dynafast.web.answers import answer_error, answer_http_error, problem
 
@@ -121,30 +122,12 @@ async def _cluster(request: Request) -> Response:
 
 
 async def _key(request: Request) -> Response:
-    """Answer with the place of a key, what each node has of it, and its values."""
+    """Answer the dashboard's search for a key."""
     name = request.query_params.get("key", "").encode()
     if not name:
         raise BadRequestError("the key must not be empty")
     view = await request.app.state.visitors.view(request)
-    place = await view.place(name)
-    here = {
-        node: None
-        if found is None
-        else {
-            "hints": found["hints"],
-            "versions": [
-                {"id": id.hex(), "time": (time >> 16) / 1000, "size": size} for time, id, size, _ in found["versions"]
-            ],
-        }
-        for node, found in place["here"].items()
-    }
-    try:
-        found = await view.client.get(name)
-    except DynafastError as error:
-        return JSONResponse({**place, "position": str(place["position"]), "here": here, "error": str(error)})
-    return JSONResponse(
-        {**place, "position": str(place["position"]), "here": here, "versions": keys.versions_of(found)}
-    )
+    return JSONResponse(await search.find(view, name))
 
 
 async def _metrics(request: Request) -> Response:
@@ -172,6 +155,13 @@ async def _answer_denied(request: Request, error: Exception) -> Response:
     return await answer_error(request, error)
 
 
+def _key_route(path: str, endpoint: Callable[[Request], Awaitable[Response]]) -> Route:
+    """Return a route that matches every key. By itself, Starlette's ``path`` does not match line breaks."""
+    route = Route(path, endpoint, methods=["GET", "PUT", "DELETE"])
+    route.path_regex = re.compile(route.path_regex.pattern, re.DOTALL)
+    return route
+
+
 def make_app(addresses: Sequence[str], ca: Path | None, *, loopback: bool) -> Starlette:
     """Return the application for a cluster. *loopback*: it can be reached from this machine alone.
 
@@ -191,8 +181,8 @@ def make_app(addresses: Sequence[str], ca: Path | None, *, loopback: bool) -> St
             Route("/key", _key),
             Route("/metrics", _metrics),
             Route("/ready", _ready),
-            Route("/keys/{key:path}", keys.key, methods=["GET", "PUT", "DELETE"]),
-            Route("/atomic/{key:path}", keys.atomic, methods=["GET", "PUT", "DELETE"]),
+            _key_route("/keys/{key:path}", keys.key),
+            _key_route("/atomic/{key:path}", keys.atomic),
             Mount("/page", StaticFiles(directory=PAGE)),
         ],
         exception_handlers={

@@ -89,7 +89,7 @@ def _visitors(request: Request) -> Visitors:
 def _name(request: Request, prefix: str) -> bytes:
     """Return the key in the path: any bytes, written with % where needed."""
     path: bytes = request.scope["raw_path"].partition(b"?")[0]
-    return unquote_to_bytes(path[len(prefix) :])
+    return unquote_to_bytes(path)[len(prefix) :]
 
 
 async def _body(request: Request) -> bytes:

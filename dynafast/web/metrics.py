@@ -8,6 +8,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector, CollectorRegistry
 
+from dynafast.protocol import ERRORS
 from dynafast.web.view import State
 
 Told = Mapping[str, Any]  # a node's answer to STATUS
@@ -116,7 +117,8 @@ def _requests(state: State) -> Iterator[Metric]:
             continue  # a node of release 0.1 does not count them
         for kind, row in requests["answered"].items():
             latency.add_metric([node, kind], histogram(row["buckets"]), row["total_us"] / 1e6)
-        for code, number in requests["errors"].items():
+        # Every code starts at zero: `rate` and `increase` miss the errors with which a series first appears.
+        for code, number in (dict.fromkeys(ERRORS, 0) | requests["errors"]).items():
             errors.add_metric([node, code], float(number))
     yield latency
     yield errors

@@ -2,6 +2,13 @@
 groups:
   - name: dynafast
     rules:
+      - alert: DynafastMetricsMissing
+        expr: absent(dynafast_reached)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus gets no metrics from dynafast, so no other alert can fire.
+          description: Check that `dynafast web` is running, and that the scrape job's address and token are valid.
       - alert: DynafastNotReady
         expr: dynafast_reached == 0 or dynafast_ready == 0
         for: 1m

@@ -27,7 +27,7 @@ import importlib, pkgutil
 import dynafast
 names = [module.name for module in pkgutil.walk_packages(dynafast.__path__, "dynafast.")]
 extras = {"dynafast.celery", "dynafast.scripts.lua"}  # need Celery and lupa, which few users do
-extras |= {f"dynafast.web.{name}" for name in ("access", "answers", "app", "keys", "metrics", "server", "view")}
+extras |= {f"dynafast.web.{name}" for name in "access answers app keys metrics search server view".split()}
 for name in names:
     if not name.endswith(".__main__") and name not in extras:
         importlib.import_module(name)

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import httpx
 import pytest
@@ -127,6 +128,16 @@ def test_a_cluster_without_keys_is_shown_to_other_machines_only_when_told_so(clu
             process.terminate()
 
 
+@pytest.mark.parametrize("key", [b"a\nb", b"\n", b"a\r\n", b"a\0/../%\xff?#"])
+def test_any_bytes_can_be_a_key(cluster: Cluster, http: httpx.Client, key: bytes) -> None:
+    with cluster.client() as client:
+        for kind, get in (("keys", client.get), ("atomic", client.atomic.get)):
+            path = f"/{kind}/{quote(key, safe='')}"
+            assert http.put(path, content=b"x").status_code == 204
+            assert get(key).value == http.get(path).content == b"x"
+            assert http.delete(path).status_code == 204
+
+
 def test_a_value_with_a_ttl_expires(http: httpx.Client) -> None:
     http.put("/keys/short?ttl=0.2", content=b"x")
     until(lambda: http.get("/keys/short").status_code == 404)
@@ -154,6 +165,16 @@ def test_metrics_show_all_nodes_and_one_that_does_not_answer(cluster: Cluster, h
         until(lambda: [samples(http)["dynafast_up", f"n{number}"] for number in (1, 2, 3, 4)] == [1, 1, 1, 0])
     finally:
         cluster.nodes[3].resume()
+
+
+def test_the_series_that_alerts_watch_exist_before_anything_fails(http: httpx.Client) -> None:
+    text = (ROOT / "packaging/monitoring/alerts.yml").read_text()
+    seen = samples(http)
+    (always_there,) = re.findall(r"absent\((\w+)\)", text)
+    assert (always_there,) in seen
+    (codes,) = re.findall(r'code=~"(.*?)"', text)
+    assert all(("dynafast_request_errors_total", code, "n1") in seen for code in codes.split("|"))
+    assert seen["dynafast_request_errors_total", "store-error", "n1"] == 0
 
 
 def test_the_document_names_every_metric_and_the_alerts_and_the_dashboard_only_real_ones(http: httpx.Client) -> None:

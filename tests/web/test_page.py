@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
+from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.testing import Cluster
 
 WAIT_MS = 20_000
@@ -47,6 +48,40 @@ def test_the_page_shows_every_node_and_fits_on_a_phone(tab: Page) -> None:
     assert tab.locator("#ring .node.up").count() == 4
     assert tab.locator("#ring .bands path").count() == 4
     assert tab.evaluate("document.documentElement.scrollWidth") == 360
+
+
+@pytest.mark.parametrize("width", [360, 390])
+def test_large_figures_stay_apart_on_a_phone(tab: Page, width: int) -> None:
+    tab.set_viewport_size({"width": width, "height": 800})
+    expect(tab.locator("#requests td")).to_have_count(18, timeout=WAIT_MS)
+    gaps = tab.evaluate(
+        """() => [...document.querySelectorAll("#requests tbody tr")].flatMap((row) => {
+            ["123,456", "888 µs", "888 ms"].forEach((text, i) => (row.cells[i + 1].textContent = text));
+            const boxes = [...row.cells].map((cell) => {
+                const range = new Range();
+                range.selectNodeContents(cell);
+                return range.getBoundingClientRect();
+            });
+            const end = row.closest(".panel").getBoundingClientRect().right;
+            return boxes.map((box, i) => (boxes[i + 1]?.left ?? end) - box.right);
+        })"""
+    )
+    assert min(gaps) >= 10
+
+
+def test_the_address_names_a_key_even_if_it_is_not_percent_encoded(cluster: Cluster, tab: Page, page: str) -> None:
+    with cluster.client() as client:
+        client.put(b"50%", b"ordinary")
+        client.atomic.put(b"50%", b"atomic")
+        client.atomic.put(b"a b", b"alone")
+        replicas = client.ring(ATOMIC_PREFIX + b"a b")["preference"][:3]
+    tab.goto(f"{page}/#50%")
+    tab.reload()
+    expect(tab.locator("#found .values code")).to_have_text(["atomic", "ordinary"], timeout=WAIT_MS)
+    tab.goto(f"{page}/#a%20b")
+    expect(tab.locator("#found h3")).to_have_text(["Atomic value"], timeout=WAIT_MS)
+    expect(tab.locator("#found .values code")).to_have_text("alone")
+    expect(tab.locator("#found .replicas .same b")).to_have_text(replicas, timeout=WAIT_MS)
 
 
 def test_a_key_is_shown_on_each_of_its_replicas_and_kept_for_one_that_is_down(cluster: Cluster, tab: Page) -> None:

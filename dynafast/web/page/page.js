@@ -37,7 +37,7 @@ function show(state) {
   const last = history.at(-2);
   const first = history[0];
   const { cluster, nodes } = state;
-  $("facts").textContent = `${nodes.length} nodes · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
+  $("facts").textContent = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"} · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
   const down = nodes.filter((node) => !node.answers).length;
   $("health").className = state.problem ? "bad" : down ? "wait" : "good";
   const healthy = down ? `${down} of ${nodes.length} nodes down, all keys are served` : "All nodes answer";
@@ -121,7 +121,7 @@ function showNodes(state, last, first, seconds) {
       const [requests, p50, p99] = [rows.rates, rows.p50s, rows.p99s].map((row) => row.at(-1) ?? null);
       const dot = make("span", { class: "dot" });
       dot.style.setProperty("--colour", colour(number));
-      const stored = `${node.seats} of ${state.cluster.partitions} partitions · ${size(node.bytes)}`;
+      const stored = `${holders.filter((row) => row.includes(node.name)).length} of ${state.cluster.partitions} partitions · ${size(node.bytes)}`;
       const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hint.target === node.name);
       const waiting = kept.reduce((sum, hint) => sum + hint.count, 0).toLocaleString("en");
       const card = make("li", { class: up(node) ? "up" : node.answers ? "busy" : "down" },
@@ -167,7 +167,15 @@ function has(here, current) {
   return [ids.some((id) => current.includes(id)) ? "has some of the versions" : "has an older version", "other"];
 }
 
+/** Show the ordinary key, the atomic key of the same name, or both if both have a value. */
 function showFound(found) {
+  const ordinary = !found.atomic || found.error || found.versions.length;
+  if (found.atomic?.partition === null && !ordinary) ring.hideKey();
+  fill($("found"), ...(found.atomic ? describe(found.atomic, true) : []), ...(ordinary ? describe(found, false) : []));
+}
+
+/** Frame a key in the ring, and return the elements that describe it. */
+function describe(found, atomic) {
   const replicas = history.at(-1).cluster.replicas;
   const current = (found.versions ?? []).map((version) => version.id);
   const rows = found.preference.map((name, i) => {
@@ -177,17 +185,18 @@ function showFound(found) {
   });
   const shown = rows.filter((row) => row.mine || row.keeps.length || row.here?.versions.length);
   const { partitions } = history.at(-1).cluster;
-  ring.showKey(
+  const placed = found.partition !== null;
+  if (placed) ring.showKey(
     found.partition / partitions,
     (found.partition + 1) / partitions,
     shown.map((row) => ({ name: row.name, label: row.mine ? String(row.i + 1) : "+", kind: row.mine ? row.kind : "fallback" })),
   );
-  const values = (found.versions ?? []).map((version) =>
-    make("li", {}, make("code", {}, text(version)), make("small", {}, `written ${new Date(version.time * 1000).toLocaleString()}`)));
+  const note = (version) => (atomic ? `version ${version.version}` : `written ${new Date(version.time * 1000).toLocaleString()}`);
+  const values = (found.versions ?? []).map((version) => make("li", {}, make("code", {}, text(version)), make("small", {}, note(version))));
   let title = values.length > 1 ? `${values.length} versions, written without knowing of each other` : values.length ? "Value" : "No value";
-  if (found.error) title = `Cannot be read now: ${found.error}`;
-  fill(
-    $("found"),
+  if (atomic) title = "Atomic value";
+  if (found.error) title = `${atomic ? "The atomic key cannot" : "Cannot"} be read now: ${found.error}`;
+  return [
     make("h3", {}, title),
     make("ul", { class: "values" }, ...values),
     make("ol", { class: "replicas" },
@@ -196,12 +205,12 @@ function showFound(found) {
           make("b", {}, row.name),
           make("span", {}, row.mine ? (PLACES[row.i] ?? `${row.i + 1}th`) : "stands in"),
           make("span", {}, row.keeps.length ? `${row.says}, kept for ${row.keeps.join(", ")}` : row.says)))),
-    make("p", { class: "hint" }, `The key is in partition ${found.partition} of ${partitions}, which is framed in the ring.`),
-  );
+    make("p", { class: "hint" }, placed ? `The key is in partition ${found.partition} of ${partitions}.` : "This token may not inspect its replicas."),
+  ];
 }
 
 async function find() {
-  if (asked === null) return;
+  if (asked === null || !history.length) return; // the first refresh will search
   const key = asked;
   const response = await fetch(`key?${new URLSearchParams({ key })}`, { signal: AbortSignal.timeout(ANSWER_MS) });
   const found = await response.json();
@@ -243,5 +252,17 @@ async function run() {
   setTimeout(run, PERIOD_MS);
 }
 
-if (location.hash.length > 1) $("key").value = asked = decodeURIComponent(location.hash.slice(1));
+/** Search for the key in the address. One that is not percent-encoded, like "50%", is taken literally. */
+function followHash() {
+  let key = location.hash.slice(1);
+  try {
+    key = decodeURIComponent(key);
+  } catch (error) {
+    if (!(error instanceof URIError)) throw error;
+  }
+  if (key && key !== asked) $("key").value = asked = key;
+}
+
+addEventListener("hashchange", followHash);
+followHash();
 run();

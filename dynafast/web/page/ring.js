@@ -81,7 +81,7 @@ export class Ring {
   showNodes(nodes) {
     const names = nodes.map((node) => node.name);
     if (names.join("\n") !== [...this.places.keys()].join("\n")) {
-      this.places = new Map(names.map((name, i) => [name, at((i + 0.5) / names.length, names.length > 1 ? NODE_CIRCLE : 0)]));
+      this.places = new Map(names.map((name, i) => [name, at((i + 0.5) / names.length, NODE_CIRCLE)]));
       this.shared = shared(names);
       this.numbers = new Map(names.map((name, i) => [name, i]));
       this.drawn = null;

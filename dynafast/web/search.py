@@ -1,0 +1,64 @@
+"""The dashboard's key search: where a key belongs, what each node has of it, and what a read returns."""
+
+import base64
+from typing import Any
+
+from dynafast.errors import AccessDeniedError, DynafastError
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.web.keys import versions_of
+from dynafast.web.view import ANSWER_S, View
+
+
+async def find(view: View, key: bytes) -> dict[str, Any]:
+    """Return the result for an ordinary key. Its field ``atomic`` has that for the atomic key, or None."""
+    result = _shown(await view.place(key), atomic=False)
+    try:
+        result["versions"] = versions_of(await view.client.get(key))
+    except DynafastError as error:
+        result["error"] = str(error)
+    return {**result, "atomic": await _find_atomic(view, key)}
+
+
+async def _find_atomic(view: View, key: bytes) -> dict[str, Any] | None:
+    if len(ATOMIC_PREFIX + key) > KEY_MAX:
+        return None
+    try:
+        result = _shown(await view.place(ATOMIC_PREFIX + key), atomic=True)
+    except AccessDeniedError:  # a node may let a token with a prefix read the key, but not inspect its replicas
+        result = {"partition": None, "preference": [], "here": {}}
+    replicas = list(result["here"].values())
+    if replicas and all(here is not None and not here["versions"] for here in replicas):
+        return None  # the page repeats its search every second: spare the cluster a consensus read
+    try:
+        found = await view.client.atomic.get(key, timeout=ANSWER_S)
+    except DynafastError as error:
+        return {**result, "error": str(error)}
+    if found.value is None:
+        return None
+    newest = max((version["id"] for here in replicas if here for version in here["versions"]), default=None)
+    value = {
+        "id": newest,
+        "version": str(found.version),  # too large for a number of JavaScript
+        "expires": found.expires,
+        "size": len(found.value),
+        "base64": base64.b64encode(found.value).decode(),
+    }
+    return {**result, "versions": [value]}
+
+
+def _shown(place: dict[str, Any], *, atomic: bool) -> dict[str, Any]:
+    """Return a result of `View.place` as JSON can hold it. States of an atomic key have no write id, but a ballot."""
+    here = {
+        node: None
+        if found is None
+        else {
+            "hints": found["hints"],
+            "versions": [
+                {"id": f"{time:016x}" if atomic else id.hex(), "time": (time >> 16) / 1000, "size": size}
+                for time, id, size, _ in found["versions"]
+            ],
+        }
+        for node, found in place["here"].items()
+    }
+    return {**place, "position": str(place["position"]), "here": here}
