@@ -185,11 +185,11 @@ OPTIONS = {
     "keys": Option(
         _folder,
         "DIR",
-        "Keys of the node, made by dynafast keys node: encryption and tokens.",
+        "Certificate directory, from dynafast certs node: enables TLS and tokens.",
         "no access control",
     ),
     "trusted_network": Option(
-        _yes_or_no, "yes|no", "Whoever reaches the node may do everything; with --keys: also those who have none yet."
+        _yes_or_no, "yes|no", "Whoever reaches the node may do everything; with --certs: also those who have none yet."
     ),
     "partitions": Option(_partitions, "Q", "For a new cluster: number of partitions, a power of two."),
     "replicas": Option(_replicas, "N", "For a new cluster: replicas of each key."),
@@ -197,6 +197,12 @@ OPTIONS = {
     "w": Option(_replicas, "W", "For a new cluster: replicas that must store a put.", "a majority"),
 }
 SETTINGS = tuple(OPTIONS)
+_PREFERRED = {"keys": "certs"}  # a setting -> the name that help and the manual use for it
+
+
+def names_of(setting: str) -> tuple[str, ...]:
+    """Return the names of a setting for flags, variables and files, the preferred one first."""
+    return (_PREFERRED[setting], setting) if setting in _PREFERRED else (setting,)
 
 
 def _check_fields(config: "NodeConfig | ClusterConfig | ClusterWish") -> None:
@@ -458,6 +464,9 @@ def read_file(path: Path) -> dict[str, object]:
         raise ConfigError(f"config file {path} cannot be read: {error.strerror}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise ConfigError(f"config file {path} is not TOML: {error}") from error
+    for setting, preferred in _PREFERRED.items():
+        if preferred in found:
+            found[setting] = found.pop(preferred)
     unknown = sorted(set(found) - set(SETTINGS))
     if unknown:
         raise ConfigError(f"config file {path} has an unknown key {unknown[0]!r}, known are {', '.join(SETTINGS)}")
@@ -484,11 +493,12 @@ def load(flags: Mapping[str, object], *, environ: Mapping[str, str], file: Path 
     sources: dict[str, Setting] = {}
     defaults = {field.name: field.default for field in fields(NodeConfig)}
     for name, option in OPTIONS.items():
-        variable = f"DYNAFAST_{name.upper()}"
+        variables = [f"DYNAFAST_{each.upper()}" for each in names_of(name)]
+        variable = next(filter(environ.get, variables), variables[0])
         given: object
         source: Literal["default", "flag", "env", "file"]
         if flags.get(name) not in (None, (), []):
-            given, source, place = flags[name], "flag", f"--{name.replace('_', '-')}"
+            given, source, place = flags[name], "flag", f"--{names_of(name)[0].replace('_', '-')}"
         elif environ.get(variable):
             given, source, place = environ[variable], "env", variable
         elif name in in_file:

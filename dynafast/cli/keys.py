@@ -1,4 +1,4 @@
-"""``dynafast keys``: makes the keys of a cluster, certificates for its nodes and tokens for its clients."""
+"""``dynafast certs``: creates a CA, and issues certificates for nodes and tokens for clients."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -21,7 +21,7 @@ _folder = click.option(
     envvar="DYNAFAST_AUTHORITY",
     default=Path("keys"),
     show_default=True,
-    help="The folder of dynafast keys create. DYNAFAST_AUTHORITY in the environment sets it too.",
+    help="The CA directory, from dynafast certs create. Also set by DYNAFAST_AUTHORITY.",
 )
 
 
@@ -32,45 +32,45 @@ def _days(default: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
 
 
 @click.group(cls=CommandGroup)
-def keys() -> None:
-    """Make certificates for nodes and tokens for clients.
+def certs() -> None:
+    """Issue TLS certificates for nodes and tokens for clients.
 
-    With keys, everything that nodes and clients send is encrypted, and a client can do what its token allows.
+    With certificates, all traffic is encrypted and a client can do only what its token allows. Alias: keys.
     """
 
 
-@keys.command()
+@certs.command()
 @click.argument("folder", metavar="DIR", type=click.Path(path_type=Path))
 def create(folder: Path) -> None:
-    """Make the keys of a new cluster in DIR.
+    """Create the certificate authority (CA) of a new cluster in DIR.
 
-    Keep DIR to yourself, and a copy in a safe place: who has it can make certificates and tokens.
+    Keep DIR secret and back it up: anyone who has it can issue certificates and tokens.
     """
     Authority.create(folder)
-    click.echo(f"{folder} has the keys of a new cluster. Next: dynafast keys node NAME --from {folder}")
+    click.echo(f"Created a CA in {folder}. Next: dynafast certs node NAME --from {folder}")
 
 
-@keys.command()
+@certs.command()
 @click.argument("name")
 @click.option(
     "--host",
     "hosts",
     metavar="HOST",
     multiple=True,
-    help="A name or IP address by which redis clients and browsers reach the node; repeatable.",
+    help="A name or IP address by which Redis clients and browsers reach the node; repeatable.",
 )
 @click.option("--web", is_flag=True, help="For dynafast web, not for a node: the certificate gives no rights.")
 @_days(NODE_DAYS)
 @_folder
 def node(name: str, hosts: tuple[str, ...], web: bool, days: int, folder: Path) -> None:  # noqa: FBT001
-    """Make a key and a certificate for the node NAME, and print the folder to give to it."""
+    """Issue a certificate for the node NAME, and print the directory to copy to it."""
     click.echo(Authority(folder).node(name, hosts, days=days, serves_web=web))
 
 
-@keys.command()
+@certs.command()
 @click.argument("name")
-@click.option("--may", type=click.Choice(LEVELS), required=True, help="What its owner may do; each includes the last.")
-@click.option("--prefix", help="Its owner may use only the keys that begin with this.")
+@click.option("--may", type=click.Choice(LEVELS), required=True, help="Access level; each includes the ones before.")
+@click.option("--prefix", help="Restrict the token to keys with this prefix.")
 @_days(TOKEN_DAYS)
 @_folder
 def token(name: str, may: str, prefix: str | None, days: int, folder: Path) -> None:
@@ -78,24 +78,23 @@ def token(name: str, may: str, prefix: str | None, days: int, folder: Path) -> N
     click.echo(Authority(folder).token(name, Level[may.upper()], prefix=prefix, days=days))
 
 
-@keys.command()
+@certs.command()
 @click.argument("name")
 @_folder
-def withdraw(name: str, folder: Path) -> None:
-    """Withdraw all certificates and tokens that were made for NAME, or the one with that id."""
+def revoke(name: str, folder: Path) -> None:
+    """Revoke all certificates and tokens issued to NAME, or the one with that id. Alias: withdraw."""
     count = Authority(folder).withdraw(name)
     if not count:
-        raise ConfigError(f"nothing that is still valid was made for {name!r}: dynafast keys list shows what was")
+        raise ConfigError(f"{name!r} has no valid certificate or token: see dynafast certs list")
     click.echo(
-        f"{count} withdrawn. Copy {folder / WITHDRAWN} into the keys folder of each node, "
-        "then send each node the signal HUP"
+        f"{count} revoked. Copy {folder / WITHDRAWN} into each node's certificate directory, then send the node SIGHUP"
     )
 
 
-@keys.command(name="list")
+@certs.command(name="list")
 @_folder
 def list_(folder: Path) -> None:
-    """List the certificates and tokens that were made, without their secrets."""
+    """List the certificates and tokens issued, without their secrets."""
     rows = [
         [
             row["id"][:16],
@@ -103,7 +102,7 @@ def list_(folder: Path) -> None:
             row["kind"],
             row.get("may"),
             row.get("prefix"),
-            "withdrawn" if row["withdrawn"] else row["ends"],
+            "revoked" if row["withdrawn"] else row["ends"],
         ]
         for row in Authority(folder).issued()
     ]

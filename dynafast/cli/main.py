@@ -67,12 +67,15 @@ _COMMANDS = {
     "weight": "members",
     "plan": "members",
     "check": "members",
-    "keys": "keys",
+    "certs": "keys",
     "web": "web",
     "demo": "demo",
     "sim": "sim",
 }
 
+
+# Older names, which keep working but are not listed.
+_ALIASES = {"keys": "certs", "withdraw": "revoke"}
 
 # What other stores call these commands.
 _OTHER_NAMES = {
@@ -100,6 +103,8 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """See `click.Group`."""
         name = args[0]
+        if _ALIASES.get(name) in self.list_commands(ctx):
+            return super().resolve_command(ctx, [_ALIASES[name], *args[1:]])
         if self.get_command(ctx, name) is None:
             from difflib import get_close_matches  # here: only a wrong name needs it
 

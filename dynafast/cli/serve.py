@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from dynafast.config import OPTIONS, default_of, load
+from dynafast.config import OPTIONS, default_of, load, names_of
 
 
 def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -16,9 +16,8 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
         shape: dict[str, Any] = {"metavar": form, "multiple": name == "join"}
         if form == "yes|no":
             shape = {"is_flag": True, "default": None}
-        command = click.option(f"--{name.replace('_', '-')}", help=f"{meaning} Default: {default_of(name)}.", **shape)(
-            command
-        )
+        flags = [f"--{each.replace('_', '-')}" for each in names_of(name)]
+        command = click.option(*flags, name, help=f"{meaning} Default: {default_of(name)}.", **shape)(command)
     return command
 
 

@@ -38,7 +38,12 @@ MISSING = "dynafast web needs packages that are not installed: pip install 'dyna
     help="For a cluster with keys: its authority.crt. Visitors then need a token. DYNAFAST_CA sets it too.",
 )
 @click.option(
-    "--keys", metavar="DIR", type=click.Path(path_type=Path), help="Serve HTTPS with what dynafast keys node has made."
+    "--certs",
+    "--keys",
+    "keys",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Serve HTTPS with this certificate directory, from dynafast certs node --web.",
 )
 @click.option(
     "--trusted-network",
