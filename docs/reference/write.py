@@ -11,21 +11,28 @@ import click
 import dynafast
 from dynafast.cli.main import cli
 from dynafast.client.atomic import Atomic
-from dynafast.config import OPTIONS, default_of
+from dynafast.config import OPTIONS, default_of, names_of
+from dynafast.sim.broken_rules import BROKEN_RULES
+from dynafast.sim.scenarios import SCENARIOS
 from dynafast.testing import Cluster, Node
 
 FOLDER = Path(__file__).parent
 COMMON_MIN = 6  # commands with the same option, from which on it is described once for all
-NOTE = "<!-- Made from the code by `make reference`. -->\n\n"
+NOTE = "<!-- Generated from the code by `make reference`. -->\n\n"
 
 _SECTION = re.compile(r"^(Args|Attributes|Raises|Returns|Yields):$")
-_ITEM = re.compile(r"^ {4}([\w`, *]+): ")
+_ITEM = re.compile(r"^ {4}(?! )([\w`, *]+): ")  # a deeper line continues the item above
 _MODULE = re.compile(r"\b(?:[a-z_]+\.)+(?=[A-Z])")
 
 
 def pages() -> dict[str, str]:
     """Return the text of each page by the name of its file."""
-    return {"settings.md": _settings(), "commands.md": _commands(), "python.md": _python()}
+    return {
+        "settings.md": _settings(),
+        "commands.md": _commands(),
+        "python.md": _python(),
+        "simulator.md": _simulator(),
+    }
 
 
 def _table(*rows: tuple[str, ...]) -> str:
@@ -37,18 +44,39 @@ def _table(*rows: tuple[str, ...]) -> str:
 def _settings() -> str:
     rows = [
         (
-            f"`--{name.replace('_', '-')}`<br>`DYNAFAST_{name.upper()}`<br>`{name}`",
+            "<br>or ".join(f"`--{n.replace('_', '-')}`<br>`DYNAFAST_{n.upper()}`<br>`{n}`" for n in names_of(name)),
             f"{option.meaning}<br>`{option.form}`",
             default_of(name),
         )
         for name, option in OPTIONS.items()
     ]
     return (
-        f"# Settings of a node\n\n{NOTE}"
-        "Each setting of `dynafast serve` comes from the first of these that has it: the flag, the environment\n"
-        "variable, the TOML file that `--config` or `DYNAFAST_CONFIG` names, the default. `dynafast status --config`\n"
-        "shows the settings of a running node and where each came from; `--explain` adds what they mean.\n\n"
+        f"# Node settings\n\n{NOTE}"
+        "Settings of `dynafast serve`, in order of precedence: flag, environment variable, the TOML file named by\n"
+        "`--config` or `DYNAFAST_CONFIG`, default. `dynafast status --config` shows a running node's settings and\n"
+        "their sources; `--explain` adds their meanings.\n\n"
         + _table(("flag, variable, name in the file", "meaning, value", "default"), *rows)
+    )
+
+
+def _simulator() -> str:
+    files: dict[str, list[str]] = {}
+    for name, function in SCENARIOS.items():
+        files.setdefault(function.__module__.replace(".", "/") + ".py", []).append(f"`{name}`")
+    scenarios = [(f"[`{Path(file).name}`](../../{file})", ", ".join(names)) for file, names in sorted(files.items())]
+    bugs = [
+        (
+            f"`{name}`",
+            f"`{bug.first}`" if isinstance(bug.first, str) else "a seed",
+            ", ".join(sorted({f"`{sign.partition(':')[0]}`" for sign in bug.signs})),
+        )
+        for name, bug in sorted(BROKEN_RULES.items())
+    ]
+    return (
+        f"# Scenarios and injected bugs\n\n{NOTE}"
+        "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n\n"
+        + _table(("described in", "scenarios"), *scenarios)
+        + _table(("injected bug", "caught by", "invariants that it can violate"), *bugs)
     )
 
 
@@ -81,7 +109,7 @@ def _commands() -> str:
         text += f"## {path}\n\n```text\n{path} {usage}\n```\n\n{inspect.cleandoc(command.help or '')}\n\n"
         own = [option for option in options[path] if option not in common]
         if path == "dynafast serve":
-            text += "The options are the [settings of a node](settings.md).\n\n"
+            text += "The options are the [node settings](settings.md).\n\n"
         elif own:
             text += _table(("option", "meaning"), *own)
     return text.replace("\b\n", "")
@@ -107,9 +135,9 @@ def _signature(name: str, function: object) -> str:
     assert callable(function)
     signature = inspect.signature(function)
     shown = [item for item in signature.parameters.values() if item.name != "self"]
-    text = _MODULE.sub("", f"{name}{signature.replace(parameters=shown)}").removesuffix(
-        " -> None" if inspect.isclass(function) else ""
-    )
+    text = _MODULE.sub("", f"{name}{signature.replace(parameters=shown)}")
+    if inspect.isclass(function):
+        text = text.removesuffix(" -> None").removesuffix(" -> Self")
     if len(text) > 100:
         start, _, rest = text.partition("(")
         inner, _, end = rest.rpartition(")")
@@ -133,8 +161,8 @@ def _class(name: str, kind: type, *, methods: bool = True) -> str:
 
 def _python() -> str:
     text = (
-        f"# Python\n\n{NOTE}"
-        "`help(dynafast.Client)` shows the same texts. [The client in a service](../guide/client.md) has examples.\n\n"
+        f"# Python API\n\n{NOTE}"
+        "`help(dynafast.Client)` shows the same text. The [client guide](../guide/client.md) has examples.\n\n"
         + _class("Client", dynafast.Client)
         + _class("Client.atomic", Atomic)
         + _class("AsyncClient", dynafast.AsyncClient, methods=False)

@@ -5,7 +5,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs/reference/protocol.md").read_text(encoding="utf-8")
+PAGES = ("reference/protocol.md", "internals/peer-protocol.md", "reference/limits.md")
+TEXT = "\n".join((ROOT / "docs" / page).read_text(encoding="utf-8") for page in PAGES)
 
 _FENCE = re.compile(r"^```(?P<kind>frame|exchange|vector) (?P<rest>[^\n]+)\n(?P<body>.*?)^```$", re.M | re.S)
 _TOKEN = re.compile(r"h'[0-9a-f]*'|\"[^\"]*\"|-?\d+|null|true|false|[\[\]{}:,]")
@@ -99,12 +100,10 @@ def vectors(name: str) -> list[list[Any]]:
 
 
 def table(header: str) -> list[list[str]]:
-    """Return the rows of the table whose header line begins with *header*; back quotes are taken off the first cell."""
-    lines = TEXT[TEXT.index(f"\n| {header}") + 1 :].split("\n")
+    """Return the rows of the tables whose header begins with *header*, without back quotes in the first cell."""
     rows = []
-    for line in lines[2:]:
-        if not line.startswith("|"):
-            break
-        cells = [cell.strip() for cell in line.strip("|").split("|")]
-        rows.append([cells[0].strip("`"), *cells[1:]])
+    for body in re.findall(rf"^\| {re.escape(header)}.*\n.*\n((?:\|.*\n)+)", TEXT, re.M):
+        for line in body.splitlines():
+            cells = [cell.strip() for cell in line.strip("|").split("|")]
+            rows.append([cells[0].strip("`"), *cells[1:]])
     return rows

@@ -6,4 +6,4 @@ from tests.docs.typist import ROOT
 
 def test_limits_are_those_of_the_code() -> None:
     text = (ROOT / "docs/guide/client.md").read_text(encoding="utf-8")
-    assert f"at most {CALLS_MAX_COUNT} under way, with values of {CALLS_MAX_BYTES >> 20} MiB together" in text
+    assert f"at most {CALLS_MAX_COUNT} in flight, with {CALLS_MAX_BYTES >> 20} MiB of values" in text

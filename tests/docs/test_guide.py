@@ -88,6 +88,7 @@ def test_machines_are_added_removed_and_replaced(tmp_path: Path) -> None:
                 "dynafast serve --replace": cluster.nodes[3].kill,
                 "dynafast remove": lambda: reader.type("kill -9 %?replace"),
             }
-            reader.follow("docs/operations/monitoring.md", dies)
+            reader.follow("docs/operations/monitoring.md", {})
+            reader.follow("docs/operations/membership.md", dies)
             members = reader.type("dynafast status")
     assert re.findall(r"^n\d", members, re.M) == ["n1", "n2", "n3"]

@@ -10,7 +10,7 @@ import pytest
 from tests.docs import document
 
 TEXT = (document.ROOT / "docs/operations/security.md").read_text()
-COMMANDS = re.findall(r"^(?:    )?dynafast (keys .*)$", TEXT, re.M)
+COMMANDS = re.findall(r"^(?:    )?dynafast (certs .*)$", TEXT, re.M)
 
 
 def run(command: str, folder: Path) -> str:
@@ -23,14 +23,21 @@ def run(command: str, folder: Path) -> str:
 
 def test_the_commands_work_as_written(tmp_path: Path) -> None:
     said = {command: run(command, tmp_path) for command in COMMANDS}
-    assert said["keys node n1 --host 10.0.0.1 --from keys"] == "keys/nodes/n1"
-    assert (tmp_path / "keys/nodes/n1/node.key").stat().st_mode & 0o077 == 0
-    assert said["keys token shop --may write --from keys"].count(".") == 2
-    assert said["keys withdraw shop --from keys"].startswith("1 withdrawn")
-    assert (tmp_path / "keys/nodes/n1/withdrawn").read_text() == (tmp_path / "keys/withdrawn").read_text()
-    listed = run("keys list", tmp_path)
-    assert re.search(r"^[0-9a-f]{16} +shop +token +write +- +withdrawn", listed, re.M)
-    assert said["keys token shop --may write --from keys"] not in listed
+    assert said["certs node n1 --host 10.0.0.1 --from ca"] == "ca/nodes/n1"
+    assert (tmp_path / "ca/nodes/n1/node.key").stat().st_mode & 0o077 == 0
+    assert said["certs token shop --may write --from ca"].count(".") == 2
+    assert said["certs revoke shop --from ca"].startswith("1 revoked")
+    assert (tmp_path / "ca/nodes/n1/withdrawn").read_text() == (tmp_path / "ca/withdrawn").read_text()
+    listed = run("certs list --from ca", tmp_path)
+    assert re.search(r"^[0-9a-f]{16} +shop +token +write +- +revoked", listed, re.M)
+    assert said["certs token shop --may write --from ca"] not in listed
+
+
+def test_the_older_names_are_aliases(tmp_path: Path) -> None:
+    run("keys create keys", tmp_path)
+    run("keys token shop --may read", tmp_path)
+    assert run("keys withdraw shop", tmp_path).startswith("1 revoked")
+    assert run("keys list", tmp_path) == run("certs list", tmp_path)
 
 
 @pytest.mark.parametrize(

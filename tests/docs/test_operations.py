@@ -8,7 +8,6 @@ from pathlib import Path
 from dynafast.core.members.alarms import FULL
 
 ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs/operations/monitoring.md").read_text(encoding="utf-8")
 EVENT = re.compile(r"[a-z]+(\.[a-z_-]+)+")
 # The functions whose texts are for operators.
 WARNINGS = {
@@ -64,13 +63,13 @@ def warnings() -> Iterator[str]:
 
 
 def test_every_event_is_explained() -> None:
-    table = TEXT.partition("\n## What the log says\n")[2]
+    table = (ROOT / "docs/reference/log-events.md").read_text(encoding="utf-8")
     listed = {name for row in re.findall(r"^\| (`[^|]+) \|", table, re.M) for name in re.findall(r"`([^`]+)`", row)}
     assert listed == events()
 
 
 def test_every_warning_is_explained() -> None:
-    table = TEXT.partition("\n## What each warning means\n")[2].partition("\n## ")[0]
+    table = (ROOT / "docs/operations/monitoring.md").read_text(encoding="utf-8").partition("\n## Warnings\n")[2]
     expected = [*warnings(), FULL]
     assert [text for text in expected if text.strip(" .") not in table] == []
     assert len(expected) > 15

@@ -16,12 +16,19 @@ from tests.docs import document
 
 FRAMES = document.frames()
 EXCHANGES = document.exchanges()
+# Every example by name, whether it is shown byte for byte or as items only.
+EXAMPLES = EXCHANGES | {
+    name: document.Exchange(name, shown.item, FRAMES[shown.answer].item)
+    for name, shown in FRAMES.items()
+    if shown.answer
+}
 CLUSTER, NODE = FRAMES["hello-node"].item[2]["cluster"], FRAMES["hello-node"].item[2]["node"]
-NODES = [node["id"] for node in FRAMES["ring-table"].item[2]["nodes"]]
+NODES = [node["id"] for node in EXAMPLES["ring"].answer[2]["nodes"]]
 SESSIONS = {
-    "client": "hello-client ping get-nothing put get delete get-three ring ring-key",
+    "client": "hello-client ping put get delete get-three ring ring-key",
     "peer": "hello-peer store fetch fetch-same",
 }
+IN_SESSIONS = {name for names in SESSIONS.values() for name in names.split()}
 CODE = re.compile(r"[a-z]+(-[a-z]+)*")
 
 
@@ -79,9 +86,8 @@ def answer_to(pipe: Pipe, request: bytes) -> list[Any]:
 
 def test_frames_cover_what_a_client_needs() -> None:
     """The sessions below use every frame of the document but the parts: none is shown and never tested."""
-    used = {name for names in SESSIONS.values() for name in names.split()}
     answers = {shown.answer for shown in FRAMES.values()} - {None}
-    assert FRAMES.keys() == used | answers | {"part-1", "part-2"}
+    assert FRAMES.keys() == (IN_SESSIONS - EXCHANGES.keys()) | answers | {"part-1", "part-2"}
 
 
 @pytest.mark.parametrize("name", FRAMES)
@@ -121,31 +127,28 @@ def test_node_answers_requests_of_document(role: str) -> None:
     pipe = Pipe(cluster.members[0])
     changes = {CLUSTER: cluster.facts.cluster, NODE: cluster.members[0].node.cluster.own.id}
     for name in SESSIONS[role].split():
-        shown = FRAMES[name]
-        assert shown.answer is not None
-        expected = FRAMES[shown.answer]
-        request = translated(shown.item, changes)
-        answer = answer_to(pipe, shown.data if request == shown.item else frame(request))
-        assert answer[:2] == expected.item[:2], name
-        assert_shape(answer, expected.item, name, sized=shown.answer != "ring-place")
+        _, request, expected = EXAMPLES[name]
+        answer = answer_to(pipe, frame(translated(request, changes)))
+        assert answer[:2] == expected[:2], name
+        assert_shape(answer, expected, name, sized=name != "ring-key")
         if answer[0] == Op.WRITTEN:
-            changes[expected.item[4]] = answer[4]
+            changes[expected[4]] = answer[4]
         if answer[0] == Op.ERROR:
-            assert answer[2] == expected.item[2]
-            assert answer[4] == expected.item[4]
+            assert answer[2] == expected[2]
+            assert answer[4] == expected[4]
         if answer[0] == Op.FOUND:
-            assert [version[3:] for version in answer[2]] == [version[3:] for version in expected.item[2]]
+            assert [version[3:] for version in answer[2]] == [version[3:] for version in expected[2]]
 
 
-@pytest.mark.parametrize("name", EXCHANGES)
+@pytest.mark.parametrize("name", [name for name in EXCHANGES if name not in IN_SESSIONS])
 def test_node_answers_exchanges_of_document(name: str) -> None:
     """Requests that are shown as items only are answered with items of the shape shown."""
     cluster = two_nodes()
     pipe = Pipe(cluster.members[0])
     ids = [member.node.cluster.own.id for member in cluster.members]
     changes = {CLUSTER: cluster.facts.cluster, **dict(zip(NODES, ids, strict=True))}
-    changes[FRAMES["hello-peer"].item[2]["incarnation"]] = cluster.members[1].node.cluster.own.incarnation
-    hello = translated(FRAMES["hello-peer"].item, changes)
+    changes[EXAMPLES["hello-peer"].request[2]["incarnation"]] = cluster.members[1].node.cluster.own.incarnation
+    hello = translated(EXAMPLES["hello-peer"].request, changes)
     if name == "join":  # only a node that is not yet of the cluster may ask to join
         hello[2] |= {"cluster": None, "to": None}
     answer_to(pipe, frame(hello))
@@ -162,7 +165,7 @@ def test_positions_are_the_hash_and_the_ring_agrees() -> None:
     """The document's positions are XXH3, and a node's partition of "cart" is the one computed from it."""
     positions = document.vectors("position")
     assert all(xxh3_64_digest(key) == position for key, position in positions)
-    place = FRAMES["ring-place"].item[2]
+    place = EXAMPLES["ring-key"].answer[2]
     assert dict(positions)[b"cart"] == place["position"].to_bytes(8, "big")
     assert place["partition"] == place["position"] >> 63
     assert two_nodes().client(0).ask(Op.RING, b"cart")[2]["position"] == place["position"]
@@ -170,7 +173,7 @@ def test_positions_are_the_hash_and_the_ring_agrees() -> None:
 
 def test_table_of_ring_holds_rows_of_replicas() -> None:
     """Row p of the table is N big-endian numbers of 16 bits, and names the nodes that "cart" prefers in order."""
-    ring, place = FRAMES["ring-table"].item[2], FRAMES["ring-place"].item[2]
+    ring, place = EXAMPLES["ring"].answer[2], EXAMPLES["ring-key"].answer[2]
     width = 2 * ring["replicas"]
     assert len(ring["table"]) == width * ring["partitions"]
     row = ring["table"][width * place["partition"] : width * (place["partition"] + 1)]
@@ -179,7 +182,7 @@ def test_table_of_ring_holds_rows_of_replicas() -> None:
 
 
 def test_context_is_sealed_as_described() -> None:
-    """The context of the examples is what part two describes, and what the code makes and opens."""
+    """The context of the examples is what the peer protocol describes, and what the code makes and opens."""
     ((cluster,), (key,), (entries,), (writes,), (context,)) = document.vectors("context")
     assert (cluster, context) == (CLUSTER, FRAMES["found"].item[3])
     versions = [(*entry, id, b"") for entry, id in zip(entries, writes, strict=True)]
@@ -188,11 +191,11 @@ def test_context_is_sealed_as_described() -> None:
 
 
 def test_digest_of_record_is_as_described() -> None:
-    """The digest that FETCH shows is the hash that part two defines, of the record that STORE shows."""
-    context, versions = FRAMES["store"].item[6]
+    """The digest that FETCH shows is the hash that the peer protocol defines, of the record that STORE shows."""
+    context, versions = EXAMPLES["store"].request[6]
     counted = len(context).to_bytes(8, "big")
     dots = [n.to_bytes(8, "big") for row in [*context, *versions] for n in row[:2]]
-    digest = FRAMES["fetch-same"].item[3]
+    digest = EXAMPLES["fetch-same"].request[3]
     assert digest.to_bytes(8, "big") == xxh3_64_digest(counted + b"".join(dots))
     assert Record(context, versions).digest() == digest
 
@@ -212,7 +215,7 @@ def test_operations_of_document_are_those_of_the_code() -> None:
     """Every operation is in the table with its number, and each row's message begins with it."""
     rows = document.table("op |")
     assert {name: int(number) for number, name, *_ in rows} == {op.name: op.value for op in Op}
-    assert all(message.startswith(f"`[{number}, ") for number, _, _, message, _ in rows)
+    assert all(message.startswith(f"`[{number}, ") for number, _, message, _ in rows)
 
 
 def calls(source: str) -> list[str]:

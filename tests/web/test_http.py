@@ -181,7 +181,7 @@ def test_the_document_names_every_metric_and_the_alerts_and_the_dashboard_only_r
     http.get("/keys/")  # an error to be counted
     http.get(f"/keys/{'k' * 4097}")
     real = {family.name for family in text_string_to_metric_families(http.get("/metrics").text)}
-    document = (ROOT / "docs/operations/dashboard.md").read_text()
+    document = (ROOT / "docs/reference/metrics.md").read_text()
     assert {
         name.removesuffix("_total") for name in re.findall(r"^\| .*", document, re.M) for name in METRIC.findall(name)
     } == real
@@ -192,7 +192,7 @@ def test_the_document_names_every_metric_and_the_alerts_and_the_dashboard_only_r
 
 
 def test_the_commands_of_the_document_work(page: str) -> None:
-    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs/operations/dashboard.md").read_text(), re.M | re.S)
+    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs/reference/http.md").read_text(), re.M | re.S)
     printed = ["", "milk", "", "", "", "worker-1"]
     commands = "".join(blocks).replace("http://127.0.0.1:7480", page).splitlines()
     for command, expected in zip(commands, printed, strict=True):
