@@ -1,4 +1,5 @@
 # Three dynafast nodes on one machine, to try a cluster:
+#     docker compose --file packaging/compose.yaml run --rm init    # once: creates the cluster
 #     docker compose --file packaging/compose.yaml up --detach --wait
 # Clients on a Linux host connect to the addresses below.
 
@@ -17,22 +18,34 @@ x-node: &node
     start_interval: 1s
 
 # --trusted-network: whoever can connect to a node may use it. Only this machine reaches the network of these nodes.
+# Every node has --join, so none creates a second cluster if it finds its volume empty.
 services:
+  init:
+    <<: *node
+    profiles: [init] # never started by `up`
+    restart: "no"
+    command: [init, --name, n1, --listen, "172.30.74.11:7411", --trusted-network,
+              --join, "172.30.74.12:7411", --join, "172.30.74.13:7411"]
+    networks: [nodes]
+    volumes: ["n1:/data"]
   n1:
     <<: *node
-    command: [serve, --name, n1, --listen, "172.30.74.11:7411", --trusted-network]
+    command: [serve, --name, n1, --listen, "172.30.74.11:7411", --trusted-network,
+              --join, "172.30.74.12:7411", --join, "172.30.74.13:7411"]
     environment: { DYNAFAST_AT: "172.30.74.11:7411" } # the node that `dynafast status` asks in this container
     networks: { nodes: { ipv4_address: 172.30.74.11 } }
     volumes: ["n1:/data"]
   n2:
     <<: *node
-    command: [serve, --name, n2, --listen, "172.30.74.12:7411", --join, "172.30.74.11:7411", --trusted-network]
+    command: [serve, --name, n2, --listen, "172.30.74.12:7411", --trusted-network,
+              --join, "172.30.74.11:7411", --join, "172.30.74.13:7411"]
     environment: { DYNAFAST_AT: "172.30.74.12:7411" }
     networks: { nodes: { ipv4_address: 172.30.74.12 } }
     volumes: ["n2:/data"]
   n3:
     <<: *node
-    command: [serve, --name, n3, --listen, "172.30.74.13:7411", --join, "172.30.74.11:7411", --trusted-network]
+    command: [serve, --name, n3, --listen, "172.30.74.13:7411", --trusted-network,
+              --join, "172.30.74.11:7411", --join, "172.30.74.12:7411"]
     environment: { DYNAFAST_AT: "172.30.74.13:7411" }
     networks: { nodes: { ipv4_address: 172.30.74.13 } }
     volumes: ["n3:/data"]

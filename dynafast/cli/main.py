@@ -52,6 +52,7 @@ _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 # Command -> the module of dynafast.cli that defines it under its own name.
 _COMMANDS = {
     "serve": "serve",
+    "init": "serve",
     "worker": "worker",  # hidden from users: `serve --workers` starts it
     "put": "data",
     "get": "data",

@@ -1,4 +1,4 @@
-"""``dynafast serve``: collects the settings and runs a node, or several workers, with them."""
+"""``dynafast serve`` and ``init``: collect the settings, and run a node or create a cluster with them."""
 
 import os
 from collections.abc import Callable
@@ -8,6 +8,10 @@ from typing import Any
 import click
 
 from dynafast.config import OPTIONS, default_of, load, names_of
+
+_config_option = click.option(
+    "--config", metavar="FILE.toml", type=click.Path(path_type=Path), help="File with settings."
+)
 
 
 def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -23,7 +27,7 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.command()
 @_setting_options
-@click.option("--config", metavar="FILE.toml", type=click.Path(path_type=Path), help="File with settings.")
+@_config_option
 def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
     """Run a node, or with --workers several, until SIGTERM or Ctrl-C.
 
@@ -44,3 +48,18 @@ def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) 
 
     refuse_workers_folder(settings.node.data)
     run(settings)
+
+
+@click.command()
+@_setting_options
+@_config_option
+def init(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
+    """Create a cluster in an empty data directory, and exit.
+
+    Run it once, on one node, with that node's settings for serve. Every node can then be started with --join, so that
+    none creates a second cluster if it finds its data directory empty. It refuses if a node of --join responds.
+    """
+    settings = load(flags, environ=os.environ, file=config)
+    from dynafast.net.creation import initialise  # here: --help and a bad setting need not wait for RocksDB
+
+    click.echo(f"created cluster {initialise(settings).hex()}")

@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from dynafast._ext.codec import FrameReader, frame
-from dynafast.address import Address
+from dynafast.address import Address, is_loopback
 from dynafast.config import ClusterConfig, Settings
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.identity import ClusterFacts, Identity
@@ -30,6 +30,8 @@ from dynafast.shell.joining import PATIENCE_NS, TRY_NS, Seeds
 from dynafast.storage.interface import Store
 
 CHECK_S = 1.0
+
+_EMPTY_REMEDY = "If the node had data, check that its disk is mounted. To create a new cluster, run dynafast init once"
 
 log = structlog.get_logger("dynafast")
 
@@ -62,17 +64,58 @@ async def begin(
         RefusedError: the cluster does not admit the node, or the node of this folder has left its cluster.
         NotReachedError: no seed has let the node in in time.
     """
-    known = identity.load(store)
+    known, seeds = identity.load(store), _other_seeds(settings, address)
     if known is not None:
         entries = identity.load_entries(store)
-        if settings.node.join and not any(entry.member for entry in entries if entry.id != known.node):
-            await _check_seeds(settings.node.join, known.facts.cluster, keys)
+        if not any(entry.member for entry in entries if entry.id != known.node):
+            await _check_seeds(seeds, known.facts.cluster, keys)
         return _come_back(settings, known, address, entries)
+    if seeds:
+        return await _join(settings, store, seeds, name=name, address=address, keys=keys)
     if settings.node.join:
-        return await _join(settings, store, name=name, address=address, keys=keys)
+        raise ConfigError(f"{settings.node.data} has no data, and --join names only this node. {_EMPTY_REMEDY}")
     if settings.node.replace is not None:
         raise ConfigError(f"replace needs a cluster to enter: give --join too, got {settings.node.replace!r}")
     return _create(settings, store, name=name, address=address)
+
+
+async def create_cluster(
+    settings: Settings, store: Store, *, name: str, address: Address, keys: NodeKeys | None = None
+) -> Start:
+    """Create a cluster although the node has seeds, unless one of them responds. The arguments are those of `begin`.
+
+    Raises:
+        ConfigError: the data directory or a seed belongs to a cluster already.
+    """
+    if (known := identity.load(store)) is not None:
+        raise ConfigError(
+            f"{settings.node.data} already belongs to cluster {known.facts.cluster.hex()}: start it with dynafast serve"
+        )
+    for seed in settings.node.join:
+        if await _is_serving(seed, keys):
+            raise ConfigError(f"a cluster already runs at {seed}: dynafast serve joins it, and needs no init")
+    return _create(settings, store, name=name, address=address)
+
+
+async def _is_serving(seed: Address, keys: NodeKeys | None) -> bool:
+    with suppress(OSError, trio.TooSlowError, PeerProtocolError), trio.fail_after(CHECK_S):
+        with suppress(RefusedError):  # only a running node can refuse
+            await _ask(seed, _greeting(), keys, hello_in)
+        return True
+    return False
+
+
+def _greeting() -> bytes:
+    return frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
+
+
+def _other_seeds(settings: Settings, address: Address) -> list[Address]:
+    """Return the seeds without this node, so that every node can be given the same list."""
+    listen = settings.node.listen
+    own = {address, listen}
+    if listen.host in ("0.0.0.0", "::"):  # noqa: S104 - only compared
+        own |= {seed for seed in settings.node.join if seed.port == listen.port and is_loopback(seed.host)}
+    return [seed for seed in settings.node.join if seed not in own]
 
 
 def _first_entry(settings: Settings, store: Store, name: str, address: Address) -> Entry:
@@ -137,10 +180,9 @@ async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: NodeKeys 
     Raises:
         ConfigError: a seed belongs to another cluster.
     """
-    greeting = frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
     for seed in seeds:
         with suppress(OSError, trio.TooSlowError, PeerProtocolError, RefusedError), trio.fail_after(CHECK_S):
-            other = (await _ask(seed, greeting, keys, hello_in)).get("cluster")
+            other = (await _ask(seed, _greeting(), keys, hello_in)).get("cluster")
             if isinstance(other, bytes) and other != cluster:
                 raise ConfigError(
                     f"the node of this folder has a cluster of its own, and {seed} belongs to another one. "
@@ -148,11 +190,19 @@ async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: NodeKeys 
                 )
 
 
-async def _join(settings: Settings, store: Store, *, name: str, address: Address, keys: NodeKeys | None) -> Start:
+async def _join(
+    settings: Settings,
+    store: Store,
+    addresses: Sequence[Address],
+    *,
+    name: str,
+    address: Address,
+    keys: NodeKeys | None,
+) -> Start:
     entry = _first_entry(settings, store, name, address)
     request = asking(entry, replace=settings.node.replace, wishes=asdict(settings.cluster))
     problems: dict[str, str] = {}  # seed -> why it did not let this node in when it was last asked
-    seeds = Seeds(settings.node.join, time.monotonic_ns())
+    seeds = Seeds(addresses, time.monotonic_ns())
     with trio.move_on_after(PATIENCE_NS / 1e9):
         while True:
             pause_ns, seed = seeds.next()
@@ -172,7 +222,7 @@ async def _join(settings: Settings, store: Store, *, name: str, address: Address
                 problems[str(seed)] = problem
                 log.info("join.waits", seed=str(seed), reason=problem)
     reasons = "; ".join(f"{seed}: {problem}" for seed, problem in problems.items())
-    raise NotReachedError(f"could not join within {PATIENCE_NS / 1e9:.0f} s: {reasons}")
+    raise NotReachedError(f"could not join within {PATIENCE_NS / 1e9:.0f} s: {reasons}. {_EMPTY_REMEDY}")
 
 
 async def _ask(

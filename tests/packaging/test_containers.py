@@ -17,6 +17,7 @@ from tests.packaging.deployed import DEADLINE_S, OPTIONS, PACKAGING, ROOT, comma
 
 COMPOSE_FILE = PACKAGING / "compose.yaml"
 SERVICES: dict[str, Any] = yaml.safe_load(COMPOSE_FILE.read_text())["services"]
+INIT = SERVICES.pop("init")
 INSTRUCTIONS = re.findall(r"^([A-Z]+) (.+)$", (PACKAGING / "Containerfile").read_text(), re.M)
 
 
@@ -44,10 +45,11 @@ def test_the_image_copies_what_is_there_and_runs_the_node_itself() -> None:
 @pytest.mark.parametrize("keys", [False, True])
 def test_the_image_s_command_serves_and_its_health_check_tells_so(tmp_path: Path, keys: bool) -> None:
     """The wildcard address becomes one of this machine alone, and the port any that is free."""
-    settings = dict(item.split("=", 1) for item in instruction("ENV").split())
+    settings = dict(item.split("=", 1) for word, rest in INSTRUCTIONS if word == "ENV" for item in rest.split())
     assert settings["DYNAFAST_DATA"] == instruction("VOLUME")
     address = free_address()
     settings |= {"DYNAFAST_DATA": str(tmp_path / "data"), "DYNAFAST_LISTEN": address, "DYNAFAST_AT": address}
+    settings["DYNAFAST_JOIN"] = settings["DYNAFAST_JOIN"].replace("127.0.0.1:7411", address)
     if keys:
         settings["DYNAFAST_KEYS"] = str(Authority.create(tmp_path / "keys").node("n1"))
     check = json.loads(instruction("HEALTHCHECK").partition(" CMD ")[2])
@@ -60,6 +62,8 @@ def test_the_image_s_command_serves_and_its_health_check_tells_so(tmp_path: Path
         )
 
     assert not is_healthy()
+    assert "run dynafast init once" in dynafast(["serve"], settings).stderr
+    assert dynafast(["init"], settings).returncode == 0
     with running(json.loads(instruction("CMD")), settings, tmp_path / "log"):
         eventually(is_healthy, "the node is healthy", within_s=DEADLINE_S)
 
@@ -69,12 +73,14 @@ def test_the_three_nodes_of_the_compose_file_become_one_cluster(tmp_path: Path) 
     places: dict[str, str] = {}
 
     def placed(text: str) -> str:
-        return re.sub(r"^172\.30\.74\.\d+:7411$", lambda match: places.setdefault(match[0], free_address()), text)
+        return re.sub(r"172\.30\.74\.\d+:7411", lambda match: places.setdefault(match[0], free_address()), text)
 
+    assert (INIT["profiles"], INIT["restart"], INIT["volumes"]) == (["init"], "no", SERVICES["n1"]["volumes"])
+    assert dynafast([placed(word) for word in INIT["command"]], {"DYNAFAST_DATA": str(tmp_path / "n1")}).returncode == 0
     with contextlib.ExitStack() as nodes:
         for name, service in SERVICES.items():
             words = [placed(word) for word in service["command"]]
-            assert {word for word in words if word.startswith("--")} <= OPTIONS
+            assert {"--join"} <= {word for word in words if word.startswith("--")} <= OPTIONS
             assert service["command"][4] == service["environment"]["DYNAFAST_AT"]
             assert service["command"][4] == f"{service['networks']['nodes']['ipv4_address']}:7411"
             assert service["volumes"] == [f"{name}:{instruction('VOLUME')}"]

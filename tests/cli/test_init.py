@@ -1,0 +1,50 @@
+"""``dynafast init``: the explicit creation of a cluster. tests/packaging serves what it creates."""
+
+from pathlib import Path
+
+import pytest
+
+from dynafast.cli.main import Exit
+from dynafast.security.authority import Authority
+from dynafast.testing import Cluster
+from tests.cli.conftest import Command
+from tests.cluster.load import free_address
+from tests.packaging.deployed import DEADLINE_S, running
+
+
+def serve_error(tmp_path: Path, *words: str) -> str:
+    """Return what a node prints that refuses to start."""
+    with running(["serve", "--data", str(tmp_path / "data"), *words], {}, tmp_path / "log") as process:
+        assert process.wait(DEADLINE_S) == Exit.USAGE
+    return (tmp_path / "log").read_text()
+
+
+@pytest.fixture(autouse=True)
+def _keep_logging(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dynafast.net.creation.configure_logging", lambda: None)
+
+
+def test_init_keeps_the_cluster_settings_and_runs_once(run: Command, tmp_path: Path) -> None:
+    data = str(tmp_path / "data")
+    cluster = run("init", "--data", data, "--partitions", "8").out.decode().removeprefix("created cluster ").strip()
+    again = run("init", "--data", data)
+    assert (again.status, f"already belongs to cluster {cluster}:" in again.err) == (Exit.USAGE, True)
+    assert "partitions" in serve_error(tmp_path, "--listen", "127.0.0.1:0", "--partitions", "16")
+
+
+def test_init_refuses_while_a_seed_is_serving(run: Command, tmp_path: Path) -> None:
+    with Cluster(1, partitions=8) as cluster:
+        done = run("init", "--data", str(tmp_path), "--join", free_address(), "--join", cluster.addresses[0])
+        assert (done.status, f"already runs at {cluster.addresses[0]}" in done.err) == (Exit.USAGE, True)
+
+
+def test_init_is_no_way_around_access_control(run: Command, tmp_path: Path) -> None:
+    data = str(tmp_path / "data")
+    assert "--trusted-network" in run("init", "--data", data, "--listen", "192.0.2.1:7411").err
+    assert run("init", "--data", data, "--keys", str(Authority.create(tmp_path / "keys").node("n1"))).status == 0
+    assert "was protected" in serve_error(tmp_path, "--listen", "127.0.0.1:0")
+
+
+def test_a_node_that_is_its_only_seed_does_not_create_a_cluster(tmp_path: Path) -> None:
+    address = free_address()
+    assert "disk is mounted" in serve_error(tmp_path, "--listen", address, "--join", address)
