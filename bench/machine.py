@@ -2,6 +2,7 @@
 
 import os
 import platform
+import subprocess
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -17,6 +18,7 @@ _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 def describe() -> dict[str, object]:
     """Return a description of the machine, its load, and the versions of the programs."""
     return {
+        "commit": _commit(),
         "cpu": _field("/proc/cpuinfo", "model name") or platform.processor() or platform.machine(),
         "cores": os.cpu_count(),
         "memory_gb": round(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30),
@@ -28,11 +30,29 @@ def describe() -> dict[str, object]:
     }
 
 
-def sentence(machine: dict[str, object]) -> str:
-    """Return the result of `describe` as a sentence."""
+def _commit() -> str:
+    """Return the commit of this checkout, marked if the code that is measured has uncommitted changes."""
+
+    def git(*words: str) -> str:
+        return subprocess.check_output(
+            ["git", *words], cwd=Path(__file__).parents[1], stderr=subprocess.DEVNULL, text=True
+        ).strip()
+
+    try:
+        changed = git("status", "--porcelain", "--", "dynafast", "_ext", "bench", ":!bench/results")
+        return git("rev-parse", "--short", "HEAD") + ("-dirty" if changed else "")
+    except (OSError, subprocess.CalledProcessError):  # a source distribution, or no git
+        return "unknown"
+
+
+def sentence(machine: dict[str, object], *, brief: bool = False) -> str:
+    """Return the result of `describe` as a sentence; *brief*: only the commit and the hardware."""
+    text = f"Commit {machine['commit']} on {machine['cpu']}, {machine['cores']} cores, {machine['memory_gb']} GB"
+    if brief:
+        return text
     return (
-        f"{machine['cpu']}, {machine['cores']} cores, {machine['memory_gb']} GB; {machine['system']}, "
-        f"Python {machine['python']}; {machine['date']}, load average before: {machine['load_average']}"
+        f"{text}; {machine['system']}, Python {machine['python']}; {machine['date']}, "
+        f"load average {machine['load_average']}"
     )
 
 

@@ -128,12 +128,12 @@ def _claims(found: Found) -> list[Claim]:
     paced, unpaced = (rise(found["turns"], setting) for setting in (WITH, WITHOUT))
     return [
         Claim(
-            f"with admission requests hardly feel it: p99 meanwhile by p99 before, at most {FELT:g}x",
+            f"admission control protects requests: p99 during / before a move, at most {FELT:g}x",
             "hardly",
             f"{paced:.1f}x",
             paced <= FELT,
         ),
-        Claim("they would without: the same", "much", f"{unpaced:.1f}x", unpaced > max(FELT, paced)),
+        Claim("the same without admission control", "much", f"{unpaced:.1f}x", unpaced > max(FELT, paced)),
     ]
 
 
@@ -170,9 +170,9 @@ def _tables(found: Found) -> str:
 SECTION_65 = Experiment(
     title="Section 6.5: foreground and background",
     setting=(
-        "Five nodes, N=3, R=W=2, with 1 kB values; an open loop at a tenth of what the closed loop reaches, before "
-        "and while data moves: again and again one node gets the weight to serve every partition, then loses it. "
-        "Without admission: nodes in which all background work is let in at once, which no setting allows."
+        "Five nodes, N=3, R=W=2, with 1 kB values; an open loop at a tenth of the saturation rate, before "
+        "and while data moves: one node repeatedly gets the weight to serve every partition, then loses it. "
+        "The comparison runs background work unthrottled, which no setting allows."
     ),
     measure=_measure,
     claims=_claims,

@@ -163,7 +163,7 @@ def _claims_8(found: Found) -> list[Claim]:
     return [
         Claim(f"efficiency with {size / 1000:,.0f} kB of metadata", "3 best, 2 worst", shown, order == ["3", "1", "2"]),
         Claim(
-            f"metadata for an efficiency of {GOOD}: strategy 1 by strategy 3",
+            f"metadata for an efficiency of {GOOD}: strategy 1 / strategy 3",
             "1,000x",
             f"{more}{times:,.0f}x" if few else "not reached",
             times >= 100,
@@ -199,7 +199,7 @@ FIGURE_8 = Experiment(
     setting=(
         "Computed, for 30 equal nodes and N=3, means over ten draws. Load is the share of all positions that a node "
         f"has a replica of. Strategy 1: random tokens; 2: random tokens, {EQUAL:,} equal partitions; 3: equal "
-        "partitions, placed as the nodes do it. Metadata: 8 bytes for a token, 2 for its owner; of strategy 3 the N "
+        "partitions, placed as in dynafast. Metadata: 8 bytes for a token, 2 for its owner; for strategy 3, the N "
         "owners of each partition."
     ),
     measure=_measure_8,
@@ -289,7 +289,7 @@ FIGURE_6 = Experiment(
         "Counted, not timed: the keys are drawn as the load generator draws them (Zipfian with a skew of "
         f"{SKEW}, {RECORDS:,} records), and each request goes to the node that its key prefers, of 30. A node is out "
         "of balance in a window when it gets 15 % more or fewer requests than the mean. Random tokens, 100 per node, "
-        "are the paper's first strategy; equal partitions, Q=1024, are what nodes have here."
+        "are the paper's first strategy; equal partitions, Q=1024, are what dynafast uses."
     ),
     measure=_measure_6,
     claims=_claims_6,

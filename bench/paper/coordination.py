@@ -84,7 +84,7 @@ def _claims(found: Found) -> list[Claim]:
         for kind, label in KINDS.items():
             ours = [ratio(found["turns"], server, kind, shown) for server in (ANY, AWAY)]
             paper = PAPER[CLIENT][kind][shown] / PAPER[ANY][kind][shown]
-            what = f"{shown} of {label}: client-driven by any node, by a node without the key"
+            what = f"{shown} of {label}: client-driven / any node, client-driven / a non-replica"
             claims.append(Claim(what, f"{paper:.2f}x", _times(ours), max(ours) < 1))
     for server in (ANY, AWAY):
         means = [ratio(found["turns"], server, kind, "mean") for kind in KINDS]
@@ -122,9 +122,9 @@ TABLE_2 = Experiment(
     title="Table 2: who coordinates",
     setting=(
         "Six nodes, N=3, R=W=2, `interval`; half reads, half overwriting puts of 100 bytes, an open loop at half of "
-        "what the closed loop through any node reaches. Client-driven: the node that the key prefers is asked. "
-        "Server-driven: any node is asked, which passes on what it does not serve, half of the requests; or always one "
-        "that does not serve the key, as nearly all of the paper's hundreds of nodes would be. In the paper they also "
+        "the saturation rate through any node. Client-driven: requests go to the key's first replica. "
+        "Server-driven: they go to any node, which forwards half of them, or always to "
+        "a non-replica, as nearly all of the paper's hundreds of nodes would be. In the paper they also "
         "pass a load balancer."
     ),
     measure=_measure,

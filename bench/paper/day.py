@@ -64,7 +64,7 @@ def _claims_4(found: Found) -> list[Claim]:
     )
     return [
         Claim(
-            "p99.9 within the promise of 300 ms: reads, writes",
+            "p99.9 within the SLA of 300 ms: reads, writes",
             "about 200 ms",
             f"{read['p99.9']:.1f}, {update['p99.9']:.1f} ms",
             max(read["p99.9"], update["p99.9"]) <= 300,
@@ -76,12 +76,12 @@ def _claims_4(found: Found) -> list[Claim]:
             min(tails) >= 5,
         ),
         Claim(
-            "writes take longer than reads: mean of writes by that of reads",
+            "writes take longer than reads: mean of writes / mean of reads",
             "> 1x",
             f"{update['mean'] / read['mean']:.2f}x",
             update["mean"] > read["mean"],
         ),
-        Claim("latency follows the load: mean by day by that of the night", "> 1x", f"{day / night:.2f}x", day > night),
+        Claim("latency follows the load: mean by day / mean at night", "> 1x", f"{day / night:.2f}x", day > night),
     ]
 
 
@@ -115,7 +115,7 @@ FIGURE_4 = Experiment(
     title="Figure 4: latency over days",
     setting=(
         "Three nodes, N=3, R=W=2, `group`; half reads, half overwriting puts of 100 bytes in an open loop, whose rate "
-        "rises and falls as days and nights do, up to half of what the closed loop reaches."
+        "follows a simulated day, peaking at half of the saturation rate."
     ),
     measure=_measure_4,
     claims=_claims_4,
@@ -168,16 +168,16 @@ def _claims_5(found: Found) -> list[Claim]:
     rough, smooth = _unrest(found, DURABLE), _unrest(found, BUFFERED)
     return [
         Claim(
-            "p99.9 of writes at peak: `group` by `interval`", "5x", f"{durable / buffered:.1f}x", durable > 2 * buffered
+            "p99.9 of writes at peak: `group` / `interval`", "5x", f"{durable / buffered:.1f}x", durable > 2 * buffered
         ),
         Claim(
-            "one durable write of the N costs little: p99.9, `dw=1` by none",
+            "one durable replica costs little: p99.9 with `dw=1` / without",
             "about 1x",
             f"{one / buffered:.1f}x",
             one < 1.5 * buffered,
         ),
         Claim(
-            "the buffer smooths: worst hour's p99.9 by the median, `group`, `interval`",
+            "buffering smooths latency: worst / median hourly p99.9, `group`, `interval`",
             "smoother",
             f"{rough:.1f}x, {smooth:.1f}x",
             smooth < rough,
@@ -211,7 +211,7 @@ FIGURE_5 = Experiment(
     setting=(
         "The same load for three settings in turn within each hour: `group` (a write counts once it is fsynced), "
         "`interval` (writes are fsynced every second), and `interval` with `dw=1` (one of the replicas fsyncs before "
-        "the answer; the paper's coordinator does not wait for that one). Peak: half of what `group` reaches."
+        "the response; the paper's coordinator does not wait for that one). Peak: half of the rate of `group`."
     ),
     measure=_measure_5,
     claims=_claims_5,

@@ -157,13 +157,13 @@ def _claims(found: Found) -> list[Claim]:
             "reads that see one version, each writer on its own keys", f"{PAPER['1']} %", f"{one:.3f} %", one >= 99.9
         ),
         Claim(
-            "the cause is writers at once, not failures: reads that see several, in calm, with a failure, in the crowd",
+            "concurrency causes siblings, not failures: reads with siblings when calm, with a failure, contended",
             "yes",
             f"{calm:.3f}, {failure:.3f}, {crowd:.3f} %",
             crowd > max(calm, failure),
         ),
         Claim(
-            "the more versions the rarer: two, three, four in the crowd",
+            "more siblings are rarer: two, three, four under contention",
             f"{', '.join(PAPER[versions] for versions in '234')} %",
             f"{', '.join(f'{share:.3f}' for share in rare)} %",
             rare == sorted(rare, reverse=True),
@@ -197,8 +197,8 @@ SECTION_63 = Experiment(
     title="Section 6.3: versions that reads see",
     setting=(
         f"Four nodes, N=3, R=W=2. Each writer picks one of {KEYS:,} keys, reads it, adds a number to the set that it "
-        "holds, merges what versions it sees, and writes back with the context read, without a pause: far more at once "
-        "on a key than people at a shop. At the end each acknowledged number must be in some version of its key."
+        "holds, merges what versions it sees, and writes back with the context read, without a pause: far more "
+        "contention than in a shop. At the end each acknowledged number must be in some version of its key."
     ),
     measure=_measure,
     claims=_claims,

@@ -186,9 +186,10 @@ def _measure_resp(
     }
 
 
-def tables(found: Mapping[str, Any]) -> str:
+def tables(found: Mapping[str, Any], *, targets: bool = True) -> str:
     """Return the results as Markdown: the loads, what each system may lose, and the ratios."""
     samples = found["systems"]
+    columns = 5 if targets else 3
     rows = [
         _row(name, measure, [sample for sample in rounds if sample])
         for name, measures in samples.items()
@@ -200,8 +201,8 @@ def tables(found: Mapping[str, Any]) -> str:
         f"A client that used {BUSY:g} cores or more is marked *: it may be what limits that row's rate.",
         table(["system", "may lose"], list(found["loses"].items())),
         table(
-            ["ratio", "median", "lowest .. highest", "target", ""],
-            [ratio.row(samples) for ratio in ratios(found.get("sizes", SIZES)) if ratio.values(samples)],
+            ["ratio", "median", "lowest .. highest", "target", ""][:columns],
+            [ratio.row(samples)[:columns] for ratio in ratios(found.get("sizes", SIZES)) if ratio.values(samples)],
         ),
     ]
     if found.get("versions"):

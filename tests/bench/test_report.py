@@ -1,119 +1,98 @@
-"""``python -m bench report`` puts what was measured into the document, and leaves alone what was not."""
+"""``python -m bench report`` publishes what the results files hold, and nothing else."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from bench import report
-from bench.load import Histogram, Result
+from bench.load import Histogram
 from bench.machine import describe
-from bench.peers.systems import SYSTEMS
+from bench.peers.systems import KVROCKS, ONE, sized
 
-DOCUMENT = (
-    "# Numbers\n\n<!-- bench: one -->\nold\n<!-- end -->\n\nBetween.\n\n<!-- bench: two -->\nkept\n<!-- end -->\n"
-)
-
-
-def load(rate: float, offered: float | None = None) -> dict[str, object]:
-    latency = {"read": Histogram([(1_000_000, 90), (9_000_000, 10)]), "update": Histogram([(2_000_000, 5)])}
-    result = Result(rate=rate, offered=offered, done=105, latency=latency, client_cores=0.1, server_cores=1.5)
-    return {"load": "closed loop" if offered is None else f"{offered:g}/s", **result.json()}
-
-
-def write(path: Path, benchmark: str, **found: object) -> None:
-    whole = {"benchmark": benchmark, "command": f"python -m bench {benchmark}", "machine": describe(), **found}
-    path.write_text(json.dumps(whole))
-
-
-def filled(tmp_path: Path) -> tuple[str, list[str]]:
-    return report.fill_in(DOCUMENT, tmp_path, tmp_path / "document.md")
-
-
-def test_sections_with_results_are_written_and_others_stay(tmp_path: Path) -> None:
-    write(tmp_path / "one.json", "load", loads=[load(1000.0)])
-    text, lacking = filled(tmp_path)
-    assert lacking == ["two"]
-    assert "old" not in text
-    assert "\nkept\n" in text
-    assert "    python -m bench load\n" in text
-    assert f"{describe()['cores']} cores" in text
-    assert "| read   |       90 |" not in text
-    assert "| read   |      100 |" in text
-    assert "![one-histogram](one-histogram.svg)" in text
-    assert (tmp_path / "one-histogram.svg").stat().st_size > 1000
-    again, _ = report.fill_in(text, tmp_path, tmp_path / "document.md")
-    assert again == text
+LATENCY = {"failed": 3, "p50_ms": 1.0, "p99_ms": 20.0, "p99.9_ms": 41.0, "max_ms": 90.0}
+SAMPLE = {"rate": 1000.0, "server_us": 20.0, "per_cpu_s": 50_000.0}
+RESULTS: dict[str, dict[str, object]] = {
+    "peers": {
+        "sizes": [100_000],
+        "systems": {
+            sized(ONE, 100_000): {"resp-set": [SAMPLE], "resp-get": [{}]},
+            sized(KVROCKS, 100_000): {"resp-set": [SAMPLE | {"rate": 4000.0, "per_cpu_s": 100_000.0}]},
+        },
+        "loses": {ONE: "the last second"},
+    },
+    "sustained": {
+        "records": 5000,
+        "disk_mb": 6.0,
+        "peak_mb": 80.0,
+        "capacity": 9000.0,
+        "fill": {"errors": {"timeout": 7}},
+        "loads": [{"load": "fixed rate", "offered": 2000.0, "all": LATENCY, "unsent": 0, "stalls": 0}],
+    },
+    "failover": {"rows": [{"system": "Redis Cluster", "acknowledged": 9000, "writes lost": 1200}]},
+    "maintenance": {"text": "| replace | 12 s |"},
+    "sla": {"failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 77)]).json()},
+    "client": {"rows": [["get", 50.0, 100.0, 0.5, 0.6]]},
+    "cold": {"found": {"slow": {"hot": {"alone": [{"50": 1.0, "99": 2.0, "99.9": 3.0}]}, "cold_rate": 9.0}}},
+}
 
 
-def test_plots_of_the_same_numbers_are_the_same(tmp_path: Path) -> None:
-    """So that a document that is written again shows no difference."""
-    write(tmp_path / "one.json", "load", loads=[load(1000.0), load(490.0, 500.0), load(900.0, 900.0)])
-    filled(tmp_path)
-    before = (tmp_path / "one-curve.svg").read_bytes()
-    filled(tmp_path)
-    assert (tmp_path / "one-curve.svg").read_bytes() == before
-
-
-def test_files_of_one_section_make_one_table(tmp_path: Path) -> None:
-    for name in "ab":
-        write(tmp_path / f"one-{name}.json", "load", loads=[load(1000.0)])
-    (tmp_path / "two.txt").write_text("ours 3 ns\n")
-    text, lacking = filled(tmp_path)
-    assert lacking == []
-    assert [line.split("|")[1].strip() for line in text.splitlines() if line.startswith("| ")] == ["load", "a", "b"]
-    assert "```\nours 3 ns\n```" in text
+def filled(section: str, directory: Path, *names: str) -> tuple[str, list[str]]:
+    """Return a section that had an old figure, given the results of these benchmarks."""
+    for name in names:
+        whole = {"benchmark": name, "command": f"python -m bench {name}", "machine": describe(), **RESULTS[name]}
+        (directory / f"{name}.json").write_text(json.dumps(whole))
+    text, missing = report.fill_in(f"<!-- bench: {section} -->\nstale\n<!-- end -->\n", directory)
+    assert "stale" not in text
+    return re.sub(" +", " ", text), missing
 
 
 @pytest.mark.parametrize(
-    ("name", "found", "shown"),
+    ("name", "shown"),
     [
-        ("peers", {"systems": {}, "loses": {name: system.loses for name, system in SYSTEMS.items()}}, "may lose"),
-        ("sla", {"text": "the promise was kept"}, "the promise was kept"),
-        (
-            "cold",
-            {"found": {"slow": {"hot": {"alone": [{"50": 1.0, "99": 2.0, "99.9": 3.0}]}, "cold_rate": 9.0}}},
-            "| slow | alone     |   1.00 | 2.00 |  3.00 |            - |",
-        ),
-        (
-            "footprint",
-            {"found": {"idle_mb": 54.0, "connection_kb": 21.0, "clean_s": 1.0, "killed_s": 1.0}},
-            "|     21.0 |      20 | short |",
-        ),
+        ("peers", "against Kvrocks | 0.50x | 0.50 .. 0.50 |\n"),
+        ("sustained", "| fixed rate | 2,000 | 3 | 1.00 | 20.0 | 41.0 | 90.0 | 0 | 0 |"),
+        ("failover", "| 9,000 | 1,200 |"),
+        ("maintenance", "| replace | 12 s |"),
+        ("sla", "| 77 | 2 |"),
+        ("client", "| get | 50.0 | 100 | 0.50 |\n"),
+        ("cold", "| slow | alone | 1.00 | 2.00 | 3.00 | - |"),
     ],
 )
-def test_other_benchmarks_have_their_tables(tmp_path: Path, name: str, found: dict[str, object], shown: str) -> None:
-    write(tmp_path / "one.json", name, **found)
-    assert shown in filled(tmp_path)[0]
+def test_a_section_has_its_figures_with_their_origin_and_no_targets(tmp_path: Path, name: str, shown: str) -> None:
+    text, missing = filled(name, tmp_path, name)
+    assert missing == []
+    assert shown in text
+    assert f"`python -m bench {name}`<br>Commit {describe()['commit']} on " in text
+    assert "target" not in text
 
 
-def test_scale_has_its_tables_and_its_plot(tmp_path: Path) -> None:
-    point = {"label": "1", "rate": 10.0, "server_us": 20.0}
-    point |= {f"{kind}_p{p}_ms": 1.0 for kind in ("read", "update") for p in (50, 99)}
-    write(tmp_path / "one.json", "scale", studies={"nodes": [point, point | {"label": "3", "server_us": 50.0}]})
-    text, _ = filled(tmp_path)
-    assert "2.50x" in text
-    assert (tmp_path / "one.svg").exists()
+@pytest.mark.parametrize("name", ["peers", "headline"])
+def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
+    text, missing = filled(name, tmp_path)
+    assert missing == [name]
+    assert report.UNMEASURED in text
 
 
-def test_experiments_of_the_paper_in_several_files_make_one_section_in_its_order(tmp_path: Path) -> None:
-    strategies = {name: [{"amount": 64, "bytes": 384, "efficiency": 0.9}] for name in "123"}
-    imbalance = {name: [{"requests": count, "share": 0.1} for count in (100, 800)] for name in "13"}
-    write(tmp_path / "one-a.json", "paper", experiments={"figure8": {"strategies": strategies}})
-    write(tmp_path / "one-b.json", "paper", experiments={"figure6": {"strategies": imbalance}})
-    text, _ = filled(tmp_path)
-    assert [line for line in text.splitlines() if line.startswith("### ")] == [
-        "### Figure 6: nodes out of balance",
-        "### Figure 8: three ways to partition",
-    ]
-    assert "![one-figure8](one-figure8.svg)" in text
+def test_the_headline_shows_losses_and_failures_of_whichever_results_exist(tmp_path: Path) -> None:
+    text, _ = filled("headline", tmp_path, "peers")
+    assert "| one node, 100,000 keys, SET | 1,000 (20 µs) | Kvrocks 4,000 (20 µs) |" in text
+    assert "| one node, 100,000 keys, GET | failed |" in text
+    assert "three nodes" not in text.lower()
+    text, _ = filled("headline", tmp_path, "sustained", "failover")
+    assert "at 2,000 requests/s, p99.9 41 ms and 3 failed" in text
+    assert "Redis Cluster: 1,200 of 9,000" in text
+    assert text.count("Commit ") == 1
 
 
-def test_the_document_has_a_section_for_every_result_that_make_bench_writes() -> None:
-    makefile = (report.ROOT / "Makefile").read_text()
-    document = report.DOCUMENT.read_text(encoding="utf-8")
-    names = {match["name"] for match in report.SECTION.finditer(document)}
-    loads = {"peers", "load-one", "load-three", "ycsb", "scale", "client"}
-    assert names == {*loads, "paper", "sla", "cold", "footprint", "atomic", "expiry", "listing", "failover", "micro"}
-    for name in names:
-        assert f"$(RESULTS)/{name}" in makefile
+@pytest.mark.parametrize("page", report.PAGES, ids=lambda page: page.name)
+def test_the_pages_are_what_the_results_say(page: Path) -> None:
+    text = page.read_text(encoding="utf-8")
+    assert report.fill_in(text, report.RESULTS)[0] == text, "run `python -m bench report`"
+
+
+def test_every_benchmark_that_make_runs_has_a_section() -> None:
+    names = {found["name"] for page in report.PAGES for found in report.SECTION.finditer(page.read_text("utf-8"))}
+    measured = set(re.findall(r"\$\(RESULTS\)/([a-z]+)", (report.ROOT / "Makefile").read_text()))
+    assert names - {"headline"} == measured == report.RENDERERS.keys()
