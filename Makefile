@@ -17,7 +17,7 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build demo test test-all lint reference site sanitize soak bench wheels clean
+.PHONY: build demo test test-slow test-all lint reference screenshot site sanitize soak bench bench-paper wheels clean
 .DEFAULT_GOAL := build
 
 build: $(VENV)/built
@@ -43,19 +43,24 @@ demo: build
 # A file's tests stay together, since they may share a cluster.
 PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 
-# Minutes: all but the tests that start many processes, compile, or measure.
+# The suites that start many processes, compile, measure, or need system packages. `make test` runs all others.
+SLOW := $(addprefix tests/,bench cluster libraries packaging upgrade web)
+
 test: build
-	@$(PYTEST) tests $(addprefix --ignore tests/,bench cluster libraries packaging upgrade)
+	@$(PYTEST) -m 'not alone' tests $(addprefix --ignore ,$(SLOW))
 
 $(VENV)/libraries: pyproject.toml $(VENV)/built
 	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["libraries"]) > $(VENV)/libraries-requires.txt
 	@$(PIP) --requirement $(VENV)/libraries-requires.txt
 	@touch $@
 
-# Everything. What measures latencies runs first, with the machine to itself.
-test-all: $(VENV)/libraries
+# Tests that measure latency run first, with the machine to themselves.
+test-slow: $(VENV)/libraries
 	@$(BIN)/python -m pytest --quiet -m alone
-	@$(PYTEST) -m 'not alone'
+	@$(PYTEST) -m 'not alone' $(SLOW)
+
+test-all: test
+	@$(MAKE) --no-print-directory test-slow
 
 $(VENV)/lint: pyproject.toml $(VENV)/built
 	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["lint"]) > $(VENV)/lint-requires.txt
@@ -67,17 +72,21 @@ lint: $(VENV)/lint
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	PYTHONPATH=. $(BIN)/stubtest dynafast._ext bench._ext --allowlist tests/stubtest.allow
+	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint --max-line-length 120 $(filter-out %.pyi $(shell cat tests/cython-lint.allow),$(SOURCES))
 
-# The pages that are made from the code.
+# The pages that are generated from the code.
 reference: build
 	@$(BIN)/python docs/reference/write.py
+
+screenshot: build
+	@$(BIN)/python docs/screenshot.py
 
 $(VENV)/site: pyproject.toml $(VENV)/built
 	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["site"]) > $(VENV)/site-requires.txt
 	@$(PIP) --requirement $(VENV)/site-requires.txt
 	@touch $@
 
-# The guide as a web site. A broken link fails.
+# The manual as a web site. A broken link fails.
 site: $(VENV)/site
 	@$(BIN)/python -m sphinx --quiet --fresh-env --write-all --fail-on-warning --conf-dir docs . build/site
 	@echo build/site/index.html
@@ -98,31 +107,25 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures everything of docs/reference/benchmarks.md anew, and writes it: an hour and a half on a quiet machine. With
-# QUICK=--quick it takes minutes.
+# Measures and regenerates the published results: about an hour, on an idle machine. QUICK=--quick takes minutes.
+# A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
 RESULTS = bench/results
 bench: build
-	$(BENCH) peers $(QUICK) --json $(RESULTS)/peers.json
-	$(BENCH) load $(QUICK) --nodes 1 --json $(RESULTS)/load-one.json
-	$(BENCH) load $(QUICK) --curve --json $(RESULTS)/load-three.json
-	for name in a b c d f; do \
-	    $(BENCH) load $(QUICK) --workload $$name --route owner --json $(RESULTS)/ycsb-$$name.json; \
-	done
-	$(BENCH) scale $(QUICK) --json $(RESULTS)/scale.json
+	-$(BENCH) peers $(QUICK) --json $(RESULTS)/peers.json
+	-$(BENCH) sustained $(QUICK) --json $(RESULTS)/sustained.json
+	-$(BENCH) failover --json $(RESULTS)/failover.json
+	-$(BENCH) maintenance $(QUICK) --json $(RESULTS)/maintenance.json
+	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
+	-$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
+	-$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
+	$(BENCH) report
+
+bench-paper: build
 	for name in figure4 figure5 figure6 figure8 table2 versions background; do \
 	    $(BENCH) paper $(QUICK) --only $$name --json $(RESULTS)/paper-$$name.json; \
 	done
-	$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
-	$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
-	$(BENCH) peers $(QUICK) --only "atomic keys" --only "3 nodes, group" --only "etcd, 3" --json $(RESULTS)/atomic.json
-	$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
-	$(BENCH) expiry --json $(RESULTS)/expiry.json
-	$(BENCH) listing --keys 1000000 --json $(RESULTS)/listing.json
-	$(BENCH) failover --json $(RESULTS)/failover.json
-	$(BENCH) footprint $(QUICK) --json $(RESULTS)/footprint.json
-	$(BENCH) micro > $(RESULTS)/micro.txt
 	$(BENCH) report
 
 # A wheel in dist/ for each of these Pythons that is there; each is installed without a compiler, and used.
