@@ -34,5 +34,5 @@ def _add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
 def setup(app: Sphinx) -> None:
     """Called by Sphinx."""
     app.connect("source-read", _add_navigation)
-    for kind in ("frame", "exchange", "vector"):  # of docs/reference/protocol.md
+    for kind in ("frame", "exchange", "vector"):  # of the protocol pages
         app.add_lexer(kind, TextLexer)

@@ -48,11 +48,21 @@ def test_the_first_steps_end_with_three_nodes_and_a_page(tmp_path: Path) -> None
     assert "n2 does not answer" in said["dynafast status"]
 
 
+def test_the_readme_starts_a_node_and_runs_its_program(tmp_path: Path) -> None:
+    address = free_address()
+    with Typist(
+        tmp_path, {"127.0.0.1:7411": address, "dynafast serve": f"dynafast serve --listen {address}"}
+    ) as reader:
+        assert reader.follow("README.md", {"make ": SKIP, "pip install": SKIP}).keys() == {
+            "dynafast serve --data /tmp/n1 &"
+        }
+
+
 def said_by(folder: Path) -> list[Path]:
     return sorted(folder.glob("said-*"))
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/guide/modelling.md", "docs/guide/client.md"])
+@pytest.mark.parametrize("page", ["docs/guide/modelling.md", "docs/guide/client.md"])
 def test_programs_print_what_their_comments_say(three: Cluster, tmp_path: Path, page: str) -> None:
     programs = [text for text, is_program in examples(page) if is_program]
     assert programs
