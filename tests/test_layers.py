@@ -15,7 +15,7 @@ REPLICA = ["records", "hints", "trees", "gc", "replica"]  # the compiled modules
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
     "": ["xxh3", "codec", "checksum"],
-    "client": ["arguments", "messages", "ring", "link", "core", "exchange", "caller", "limiter"],
+    "client": ["arguments", "messages", "ring", "link", "core", "probe", "exchange", "caller", "limiter"],
     "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
@@ -23,6 +23,7 @@ NATIVE_ROOMS = {
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
 NATIVE_STORAGE = ["lookup", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor"]
+NATIVE_CLIENT = ["client/driver"]  # has threads and sockets
 NATIVE_SIM = ["sim/timeline", "sim/wires"]
 
 # All that a deterministic core may know of, even for a type: what is not listed may hide a clock, a socket, a file,
@@ -126,10 +127,12 @@ def forbidden_c(names: _CythonNames) -> set[str]:
 
 def test_every_native_module_has_a_room() -> None:
     found = {path.relative_to(ROOT / "_ext").with_suffix("").as_posix() for path in (ROOT / "_ext").rglob("*.pyx")}
-    assert found == {*NATIVE_CORE, *NATIVE_STORAGE, *NATIVE_SHELL, *NATIVE_SIM}
+    assert found == {*NATIVE_CORE, *NATIVE_STORAGE, *NATIVE_SHELL, *NATIVE_CLIENT, *NATIVE_SIM}
 
 
-@pytest.mark.parametrize(("room", "names"), [("net", NATIVE_SHELL), ("storage", NATIVE_STORAGE)])
+@pytest.mark.parametrize(
+    ("room", "names"), [("net", NATIVE_SHELL), ("storage", NATIVE_STORAGE), ("client", NATIVE_CLIENT)]
+)
 def test_only_its_own_room_knows_a_native_module_of_the_system(room: str, names: list[str]) -> None:
     native = dotted(names)
     for path in (ROOT / "dynafast").rglob("*.py"):
@@ -282,7 +285,7 @@ def test_public_import_and_blocking_client_stay_light() -> None:
     """Names in the client's rooms that would load a heavy package at import."""
     heavy = {"trio", "anyio", "structlog", "rocksdict", "click", "rich", "ssl", "cryptography", "jwt"}
     for path in [ROOT / "dynafast/__init__.py", *(ROOT / "dynafast/client").glob("*.py")]:
-        if path.stem == "aio":
+        if path.stem == "streams":  # only `AsyncClient` imports it
             continue
         top = {module.split(".")[0] for module in python_imports(path)}
         assert top & heavy == set(), path

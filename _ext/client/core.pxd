@@ -26,6 +26,8 @@ cdef class Core:
     cdef readonly RingMap ring
     cdef readonly bytes cluster
     cdef readonly bint closed
+    cdef bint agreed                # whether requests may be sent: no probe of the cluster ids is due
+    cdef list link_watchers         # turns that are settled when a link opens or ends
     cdef readonly dict down
     cdef readonly dict _health      # address -> Health
     cdef uint64_t heard             # the latest hybrid time that a node has sent
@@ -43,6 +45,11 @@ cdef class Core:
     cpdef str choose(self, bytes key, tried, bint poor)
     cpdef str first(self, bytes key)
     cpdef refresh(self)
+    cdef Turn await_link_change(self, owner)
+    cdef int link_changed(self) except -1
+    cdef int agree(self, Link link) except -1
+    cdef int greeted(self, Link link) except -1
+    cdef int end_turns(self, owner) except -1
     cdef str present_token(self)
     cdef bint renew(self, str address) except -1
     cpdef refused(self, str address, error)

@@ -17,6 +17,7 @@ from dynafast.errors import (
     NotReachedError,
     OverloadedError,
     PeerProtocolError,
+    RefusedError,
     RequestError,
 )
 from dynafast.limits import TIMEOUT_MAX_MS
@@ -84,7 +85,7 @@ cdef class Wake:
 
 
 cdef class Turn:
-    """The place of an update in the queue of its key. The update may begin when this is `settled`."""
+    """What a call waits for besides responses, such as its turn to update a key. It continues when this is `settled`."""
 
     def __cinit__(self, owner):
         self.owner = owner
@@ -104,6 +105,7 @@ cdef class Core:
         random: the source of write ids, and of random parts of pauses.
         token: what gives the client its rights, or a function that returns it, called for each new connection; None: the
             client has none.
+        probe: whether to compare the cluster ids of *addresses* before the first request.
 
     Attributes:
         pending: the effects that `effects` will return.
@@ -113,7 +115,7 @@ cdef class Core:
         ConfigError: there is no address, an address is malformed, or the timeout is out of range.
     """
 
-    def __init__(self, addresses, *, timeout_s, clock, random, token=None):
+    def __init__(self, addresses, *, timeout_s, clock, random, token=None, bint probe=False):
         given = [addresses] if isinstance(addresses, str) else addresses
         self.seeds = tuple(dict.fromkeys([str(parse_address(address)) for address in given]))
         if not self.seeds:
@@ -122,6 +124,8 @@ cdef class Core:
         self.clock = clock
         self.random = random
         self.token = token
+        self.agreed = not probe or len(self.seeds) == 1
+        self.link_watchers = []
         self.down = {}
         self._health = {}
         self.turns = {}
@@ -131,6 +135,14 @@ cdef class Core:
         self.ring_asked_at = -RING_PAUSE_S
 
     # ---- for the shell
+
+    def twin(self):
+        """Return a new core with the same arguments, for the same cluster."""
+        cdef Core twin = Core(
+            self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token
+        )
+        twin.cluster, twin.agreed, twin.ring, twin.closed = self.cluster, self.agreed, self.ring, self.closed
+        return twin
 
     def effects(self):
         """Return the effects that the shell must perform, in order. Each is returned once."""
@@ -157,10 +169,7 @@ cdef class Core:
             self.lost(link, error)
             return
         if greeting and link.state == OPEN:
-            self.cluster = link.cluster
-            self.hear(link.time)
-            self._health[link.address] = Health()
-            self.note(link.address, None)
+            self.greeted(link)
         self.settle(settled, reader)
         if link.queue:
             self.write(link)
@@ -182,7 +191,9 @@ cdef class Core:
 
     def disconnect(self, str reason):
         """Close every link without blaming the nodes. New links are opened when they are needed."""
+        cdef Link link
         for link in list(self.links.values()):
+            link.blameless = True
             self.drop(link, NotReachedError(reason))
 
     def begin_in_child(self):
@@ -239,7 +250,8 @@ cdef class Core:
         """Return the link to *address*. Open one if there is none."""
         cdef Link link = self.links.get(address)
         if link is None:
-            link = self.links[address] = Link(address, cluster=self.cluster, now=self.now(), token=self.present_token())
+            cluster = self.cluster if self.agreed else None     # a probe asks for any
+            link = self.links[address] = Link(address, cluster=cluster, now=self.now(), token=self.present_token())
             self.pending.append(Open(link))
         return link
 
@@ -265,6 +277,26 @@ cdef class Core:
         if not first.settled:
             first.settled = True
             self.pending.append(Wake(first.owner))
+
+    cdef int end_turns(self, owner) except -1:
+        """End the updates of *owner*, whose call was interrupted and may not have done so."""
+        for key, line in list(self.turns.items()):
+            for turn in list(line):
+                if turn.owner is owner:
+                    self.end_turn(key, turn)
+        return 0
+
+    cdef Turn await_link_change(self, owner):
+        """Return a turn that is settled when the next link opens or ends."""
+        cdef Turn turn = Turn(owner)
+        self.link_watchers.append(turn)
+        return turn
+
+    cdef int agree(self, Link link) except -1:
+        """Adopt the cluster of an open link."""
+        self.cluster = link.cluster
+        self.agreed = True
+        return self.hear(link.time)
 
     cpdef str first(self, bytes key):
         """Return the address of the first node that serves *key* and is up, even if it is busy; None: there is none."""
@@ -399,12 +431,32 @@ cdef class Core:
             self.pending.append(Write(link))
         return 0
 
+    cdef int greeted(self, Link link) except -1:
+        """Take in the hello of a node. If it contradicts an earlier one, no request is sent before the next probe."""
+        if self.cluster is not None and link.cluster != self.cluster and (self.agreed or link.queue):
+            self.agreed = False
+            return self.drop(link, RefusedError(f"{link.address} belongs to another cluster", code="wrong-cluster"))
+        if self.agreed:
+            self.agree(link)
+        self._health[link.address] = Health()
+        self.note(link.address, None)
+        return self.link_changed()
+
+    cdef int link_changed(self) except -1:
+        cdef Turn turn
+        for turn in self.link_watchers:
+            turn.settled = True
+            self.pending.append(Wake(turn.owner))
+        self.link_watchers = []
+        return 0
+
     cdef int drop(self, Link link, failure) except -1:
         cdef list settled = link.lose(failure)
         if self.links.get(link.address) is link:
             del self.links[link.address]
         self.pending.append(Close(link))
         self.ring_stale = True
+        self.link_changed()
         return self.settle(settled, None)
 
     cdef int settle(self, list settled, woken) except -1:

@@ -3,6 +3,7 @@
 from dynafast._ext.client.core cimport Core
 from dynafast._ext.client.link cimport Ticket
 from dynafast._ext.client.messages cimport Request
+from dynafast._ext.client.probe cimport Probe
 
 
 cdef class Wait:
@@ -29,6 +30,7 @@ cdef class Exchange(Steps):
     cdef object owner
     cdef double patience_s
     cdef double look_at
+    cdef Probe probe                # while it waits for one
     cdef str address                # of the node that is asked
     cdef list tried                 # addresses, in this round
     cdef int rounds
@@ -37,6 +39,8 @@ cdef class Exchange(Steps):
     cdef object unknown             # the failure of the first try whose outcome is unknown
 
     cdef bint is_due(self, double now) except -1
+    cdef bint may_ask(self) except -1
+    cdef int pause(self) except -1
     cdef bint ask(self) except -1
     cdef bint waits(self) except -1
     cdef bint judge(self) except -1

@@ -127,15 +127,15 @@ cdef class Exchange(Steps):
         self.only = only
 
     cdef bint proceed(self) except -1:
-        if self.address is None:
+        if self.address is None and self.probe is None:
             if self.until:              # after a pause all nodes are asked again
                 self.rounds += 1
                 self.asks = 0
                 self.tried.clear()
-            else:
+            elif self.core.agreed:
                 self.core.refresh()
         while True:
-            if self.address is None and not self.ask():
+            if self.address is None and not (self.may_ask() and self.ask()):
                 return False
             if self.waits():
                 return False
@@ -146,6 +146,8 @@ cdef class Exchange(Steps):
                 raise _outcome(self.unknown, self.failure)
 
     cdef bint is_settled(self) except -1:
+        if self.probe is not None:
+            return self.core.agreed or (self.probe.change is not None and self.probe.change.settled)
         return self.ticket is not None and (<Ticket>self.ticket).is_settled()
 
     cdef int give_up(self) except -1:
@@ -157,18 +159,41 @@ cdef class Exchange(Steps):
         """Whether `proceed` has something to do."""
         return now >= self.until or self.is_settled()
 
+    cdef bint may_ask(self) except -1:
+        """Whether the client's addresses are known to belong to one cluster. If not, probe them, and wait."""
+        if not self.core.agreed and not self.core.closed:
+            if self.probe is None:
+                self.probe = Probe(self.core, self.owner, self.deadline)
+                self.ticket = None
+            if not self.probe.is_over():
+                self.until = self.probe.until
+                return False
+            if self.probe.failure is not None:
+                self.failure, self.probe = self.probe.failure, None
+                self.pause()
+                return False
+        if self.probe is not None:
+            self.probe = None
+            self.core.refresh()
+        return True
+
+    cdef int pause(self) except -1:
+        """Pause before the next round, or raise if there will be none."""
+        cdef double pause_s = self.pause_s()
+        if pause_s < 0:
+            raise _outcome(self.unknown, self.failure or NotReachedError("the client is closed"))
+        self.until = self.core.now() + pause_s
+        self.ticket = None
+        return 0
+
     cdef bint ask(self) except -1:
         """Send the request to the next node; return False if there must be a pause first."""
         cdef Core core = self.core
         cdef bint unavailable = self.failure is not None and _is_unavailable(self.failure)
         cdef str address = self.next(not unavailable)
-        cdef double pause_s, now
+        cdef double now
         if address is None or (unavailable and self.asks > UNAVAILABLE_ASKS):
-            pause_s = self.pause_s()
-            if pause_s < 0:
-                raise _outcome(self.unknown, self.failure or NotReachedError("the client is closed"))
-            self.until = core.now() + pause_s
-            self.ticket = None
+            self.pause()
             return False
         self.tried.append(address)
         self.address = address
@@ -209,6 +234,8 @@ cdef class Exchange(Steps):
             cause = ticket.failure or self.core.not_handed(ticket)
             if not isinstance(self.failure, RequestError) or isinstance(cause, RequestError):
                 self.failure = cause
+        if ticket.answer is None and ticket.link.blameless:
+            self.tried.remove(self.address)     # the node has not failed, so this try does not count
         return False
 
     cdef int refuse(self, error) except -1:

@@ -34,11 +34,6 @@ cdef class Slot:
         failure: the error to raise if the call cannot begin any more.
     """
 
-    cdef readonly bint waiting
-    cdef readonly object failure
-    cdef Py_ssize_t size
-    cdef double arrived_at
-
     def __cinit__(self, Py_ssize_t size=0):
         self.size = size
 

@@ -37,6 +37,8 @@ cdef class Link:
     cdef readonly double pinged_at  # negative: never
     cdef readonly uint64_t time
     cdef public bint full
+    cdef object failure             # why it is closed
+    cdef bint blameless             # the client has closed it for reasons of its own
     cdef bint announced             # whether the shell is told already that there may be output
     cdef FrameReader reader
     cdef Buffer out                 # the hello and pings, which do not wait

@@ -193,6 +193,7 @@ cdef class Link:
         cdef list settled = self.settled + unanswered
         cdef Ticket ticket
         self.state = CLOSED
+        self.failure = failure
         for ticket in unanswered:
             ticket.failure = failure
         self.handed = {}

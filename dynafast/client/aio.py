@@ -1,67 +1,21 @@
-"""The asynchronous client, for trio and asyncio, on anyio.
+"""The asynchronous client: its public methods. The module `streams` has its connections and tasks."""
 
-Each connection has two tasks, one that reads and one that writes. A call only puts its request into a queue and waits
-for an event of its own. So cancelling a call touches no socket, and cannot leave half a frame on a connection.
-"""
-
-import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
-
-import anyio
-from anyio.abc import ByteStream, TaskGroup
+from typing import Any, Self
 
 from dynafast._ext.client.arguments import check_value
-from dynafast._ext.client.core import Close, Core, Open, Wake, Write
-from dynafast._ext.client.exchange import Wait, advance
-from dynafast._ext.client.limiter import Limiter, Slot
-from dynafast._ext.client.link import Link
-from dynafast.address import parse_address
+from dynafast._ext.client.core import Core
 from dynafast.client.atomic import AsyncAtomic
-from dynafast.client.calls import Call, CallSteps, Run, batches
+from dynafast.client.calls import Call, batches
 from dynafast.client.entropy import Entropy
-from dynafast.client.health import log_changes
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import Token, read_addresses
+from dynafast.client.streams import Streams
 from dynafast.errors import DynafastError
-from dynafast.security.filter import Filter
-from dynafast.security.tls import shake_hands
-
-RECEIVE_SIZE = 256 * 1024
-LAST_S = 1.0  # for what a cancelled task has yet to do
-
-_T = TypeVar("_T")
-
-
-class _Waiter(Slot):
-    """Lets the task of one call sleep and be woken."""
-
-    _event: anyio.Event | None = None
-
-    async def wait(self) -> None:
-        """Return after the next `wake`."""
-        self._event = anyio.Event()
-        await self._event.wait()
-
-    def wake(self) -> None:
-        """Wake the task if it waits."""
-        if self._event is not None:
-            self._event.set()
-
-
-class _Wire:
-    """The tasks of one link: ``scope`` cancels them, ``more`` wakes the one that writes."""
-
-    __slots__ = ("more", "scope")
-
-    def __init__(self) -> None:
-        self.scope = anyio.CancelScope()
-        self.more = anyio.Event()
 
 
 class AsyncClient:
@@ -100,34 +54,20 @@ class AsyncClient:
         ca: str | Path | None = None,
         token: Token = None,
     ) -> None:
-        plain, self._encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token)
-        self._resolver = resolver
-        self._logged = self._core.down
-        self._limiter = Limiter(self._core.timeout_s)
-        self.atomic = AsyncAtomic(self._run, self._run_last)
-        self._wires: dict[Link, _Wire] = {}
-        self._tasks: TaskGroup | None = None
-        self._home: tuple[int, object] | None = None  # the process and the event loop in which the client was entered
+        plain, encrypt = read_addresses(addresses, ca, token)
+        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token, probe=True)
+        self._streams = Streams(self._core, resolver, encrypt)
+        self._run = self._streams.run
+        self.atomic = AsyncAtomic(self._streams)
 
     async def __aenter__(self) -> Self:
-        if self._tasks is not None or self._core.closed:
-            raise RuntimeError("an AsyncClient can be entered once: make a new one")
-        self._home = _here()
-        self._tasks = anyio.create_task_group()
-        await self._tasks.__aenter__()
+        await self._streams.open()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._core.close()
-        self._perform()
-        if self._tasks is not None:
-            if isinstance(error, anyio.get_cancelled_exc_class()):
-                await self._tasks.__aexit__(kind, error, trace)
-            else:  # hide the user's own error from the group, which would wrap it in another one
-                await self._tasks.__aexit__(None, None, None)
+        await self._streams.close(kind, error, trace)
 
     # ---- keys
 
@@ -492,145 +432,3 @@ class AsyncClient:
             timeout: seconds for this call; None: the timeout of the client, but at least 12.
         """
         return await self._run(lambda call: call.check(at=at, timeout=timeout))
-
-    # ---- one call
-
-    async def _run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T:
-        """Run one call as soon as the limiter has room for it. *size*: bytes of its value."""
-        if self._tasks is None:
-            raise RuntimeError("use an AsyncClient inside `async with`")
-        if self._home != _here():
-            raise RuntimeError(
-                "this AsyncClient was entered in another event loop or process: make a new one for each event loop"
-            )
-        waiter = _Waiter(size)
-        self._limiter.enter(waiter, time.monotonic())
-        succeeded = False
-        try:
-            if waiter.waiting:
-                await waiter.wait()
-            else:
-                # Let all calls that were started at the same time enter the queue first. That may take seconds, which
-                # must not count as time of this call.
-                await anyio.lowlevel.checkpoint()
-            if waiter.failure is not None:
-                raise waiter.failure
-            result = await self._drive(begin, waiter)
-            succeeded = True
-            return result
-        finally:
-            for other in self._limiter.leave(waiter, time.monotonic(), succeeded=succeeded):
-                other.wake()
-
-    async def _run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
-        """Run a call, also for a task that is being cancelled: then for `LAST_S` at most."""
-        try:
-            await self._run(begin)
-        except anyio.get_cancelled_exc_class():
-            with anyio.move_on_after(LAST_S, shield=True), suppress(DynafastError):
-                await self._run(begin)
-            raise
-
-    async def _drive(self, begin: Callable[[Call], CallSteps[_T]], waiter: _Waiter) -> _T:
-        steps = begin(Call(self._core, waiter, self._resolver))
-        try:
-            while isinstance(step := advance(steps), (Wait, Run)):
-                self._perform()
-                if isinstance(step, Run):
-                    step.call()
-                else:
-                    await self._wait(waiter, step)
-            return step
-        finally:
-            steps.close()
-            self._perform()
-
-    async def _wait(self, waiter: _Waiter, step: Wait) -> None:
-        if left_s := step.left_s(self._core):
-            with anyio.move_on_after(left_s):
-                await waiter.wait()
-
-    # ---- connections
-
-    def _perform(self) -> None:
-        """Perform the effects that the core asks for, until there are no more."""
-        while effects := self._core.effects():
-            for effect in effects:
-                if isinstance(effect, Wake):
-                    if isinstance(effect.owner, _Waiter):
-                        effect.owner.wake()
-                elif isinstance(effect, Write):
-                    wire = self._wires.get(effect.link)
-                    if wire is not None:
-                        wire.more.set()
-                elif isinstance(effect, Open):
-                    wire = self._wires[effect.link] = _Wire()
-                    if self._tasks is not None:
-                        self._tasks.start_soon(self._serve, effect.link, wire)
-                elif isinstance(effect, Close):
-                    wire = self._wires.pop(effect.link, None)
-                    if wire is not None:
-                        wire.scope.cancel()
-        if self._logged is not self._core.down:
-            before, self._logged = self._logged, self._core.down
-            log_changes(before, self._logged)
-
-    async def _serve(self, link: Link, wire: _Wire) -> None:
-        """Open the connection of a link and serve it until it ends."""
-        reason = "the connection was closed"
-        with wire.scope:
-            try:
-                host, port = parse_address(link.address)
-                stream = await anyio.connect_tcp(host, port)
-                async with stream:
-                    tls = None if self._encrypt is None else self._encrypt()
-                    if tls is not None:
-                        await shake_hands(tls, stream.send, partial(stream.receive, RECEIVE_SIZE))
-                    self._core.connected(link)
-                    self._perform()
-                    async with anyio.create_task_group() as both:
-                        both.start_soon(self._write, link, wire, stream, tls)
-                        reason = await self._read(link, stream, tls)
-                        both.cancel_scope.cancel()
-            except OSError as error:
-                reason = str(error.__cause__ or error)
-            except (anyio.EndOfStream, anyio.BrokenResourceError):
-                reason = "the connection was closed during the TLS handshake"
-        self._core.lost(link, reason)
-        self._perform()
-
-    async def _read(self, link: Link, stream: ByteStream, tls: Filter | None) -> str:
-        """Hand everything that arrives to the core until the connection ends; return why it ended."""
-        while True:
-            try:
-                data = await stream.receive(RECEIVE_SIZE)
-            except anyio.EndOfStream:
-                return "the node closed the connection"
-            except (anyio.BrokenResourceError, anyio.ClosedResourceError):
-                return "the connection broke"
-            if tls is not None:
-                try:
-                    data = tls.open(data)
-                except OSError as error:
-                    return f"TLS: {error.strerror or error}"
-            self._core.received(link, data)
-            self._perform()
-
-    async def _write(self, link: Link, wire: _Wire, stream: ByteStream, tls: Filter | None) -> None:
-        """Send the output of the link. No other task writes, and only the end of the connection cancels this one."""
-        while True:
-            wire.more = anyio.Event()
-            data = self._core.output(link)
-            try:
-                if data:
-                    await stream.send(data if tls is None else tls.seal(data))
-                else:
-                    await wire.more.wait()
-            except (anyio.BrokenResourceError, anyio.ClosedResourceError, OSError):
-                self._core.lost(link, "the connection broke")
-                self._perform()
-                return
-
-
-def _here() -> tuple[int, object]:
-    return os.getpid(), anyio.lowlevel.current_token()

@@ -8,7 +8,7 @@ May not: touch a socket, a clock or a random source; wait.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from secrets import token_bytes
 from typing import Any, Protocol, TypeVar
@@ -29,12 +29,10 @@ class _Runs(Protocol):
     def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
 
 
-class _RunsLater(Protocol):
-    def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> Awaitable[_T]: ...
-
-
-class _RunsLast(Protocol):
-    def __call__(self, begin: Callable[[Call], CallSteps[object]]) -> Awaitable[None]: ...
+class _Streams(Protocol):
+    def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> Awaitable[_T]: ...
+    def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> Awaitable[None]: ...
+    def needed(self) -> AbstractContextManager[None]: ...
 
 
 # ---- the calls, written once for both clients
@@ -111,11 +109,6 @@ def release(call: Call, name: bytes, id: bytes) -> Generator[Step, Any, None]:
     found = yield from read(call, name, None)
     if found.value == id:
         yield from change(call, name, "delete", version=found.version)
-
-
-def _may_hold(error: BaseException) -> bool:
-    """Whether a lock may be held after `acquire` has raised *error*."""
-    return isinstance(error, WriteUncertainError) or not isinstance(error, DynafastError)
 
 
 def _value(value: bytes | None, version: int, end: int) -> AtomicValue:
@@ -266,18 +259,28 @@ class Atomic:
             RefusedError: somebody else held the lock all the time; the code is ``conflict``.
         """
         id = token_bytes(LOCK_ID_SIZE)
+        begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
         try:
-            version = self._run(lambda call: acquire(call, name, id, ttl, timeout))
-        except BaseException as error:
-            if _may_hold(error):
-                with suppress(DynafastError):
-                    self._run(lambda call: release(call, name, id))
-            raise
-        try:
+            try:
+                version = self._run(lambda call: acquire(call, name, id, ttl, timeout))
+            except DynafastError as error:
+                begin_release = begin_release if isinstance(error, WriteUncertainError) else None
+                raise
+            begin_release = partial(change, key=name, action="delete", version=version)
             yield version
         finally:
-            with suppress(DynafastError):  # it ends by itself
-                self.delete(name, if_version=version)
+            if begin_release is not None:
+                self._run_last(begin_release)
+
+    def _run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
+        """Release a lock, and try once more if that is interrupted. If it fails, the lock expires by itself."""
+        try:
+            with suppress(DynafastError):
+                self._run(begin)
+        except BaseException:
+            with suppress(DynafastError):
+                self._run(begin)
+            raise
 
 
 class AsyncAtomic:
@@ -294,9 +297,9 @@ class AsyncAtomic:
     *timeout* is the number of seconds for the call; None: the timeout of the client.
     """
 
-    def __init__(self, run: _RunsLater, run_last: _RunsLast) -> None:
-        self._run = run
-        self._run_last = run_last
+    def __init__(self, streams: _Streams) -> None:
+        self._streams = streams
+        self._run = streams.run
 
     async def get(self, key: bytes, *, timeout: float | None = None) -> AtomicValue:
         """Read a key."""
@@ -403,15 +406,17 @@ class AsyncAtomic:
             RefusedError: somebody else held the lock all the time; the code is ``conflict``.
         """
         id = token_bytes(LOCK_ID_SIZE)
-        try:
-            version = await self._run(lambda call: acquire(call, name, id, ttl, timeout))
-        except BaseException as error:
-            if _may_hold(error):
-                with suppress(DynafastError):
-                    await self._run_last(lambda call: release(call, name, id))
-            raise
-        try:
-            yield version
-        finally:
-            with suppress(DynafastError):  # it ends by itself
-                await self._run_last(lambda call: change(call, name, "delete", version=version))
+        begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
+        with self._streams.needed():
+            try:
+                try:
+                    version = await self._run(lambda call: acquire(call, name, id, ttl, timeout))
+                except DynafastError as error:
+                    begin_release = begin_release if isinstance(error, WriteUncertainError) else None
+                    raise
+                begin_release = partial(change, key=name, action="delete", version=version)
+                yield version
+            finally:
+                if begin_release is not None:
+                    with suppress(DynafastError):  # it expires by itself
+                        await self._streams.run_last(begin_release)

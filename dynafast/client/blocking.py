@@ -59,7 +59,7 @@ class Client:
         token: Token = None,
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token)
+        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token, probe=True)
         self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._sockets = Sockets(self._core, resolver, encrypt)
         self._run = self._sockets.run

@@ -26,6 +26,7 @@ from dynafast._ext.client.arguments import (
 from dynafast._ext.client.caller import Caller
 from dynafast._ext.client.exchange import Exchange, Steps, Wait
 from dynafast._ext.client.messages import Done, Request, rows_of
+from dynafast.address import parse_address
 from dynafast.client.results import GetResult, PutResult, Receipt, Resolver, Restored, Version, lww
 from dynafast.client.secure import SCHEME
 from dynafast.errors import (
@@ -225,9 +226,9 @@ class Call(Caller):
         self._limit(timeout)
         turn = self._core.take_turn(key, self._owner)
         try:
-            while not turn.settled and self._core.clock() < self._deadline:
+            while not turn.settled and self.has_time(0.0) and not self._core.closed:
                 yield Wait(self._deadline, turn)
-            if not turn.settled:
+            if not turn.settled and not self._core.closed:
                 raise OverloadedError(
                     "earlier updates of the key by this client took all the time: nothing was written"
                 )
@@ -636,7 +637,7 @@ class Call(Caller):
     # ---- requests
 
     def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:
-        only = None if at is None else at.removeprefix(SCHEME)
+        only = None if at is None else str(parse_address(at.strip().removeprefix(SCHEME)))
         exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
         answer = yield from exchange
         if not isinstance(answer.result, dict):

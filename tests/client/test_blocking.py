@@ -15,8 +15,7 @@ from typing import Any
 import pytest
 
 from dynafast import Client, ConfigError, ConflictError, NotReachedError, RequestTimeoutError, lww
-from dynafast._ext.client import limiter
-from dynafast.client import sockets
+from dynafast._ext.client import driver, limiter
 from tests.client.fake import GET, PUT, Fail, Twist, always
 from tests.client.server import Server, wait_until
 
@@ -142,7 +141,7 @@ def test_no_request_fails_when_a_node_is_killed_under_load() -> None:
 def test_connection_closed_while_idle_is_noticed_before_a_put_is_risked_on_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(sockets, "IDLE_S", 0.0)
+    monkeypatch.setattr(driver, "IDLE_S", 0.0)
     with Server() as server, Client(server.addresses) as client:
         client.put(b"k", b"1")
         server.hang_up(0)

@@ -123,8 +123,7 @@ def test_lock_held_at_the_fork_does_not_hang_the_child(children: Children) -> No
     with Server() as server, Client(server.addresses) as client:
         keys = fill(server, 3)
         read_all(client, keys)
-        with client._sockets._lock:
-            children.fork(lambda: read_all(client, keys))
+        client._sockets._locked(lambda: children.fork(lambda: read_all(client, keys)))
         children.join()
         read_all(client, keys)
 

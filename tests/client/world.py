@@ -21,6 +21,7 @@ class Door(Enum):
 
     OPEN = auto()
     REFUSES = auto()
+    SLOW = auto()  # takes a second to connect
     HANGS = auto()  # a machine that is gone: no answer to the connect
     FROZEN = auto()  # a stopped process: connections are made, nothing is read
 
@@ -28,7 +29,9 @@ class Door(Enum):
 class World:
     """Pretended nodes, and the one client under test."""
 
-    def __init__(self, nodes: int = 3, *, timeout_s: float = 5.0, seeds: int | None = None) -> None:
+    def __init__(
+        self, nodes: int = 3, *, timeout_s: float = 5.0, seeds: int | None = None, probe: bool = False
+    ) -> None:
         self.now = 100.0
         self.store = Store()
         self.nodes = {f"10.0.0.{i}:7411": Node(f"10.0.0.{i}:7411", self.store) for i in range(1, nodes + 1)}
@@ -37,7 +40,11 @@ class World:
             node.peers = self.addresses
         self.doors = dict.fromkeys(self.addresses, Door.OPEN)
         self.core = Core(
-            self.addresses[:seeds], timeout_s=timeout_s, clock=lambda: self.now, random=Random("client/world")
+            self.addresses[:seeds],
+            timeout_s=timeout_s,
+            clock=lambda: self.now,
+            random=Random("client/world"),
+            probe=probe,
         )
         self.opened: list[str] = []
         self._talks: dict[Link, Conversation] = {}
@@ -124,7 +131,7 @@ class World:
             self.later(lambda: self.core.lost(link, "Connection refused"))
         elif door is not Door.HANGS:
             self._talks[link] = Conversation(self.nodes[link.address])
-            self.later(lambda: self.core.connected(link))
+            self.later(lambda: self.core.connected(link), 1.0 if door is Door.SLOW else LATENCY_S)
 
     def _write(self, link: Link) -> None:
         while link in self._talks and (data := self.core.output(link)):

@@ -1,0 +1,27 @@
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from typing_extensions import disjoint_base
+
+from dynafast._ext.client.core import Core
+from dynafast.client.calls import Call, CallSteps
+
+__all__ = ["IDLE_S", "RECEIVE_S", "Driver"]
+
+_T = TypeVar("_T")
+
+IDLE_S: float
+RECEIVE_S: float
+
+@disjoint_base
+class Driver:
+    _core: Core
+    _resolver: Callable[[list[bytes]], bytes] | None
+    _wires: Any
+    def __init__(
+        self, core: Core, resolver: Callable[[list[bytes]], bytes] | None, call_type: type, run_type: type
+    ) -> None: ...
+    def _begin(self, wires: Any) -> None: ...
+    def _close(self) -> None: ...
+    def _locked(self, function: Callable[[], object]) -> None: ...
+    def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
