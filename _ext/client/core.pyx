@@ -255,6 +255,13 @@ cdef class Core:
             self.pending.append(Open(link))
         return link
 
+    def reach(self, str address):
+        """Return the link to *address* as `link` does, but give it up if it has waited too long for a hello."""
+        cdef Link link = self.link(address)
+        if link.state != OPEN and self.now() - link.since > OPENING_MAX_S:
+            self.lost(link, "no hello")
+        return link
+
     def take_turn(self, bytes key, owner):
         """Enter the queue for updates of *key*. Without it, updates of one client would make each other begin again."""
         cdef Turn turn = Turn(owner)
@@ -522,12 +529,9 @@ cdef class Core:
     cdef int try_back(self, str address, double now) except -1:
         """Connect in the background to a node that has failed. Once its hello comes, requests go to it again."""
         cdef Health health = self._health.get(address)
-        cdef Link link
         if self.closed or health is None or not health.failures or health.avoid_until > now:
             return 0
-        link = self.link(address)
-        if link.state != OPEN and now - link.since > OPENING_MAX_S:
-            self.lost(link, "no hello")
+        self.reach(address)
         return 0
 
     cdef int note(self, str address, str reason) except -1:

@@ -8,7 +8,6 @@ another cluster, the core asks for a new probe.
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from dynafast._ext.client.core import OPENING_MAX_S
 from dynafast.errors import NotReachedError, RefusedError, RequestError
 
 from dynafast._ext.client.link cimport CLOSED, OPEN, Link
@@ -33,12 +32,7 @@ cdef class Probe:
         self.deadline = deadline
         self.begun_at = core.now()
         self.patience_s = core.patience_s(deadline - self.begun_at)
-        self.links = []
-        for address in core.seeds:
-            link = core.link(address)
-            if link.state != OPEN and self.begun_at - link.since > OPENING_MAX_S:
-                core.lost(link, "no hello")
-            self.links.append(link)
+        self.links = [core.reach(address) for address in core.seeds]
 
     cdef bint is_over(self) except -1:
         """Look at the connections. When this returns True, either the core has a cluster or `failure` says why not."""
