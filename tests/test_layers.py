@@ -241,6 +241,7 @@ ROOMS = {
     "testing": ["base", "client", "security"],
     "web": ["base", "client", "security"],
     "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web"],
+    "demo": ["base", "client", "testing", "cli"],
 }
 
 

@@ -49,7 +49,7 @@ class Exit(IntEnum):
 # The errors of an output that cannot be written any more. Any other OSError that reaches `main` is a bug.
 _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 
-# Command -> the module of dynafast.cli that defines it under its own name.
+# Command -> the module that defines it under its own name; in dynafast.cli unless it has a full name.
 _COMMANDS = {
     "serve": "serve",
     "init": "serve",
@@ -70,7 +70,7 @@ _COMMANDS = {
     "check": "members",
     "certs": "keys",
     "web": "web",
-    "demo": "demo",
+    "demo": "dynafast.demo.command",
     "sim": "sim",
 }
 
@@ -127,7 +127,8 @@ class _LazyGroup(CommandGroup):
         """Return the command of that name, or None."""
         if cmd_name not in _COMMANDS:
             return None
-        module = importlib.import_module(f"dynafast.cli.{_COMMANDS[cmd_name]}")
+        name = _COMMANDS[cmd_name]
+        module = importlib.import_module(name if "." in name else f"dynafast.cli.{name}")
         return cast(click.Command, getattr(module, f"{cmd_name}_" if iskeyword(cmd_name) else cmd_name))
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from dynafast.cli.corpus import collect, standard_library
+from dynafast.demo.corpus import collect, standard_library
 from dynafast.limits import VALUE_MAX
 
 

@@ -15,9 +15,9 @@ from types import TracebackType
 import pytest
 
 from dynafast import AsyncClient, Client, GetResult, UnavailableError
-from dynafast.cli.corpus import Corpus, collect
-from dynafast.cli.demo_cluster import members_of, run_demo
-from dynafast.cli.demo_run import Client as DemoClient
+from dynafast.demo.cluster import members_of, run_demo
+from dynafast.demo.corpus import Corpus, collect
+from dynafast.demo.steps import Client as DemoClient
 from dynafast.testing import Cluster
 
 FILES = 60

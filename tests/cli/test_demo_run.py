@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from dynafast.cli.corpus import Corpus, collect
-from dynafast.cli.demo_run import IN_FLIGHT, IN_FLIGHT_AT_KILL, Measurements, Run
 from dynafast.client.results import GetResult, Receipt, Version
+from dynafast.demo.corpus import Corpus, collect
+from dynafast.demo.steps import IN_FLIGHT, IN_FLIGHT_AT_KILL, Measurements, Run
 from dynafast.errors import UnavailableError
 
 RECEIPT = Receipt(needed=2, replicas=2, primaries=2, fallbacks=0, synced=2, sloppy=False, forwarded=False)

@@ -12,8 +12,8 @@ from dynafast import AsyncClient, Client
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.link import Ticket
 from dynafast._ext.client.messages import Request
-from dynafast.cli.demo_cluster import members_of
 from dynafast.client import aio
+from dynafast.demo.cluster import members_of
 from dynafast.errors import RefusedError
 from dynafast.protocol import Op
 from dynafast.testing import Cluster, ClusterError

@@ -125,7 +125,7 @@ def test_wheel_in_empty_environment_imports_every_module_and_runs(wheel: Path, t
         _copy_distribution(found, site)
     origin, *names = _call(python, "-c", IMPORT_ALL, cwd=tmp_path).split()
     assert Path(origin).is_relative_to(home)
-    assert {"dynafast.testing", "dynafast.net.server", "dynafast.cli.demo_run", "dynafast._ext.data.ring"} <= set(names)
+    assert {"dynafast.testing", "dynafast.net.server", "dynafast.demo.steps", "dynafast._ext.data.ring"} <= set(names)
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     assert _call(home / "bin" / "dynafast", "--version", cwd=tmp_path) == f"dynafast {version}\n"
     put_and_get = runpy.run_path(str(ROOT / "packaging" / "wheels.py"))["PUT_AND_GET"]  # as `make wheels` tries a wheel

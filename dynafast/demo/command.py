@@ -4,8 +4,8 @@ from pathlib import Path
 
 import click
 
-from dynafast.cli.corpus import collect, standard_library
 from dynafast.cli.main import Exit
+from dynafast.demo.corpus import collect, standard_library
 from dynafast.errors import DynafastError
 
 NODES_MIN = 3  # with fewer nodes, no majority of the three replicas is left while one node is killed
@@ -39,7 +39,7 @@ def demo(ctx: click.Context, *, folder: Path | None, nodes: int, keep: bool) -> 
         raise click.UsageError(f"{str(root)!r} cannot be read: {error.strerror}") from error
     if not corpus.items:
         raise click.UsageError(f"{str(root)!r} has no regular file to store")
-    from dynafast.cli.demo_cluster import run_demo  # here: --help and usage errors need not wait for trio
+    from dynafast.demo.cluster import run_demo  # here: --help and usage errors need not wait for trio
 
     try:
         outcome = run_demo(corpus, nodes=nodes, keep=keep)

@@ -13,9 +13,9 @@ import click
 import trio
 
 from dynafast import AsyncClient
-from dynafast.cli.corpus import Corpus
-from dynafast.cli.demo_run import Client, Outcome, Run, Teller
-from dynafast.cli.demo_show import describe, open_teller, show_report
+from dynafast.demo.corpus import Corpus
+from dynafast.demo.report import describe, open_teller, show_report
+from dynafast.demo.steps import Client, Outcome, Run, Teller
 from dynafast.errors import DynafastError, RequestError
 from dynafast.protocol import GONE
 from dynafast.testing import Cluster, ClusterError, Node

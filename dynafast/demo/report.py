@@ -7,9 +7,9 @@ from typing import Any, Self
 
 import click
 
-from dynafast.cli.corpus import Corpus
-from dynafast.cli.demo_run import Measurements, Outcome
 from dynafast.cli.output import print_table
+from dynafast.demo.corpus import Corpus
+from dynafast.demo.steps import Measurements, Outcome
 
 SHOWN_MAX = 10  # failures, and as many mismatches, that are printed one by one
 QUARTERS = 4

@@ -14,8 +14,8 @@ from typing import Protocol, TypeVar
 
 import trio
 
-from dynafast.cli.corpus import Corpus, Item
 from dynafast.client.results import GetResult
+from dynafast.demo.corpus import Corpus, Item
 from dynafast.errors import DynafastError
 
 IN_FLIGHT = 32  # requests at a time; low: the cluster idles; high: more files in memory, and higher latencies

@@ -1,0 +1,1 @@
+"""``dynafast demo``: stores files on a local cluster and reads them back while nodes join, crash and leave."""
