@@ -8,7 +8,7 @@ TEXT = (ROOT / "docs/operations/deployment.md").read_text(encoding="utf-8")
 
 
 def test_files_that_are_named_exist() -> None:
-    named = set(re.findall(r"packaging/[\w.]+", TEXT)) | {
+    named = set(re.findall(r"packaging/[\w.-]+", TEXT)) | {
         f"docs/operations/{link}" for link in re.findall(r"\]\(([^)#]+)", TEXT)
     }
     assert {"packaging/dynafast.service", "packaging/compose.yaml"} <= named
