@@ -1,4 +1,4 @@
-# The commands of this checkout; CONTRIBUTING.md explains them. Needs Python >= 3.11, a C compiler and make.
+# The commands of this checkout; CONTRIBUTING.md explains them. Needs CPython 3.11 to 3.14, a C compiler and make.
 
 PYTHON ?= python3
 VENV := .venv
@@ -8,7 +8,6 @@ PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install
 # What the compiled modules are made of. Their C files are made on the way.
 SOURCES := $(wildcard _ext/*.p[xy][dix] _ext/*/*.p[xy][dix] bench/_ext/*.p[xy][dix])
 SANITIZED := build/sanitize
-TOO_OLD := dynafast needs Python 3.11 or newer, as in: make PYTHON=python3.12
 
 # Keeps what it compiles under build/, and so compiles only what has changed.
 COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
@@ -24,7 +23,8 @@ build: $(VENV)/built
 
 # Compiling and fetching packages take about as long, so they run side by side.
 $(VENV)/installed: pyproject.toml setup.py
-	@$(PYTHON) -c 'import sys; sys.exit("$(TOO_OLD)" if sys.version_info < (3, 11) else 0)'
+	@$(PYTHON) dynafast/_python.py
+	@echo 'Installing packages into $(VENV) and compiling; the first time, this takes a few minutes.'
 	@$(BIN)/python -m pip --version > /dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV)
 	@$(call REQUIREMENTS,["build-system"]["requires"]) > $(VENV)/build-requires.txt
 	@$(PIP) --requirement $(VENV)/build-requires.txt

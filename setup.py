@@ -14,13 +14,17 @@ Switches, read from the environment at build time:
 Safety directives live here alone: a header in a ``.pyx`` would override the debug build.
 """
 
+import itertools
 import os
+import runpy
 import sys
 from pathlib import Path
 
-from Cython.Build import cythonize
-from setuptools import Extension, setup
-from setuptools.command.build_ext import build_ext
+runpy.run_path("dynafast/_python.py", run_name="__main__")  # an unsupported Python may have no Cython
+
+from Cython.Build import cythonize  # noqa: E402
+from setuptools import Extension, setup  # noqa: E402
+from setuptools.command.build_ext import build_ext  # noqa: E402
 
 SANITIZE = os.environ.get("DYNAFAST_SANITIZE") == "1"
 DEBUG = SANITIZE or os.environ.get("DYNAFAST_DEBUG") == "1"
@@ -43,6 +47,16 @@ class ParallelBuild(build_ext):
         super().finalize_options()
         if self.parallel is None:
             self.parallel = JOBS
+        self._finished = itertools.count(1)
+
+    def build_extension(self, ext: Extension) -> None:
+        """Compile a module unless it is up to date, and report progress even with ``--quiet``."""
+        target = Path(self.get_ext_fullpath(ext.name))
+        before = target.stat().st_mtime_ns if target.exists() else None
+        super().build_extension(ext)
+        number = next(self._finished)
+        if target.stat().st_mtime_ns != before:
+            sys.stdout.write(f"[{number:2}/{len(self.extensions)}] Compiled {ext.name}\n")
 
 
 LINUX_ONLY = {"flusher", "reactor"}  # made of inotify and epoll; elsewhere RocksDB and trio do their work
@@ -63,18 +77,12 @@ extensions = [
     if not PREBUILT and (sys.platform == "linux" or path.stem not in LINUX_ONLY)
 ]
 
-# A module holds the shape of the classes that it cimports: after a change of any header all are made anew.
-headers = [path.as_posix() for path in Path("dynafast/_ext").rglob("*.pxd")]
-newest = max((Path(header).stat().st_mtime for header in headers), default=0)
-made = [path.with_suffix(".c") for path in sources]
-STALE = any(path.exists() and path.stat().st_mtime < newest for path in made)
-for extension in extensions:
-    extension.depends = headers
+sys.stdout.reconfigure(line_buffering=True)  # progress must also reach a pipe or a log file at once
 
+# Cython follows cimports and includes, so a changed header rebuilds exactly the modules that depend on it.
 setup(
     ext_modules=cythonize(
         extensions,
-        force=STALE,
         include_path=["."],
         nthreads=JOBS,
         annotate=os.environ.get("DYNAFAST_ANNOTATE") == "1",

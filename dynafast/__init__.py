@@ -6,6 +6,7 @@ for tests. Importing this module loads neither trio nor anyio nor any part of th
 
 from typing import TYPE_CHECKING, Any
 
+from dynafast import _python  # noqa: F401 - refuses an unsupported Python before anything else fails
 from dynafast.client.blocking import Client
 from dynafast.client.results import AtomicValue, GetResult, PutResult, Receipt, Version, lww
 from dynafast.errors import (

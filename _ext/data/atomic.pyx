@@ -339,7 +339,7 @@ cdef Record with_register(Register register, uint64_t ballot):
     version.counter = ballot
     version.time = max(ballot, register.version)    # a round that takes the record away gets at least this number
     # Without a value, the record is due for collection at once.
-    version.end = max(register.version, 1) if register.value is None else register.end
+    version.end = max(register.version, <uint64_t>1) if register.value is None else register.end
     version.value = <const uint8_t *>PyBytes_AS_STRING(data)
     version.size = PyBytes_GET_SIZE(data)
     version.owner = <PyObject *>data

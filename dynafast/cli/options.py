@@ -25,13 +25,9 @@ Function = TypeVar("Function", bound=Callable[..., object])
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
 
 
-class _Bytes(click.ParamType[bytes]):
-    """An argument as the bytes that the shell has passed, whatever their encoding."""
-
-    name = "bytes"
-
-    def convert(self, value: str, *_: object) -> bytes:
-        return os.fsencode(value)
+def _as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) -> bytes | None:
+    """Return an argument as the bytes that the shell has passed, whatever their encoding."""
+    return None if value is None else os.fsencode(value)
 
 
 def _finite(ctx: click.Context, param: click.Parameter, value: float) -> float:
@@ -40,8 +36,8 @@ def _finite(ctx: click.Context, param: click.Parameter, value: float) -> float:
     return value
 
 
-key_argument = click.argument("key", type=_Bytes())
-optional_key_argument = click.argument("key", type=_Bytes(), required=False)
+key_argument = click.argument("key", callback=_as_bytes)
+optional_key_argument = click.argument("key", callback=_as_bytes, required=False)
 
 
 def _remember_json(ctx: click.Context, _: click.Parameter, value: bool) -> bool:  # noqa: FBT001 - click calls it so

@@ -10,7 +10,7 @@ from dynafast.client.secure import SCHEME
 from dynafast.config import DEFAULT_ADDRESS
 
 LISTEN = "127.0.0.1:7480"
-MISSING = "dynafast web needs packages that are not installed: pip install 'dynafast[web]'"
+MISSING = "dynafast web needs packages that are not installed: pip install prometheus_client starlette uvicorn"
 
 
 @click.command()

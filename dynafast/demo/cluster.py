@@ -125,7 +125,7 @@ def run_demo(
             stack.enter_context(cluster)
             teller.say(f"{nodes} nodes with data in {cluster.folder}; N={REPLICAS} R={QUORUM} W={QUORUM}")
             page = stack.enter_context(open_page(cluster))
-            teller.say(f"watch it at {page}" if page else "pip install 'dynafast[web]' shows it in a browser")
+            teller.say(f"watch it at {page}" if page else "no dashboard: dynafast web says what it needs")
             changes = RealChanges(cluster, teller)
             run = Run(corpus, changes=changes, read_file=read_file, teller=teller)
             _run_connected(run.run, lambda: connect(cluster.addresses))

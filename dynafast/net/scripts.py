@@ -48,7 +48,7 @@ class Scripts:
     def run(self, script: Run, now: int, done: Done) -> None:
         """See `dynafast.core.requests.redis.ScriptRunner`."""
         if not self._installed:
-            raise BadRequestError("scripts need the package lupa at the node: pip install 'dynafast[scripts]'")
+            raise BadRequestError("scripts need the package lupa at the node: pip install lupa")
         if len(self._waiting) >= WAITING_MAX or self._waiting_bytes > WAITING_BYTES_MAX:
             raise OverloadedError("too many scripts wait at this node", {"retry_after_ms": RETRY_AFTER_MS})
         request = dumps([*script, now])

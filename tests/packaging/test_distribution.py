@@ -1,6 +1,7 @@
 """What a user installs: a wheel built from the sdist, in an environment with nothing but what it declares."""
 
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -36,7 +37,10 @@ print(dynafast.__file__, *names)
 
 
 def _call(*command: object, cwd: Path, path: object = os.environ["PATH"]) -> str:
-    """Run *command* away from this checkout's packages, with the programs on *path*, and return its stdout."""
+    """Run *command* away from this checkout's packages, with the programs on *path*, and return its stdout.
+
+    A warning of Cython or the C compiler fails the test.
+    """
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "DYNAFAST"))}
     # The unoptimised build packs the same files and compiles in half the time.
     environment |= {"DYNAFAST_DEBUG": "1", "PATH": str(path)}
@@ -44,6 +48,9 @@ def _call(*command: object, cwd: Path, path: object = os.environ["PATH"]) -> str
         [str(word) for word in command], cwd=cwd, env=environment, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    assert not re.findall(
+        r"^(?:\S+\.[ch]:\d+:\d+: warning|warning: \S+\.p[xy][dix]:).*", done.stdout + done.stderr, re.M
+    )
     return done.stdout
 
 
@@ -65,7 +72,9 @@ def unpacked_sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def wheel(unpacked_sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the wheel from the sdist and return its path."""
     folder = tmp_path_factory.mktemp("wheel")
-    return folder / _call(sys.executable, "-c", HOOK, "build_wheel", folder, cwd=unpacked_sdist).split()[-1]
+    printed = _call(sys.executable, "-c", HOOK, "build_wheel", folder, cwd=unpacked_sdist)
+    assert re.search(r"^\[(\d+)/\1\] Compiled ", printed, re.M)
+    return folder / printed.split()[-1]
 
 
 def _closure(requirement: str, seen: dict[str, metadata.Distribution]) -> None:

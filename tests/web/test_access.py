@@ -83,4 +83,4 @@ def test_without_the_extra_the_command_says_how_to_install_it(
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     assert main(["web"]) == 2
-    assert "pip install 'dynafast[web]'" in capsys.readouterr().err
+    assert "pip install prometheus_client starlette uvicorn" in capsys.readouterr().err

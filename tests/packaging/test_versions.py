@@ -1,0 +1,78 @@
+"""The declared versions are true: the lowest dependencies work, and other Pythons are refused with a reason."""
+
+import os
+import re
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
+
+from dynafast._python import NEWEST, OLDEST
+
+ROOT = Path(__file__).resolve().parents[2]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+PRETEND = """
+import runpy, sys
+{change}
+runpy.run_path("{script}", run_name="__main__")
+"""
+
+
+@pytest.mark.packaging
+def test_the_lowest_declared_versions_work(tmp_path: Path) -> None:
+    """In an empty environment. The compiled modules are those of this checkout."""
+    extras = PROJECT["optional-dependencies"]
+    pins = []
+    for requirement in map(Requirement, [*PROJECT["dependencies"], *extras["web"], *extras["scripts"]]):
+        (lowest,) = [it.version for it in requirement.specifier if it.operator == ">="]
+        pins.append(f"{requirement.name}=={lowest}")
+    home = tmp_path / "environment"
+    python = home / "bin" / "python"
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "DYNAFAST"))}
+    for command in (
+        [sys.executable, "-m", "venv", "--without-pip", home],
+        [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile", *pins],
+        [python, "-m", "tests.packaging.tour", tmp_path],
+    ):
+        done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=300)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("script", ["setup.py", "dynafast/__init__.py"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "sys.version_info = (3, 10, 0)",
+        "sys.version_info = (3, 99, 0)",
+        "sys.abiflags = 't'",
+        "sys.implementation.name = 'pypy'",
+    ],
+)
+def test_another_python_is_refused_with_a_reason(script: str, change: str) -> None:
+    command = [sys.executable, "-S", "-c", PRETEND.format(change=change, script=script)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 1
+    assert "dynafast needs CPython 3.11 to" in done.stderr.splitlines()[-1]
+
+
+def test_metadata_and_readme_name_the_same_pythons() -> None:
+    supported = [f"3.{minor}" for minor in range(OLDEST[1], NEWEST[1] + 1)]
+    assert list(SpecifierSet(PROJECT["requires-python"]).filter(f"3.{minor}" for minor in range(30))) == supported
+    assert re.findall(r"3\.\d+", " ".join(PROJECT["classifiers"])) == supported
+    assert f"{supported[0]} to {supported[-1]}" in (ROOT / "README.md").read_text(encoding="utf-8")
+
+
+def test_nothing_tells_people_to_install_dynafast_from_pypi() -> None:
+    files = [
+        *ROOT.glob("*.md"),
+        *ROOT.glob("docs/**/*.md"),
+        *ROOT.glob("dynafast/**/*.py"),
+        *ROOT.glob("packaging/*.*"),
+    ]
+    advice = re.compile(r"""install +(-\S+ +)*['"]?dynafast(?![-\w/.])|dynafast\[""")
+    assert [path for path in files if advice.search(path.read_text(encoding="utf-8"))] == []
