@@ -1,13 +1,13 @@
 """Addresses of nodes, as settings, member entries and clients write them."""
 
 import re
-from ipaddress import ip_address
+from ipaddress import IPv6Address, ip_address
 from typing import NamedTuple
 
 from dynafast.errors import ConfigError
 
 _HOST = re.compile(r"[^\s\[\]:/@]{1,255}")
-_HOST_V6 = re.compile(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*(%[A-Za-z0-9._-]+)?")
+_HOST_V6 = re.compile(r"\[([0-9A-Fa-f:.]+)(%[A-Za-z0-9._-]+)?\]")
 
 
 class Address(NamedTuple):
@@ -23,9 +23,10 @@ class Address(NamedTuple):
 def is_loopback(host: str) -> bool:
     """Whether only this machine reaches a host. A name other than ``localhost`` may be that of any machine."""
     try:
-        return ip_address(host.partition("%")[0]).is_loopback
+        address = ip_address(host.partition("%")[0])
     except ValueError:
         return host == "localhost"
+    return (getattr(address, "ipv4_mapped", None) or address).is_loopback
 
 
 def parse_address(text: str, *, setting: str = "address", port_min: int = 1) -> Address:
@@ -40,11 +41,21 @@ def parse_address(text: str, *, setting: str = "address", port_min: int = 1) -> 
         ConfigError: *text* has another form, or its port is not in ``port_min..65535``.
     """
     host, colon, port = text.strip().rpartition(":")
-    bracketed = host.startswith("[") and host.endswith("]")
-    pattern = _HOST_V6 if bracketed else _HOST
-    name = host[1:-1] if bracketed else host
-    if not colon or pattern.fullmatch(name) is None or re.fullmatch(r"[0-9]{1,5}", port) is None:
+    name = host if _HOST.fullmatch(host) else _ipv6(host)
+    if not colon or name is None or re.fullmatch(r"[0-9]{1,5}", port) is None:
         raise ConfigError(f"{setting} must be HOST:PORT, or [ADDRESS]:PORT for IPv6, got {text!r}")
     if not port_min <= int(port) <= 65_535:
         raise ConfigError(f"{setting} must have a port in {port_min}..65535, got {text!r}")
     return Address(name, int(port))
+
+
+def _ipv6(bracketed: str) -> str | None:
+    """Return an IPv6 address in its canonical spelling, so that equal addresses compare equal; None: it is none."""
+    found = _HOST_V6.fullmatch(bracketed)
+    if found is None:
+        return None
+    try:
+        address = IPv6Address(found[1])
+    except ValueError:
+        return None
+    return (str(address) if address.ipv4_mapped is None else f"::ffff:{address.ipv4_mapped}") + (found[2] or "")

@@ -7,21 +7,28 @@ May not: be imported without Celery.
 """
 
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from functools import lru_cache
+from pathlib import Path
 from typing import Any
 
 from celery.backends.base import KeyValueStoreBackend
 
 from dynafast.client.blocking import Client
-from dynafast.client.secure import SCHEME
+from dynafast.client.secure import SCHEME, Token
 
 
 def _bytes(text: str | bytes) -> bytes:
     return text.encode() if isinstance(text, str) else text
 
 
+@lru_cache(maxsize=32)
+def _shared_client(nodes: tuple[str, ...], ca: Path | str | None = None, token: Token = None) -> Client:
+    """Return the client of this process: Celery makes a backend for each thread, greenlet and unpickled result."""
+    return Client([node if ca is None else SCHEME + node for node in nodes], ca=ca, token=token)
+
+
 class DynafastBackend(KeyValueStoreBackend):  # type: ignore[misc] # Celery has no types
-    """Keeps the results of tasks. *url* has the addresses of some nodes, with commas between them."""
+    """Keeps the results of tasks. *url* has the addresses of some nodes, separated by commas."""
 
     supports_autoexpire = True
     implements_incr = True
@@ -29,14 +36,22 @@ class DynafastBackend(KeyValueStoreBackend):  # type: ignore[misc] # Celery has 
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app=app, url=url, **options)
-        self._nodes = (url or "dynafast://").partition("://")[2].strip("/").split(",")
+        self._nodes = tuple((url or "dynafast://").partition("://")[2].strip("/").split(","))
         given = app.conf.get("result_backend_transport_options") or {}
         self._access = {name: given[name] for name in ("ca", "token") if name in given}
 
-    @cached_property
+    def __reduce__(self, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None) -> Any:
+        """Pickle without the credentials, which come from the app that unpickles."""
+        own = {"url": self.url, "expires": self.expires or 0, "serializer": self.serializer, "accept": self.accept}
+        return super().__reduce__(args, own | (kwargs or {}))
+
+    def as_uri(self, include_password: bool = False) -> str:  # noqa: ARG002, FBT001, FBT002 - Celery's signature
+        """Return the URL, which has no password. Celery's own method cannot parse several addresses."""
+        return "dynafast://" + ",".join(self._nodes)
+
+    @property
     def _client(self) -> Client:
-        scheme = SCHEME if "ca" in self._access else ""
-        return Client([scheme + node for node in self._nodes], **self._access)
+        return _shared_client(self._nodes, **self._access)
 
     def get(self, key: str | bytes) -> bytes | None:
         """Return what a key has."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.address import Address, parse_address
+from dynafast.address import Address, is_loopback, parse_address
 from dynafast.errors import ConfigError
 
 
@@ -33,6 +33,8 @@ def test_parse_address_good_text_gives_address_that_prints_alike(text: str, addr
         "[::1]",
         "[localhost]:7411",
         "[::1:7411",
+        "[:::]:7411",
+        "[1.2.3.4]:7411",
         "a b:7411",
         "http://a:7411",
         "a:7411/",
@@ -48,3 +50,17 @@ def test_parse_address_bad_form_is_refused_with_the_form(text: str) -> None:
 def test_parse_address_port_out_of_range_is_refused_with_the_range(text: str, port_min: int) -> None:
     with pytest.raises(ConfigError, match=rf"port in {port_min}\.\.65535"):
         parse_address(text, port_min=port_min)
+
+
+@pytest.mark.parametrize(
+    ("written", "host", "loopback"),
+    [
+        ("0:0:0:0:0:0:0:1", "::1", True),
+        ("::0", "::", False),
+        ("FD00:0::0A%eth0", "fd00::a%eth0", False),
+        ("::ffff:7f00:1", "::ffff:127.0.0.1", True),
+    ],
+)
+def test_all_spellings_of_an_ipv6_address_are_equal(written: str, host: str, loopback: bool) -> None:
+    assert parse_address(f"[{written}]:1") == Address(host, 1)
+    assert is_loopback(host) == loopback
