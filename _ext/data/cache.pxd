@@ -1,42 +1,66 @@
-"""The records that are read most, decoded. See ``_ext/data/cache.pyx``."""
+"""The records that are used most, as their stored bytes. See ``_ext/data/cache.pyx``."""
 
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.codec cimport Cursor
 
 
-cdef class Hot:
-    """One record in the cache, linked into one of its queues; or a guest, which is in none."""
-    cdef bytes key
-    cdef Record record
-    cdef Local local
-    cdef uint32_t epoch             # of the record's partition when the record was kept
-    cdef Py_ssize_t size
-    cdef int uses                   # at most 3; each is worth one round in the main queue
-    cdef bint settled               # whether it is in the main queue
-    cdef void *older                # borrowed: the cache's index owns the entries
-    cdef void *newer
+cdef struct Item:                   # in a segment; the key and the stored bytes follow
+    uint32_t span                   # bytes up to the next item, a multiple of 8
+    uint32_t size                   # of the stored bytes
+    uint32_t epoch                  # of the record's partition when the record was kept
+    uint16_t key_size               # 0: the item is dead, and in no index
+    uint8_t uses                    # each is worth one pass through the main queue
+    uint8_t queue                   # SMALL or MAIN
+
+
+cdef struct Segment:                # one allocation; items follow
+    Segment *newer
+    Py_ssize_t size                 # with this head
+    Py_ssize_t used
 
 
 cdef struct Queue:
-    void *oldest
-    void *newest
-    Py_ssize_t size                 # bytes
+    Segment *oldest
+    Segment *newest
+    Segment *open                   # takes the next small item; NULL: none does
+    Py_ssize_t size                 # of all segments
+    Py_ssize_t dead                 # bytes of dead items in them
+
+
+cdef struct Cell:
+    uint64_t hash
+    Item *item                      # NULL: the cell is free
+
+
+cdef struct Shard:                  # a hash table with linear probing
+    Cell *cells
+    uint64_t mask
+    uint64_t count
 
 
 cdef class HotRecords:
     cdef readonly Py_ssize_t capacity
-    cdef dict index                 # key -> Hot
-    cdef Queue small
-    cdef Queue main
-    cdef uint64_t *ghosts           # hashes of keys that the small queue dropped lately; owned, freed in __dealloc__
-    cdef dict guests                # key -> Hot, of keys that are being read; without a record until the read ends
-    cdef Hot find(self, bytes key)
-    cdef int expect(self, bytes key, uint32_t epoch) except -1
-    cdef Hot expected(self, bytes key)
-    cdef Hot guest(self, bytes key)
-    cdef int arrive(self, bytes key, Record record, const Local *local, uint32_t epoch, bint keep) except -1
-    cdef int depart(self, bytes key) except -1
-    cdef int keep(self, bytes key, Record record, const Local *local, uint32_t epoch) except -1
+    cdef readonly uint64_t hits
+    cdef readonly uint64_t misses
+    cdef Py_ssize_t segment_size
+    cdef Queue[2] queues            # own their segments
+    cdef Shard *shards              # owned, with their cells
+    cdef uint64_t shard_mask
+    cdef Py_ssize_t index_size      # bytes of all cells
+    cdef uint32_t *ghosts           # fingerprints of keys that the small queue dropped lately; owned
+    cdef uint64_t ghost_mask
+    cdef dict guests                # key -> Guest
+    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored) except -1
+    cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch) except -1
     cdef int forget(self, bytes key) except -1
-    cdef int shrink(self) except -1
+    cdef int expect(self, bytes key, uint32_t epoch) except -1
+    cdef bint expects(self, bytes key, uint32_t epoch) except -1
+    cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1
+    cdef int depart(self, bytes key) except -1
+    cdef Cell *_cell(self, uint64_t hash, const uint8_t *key, Py_ssize_t size) noexcept
+    cdef bint _grow(self, Shard *shard) noexcept
+    cdef void _kill(self, Cell *cell) noexcept
+    cdef Item *_append(self, int queue, Py_ssize_t span) noexcept
+    cdef void _recycle(self, int queue, int mode) noexcept
+    cdef void _shrink(self) noexcept

@@ -1,131 +1,217 @@
-"""A bounded cache of the records that are read most. They are decoded: a hot key costs no disk, checksum or parsing.
+"""A bounded cache of the records that are used most. It keeps their stored bytes, and no Python object for any of them.
 
 Source: S3-FIFO (Yang et al., SOSP 2023). A new record enters a small queue. If it is not used again before it reaches
 the end of that queue, the cache drops it; so a scan pushes nothing else out. A record that is used again, or that was
-dropped only lately, goes to the main queue, where it stays one round for each use. The small queue may borrow room
-that the main queue does not need, up to half of the cache: a stream of new keys does not take all the memory.
+dropped only lately, goes to the main queue, where it stays one pass for each use. The small queue may borrow memory
+that the main queue does not need, up to half of the cache: a stream of new keys does not take all of it.
+
+A queue is a log of segments. The cache frees the oldest segment as a whole, and appends again what deserves to stay. So
+it counts its memory exactly, and does not fragment the heap when the sizes of records change.
 
 *Guests* are records that are being read in the background. If the cache is told to keep or forget a key meanwhile, the
 key has been written, and the cache drops the guest: what comes from the disk may be older than the write. A guest whose
 record has arrived is found like any other record until `depart`: then all requests that waited for it have seen it.
 
-May not: read or write a store, or judge whether a record is still up to date. `Replica`, which owns the cache, does.
+May not: read or write a store, or judge whether a record is still up to date. `Records`, which owns the cache, does.
 """
 
-from cpython.mem cimport PyMem_Calloc, PyMem_Free
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.string cimport memset
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
+from libc.string cimport memcmp, memcpy
 
 from dynafast._ext.codec cimport load_be
 
 cimport cython
 
 cdef enum:
-    OVERHEAD = 600                  # bytes of an entry besides its key and values, as measured
-    GHOSTS = 1 << 16
+    SMALL = 0                       # the queues
+    MAIN = 1
     SMALL_SHARE = 10                # the small queue has capacity / SMALL_SHARE bytes,
-    BORROWED_SHARE = 2              # and up to capacity / BORROWED_SHARE while the main queue leaves room
+    BORROWED_SHARE = 2              # and up to capacity / BORROWED_SHARE while the main queue leaves them
     LARGE_SHARE = 16                # a record of more than capacity / LARGE_SHARE bytes is not kept
+    SEGMENT_SHARE = 32              # a segment has capacity / SEGMENT_SHARE bytes,
+    SEGMENT_MAX = 64 * 1024         # and at most these: recycling it takes some tens of microseconds
+    ALONE_SHARE = 8                 # an item of more than a segment's size / ALONE_SHARE gets a segment of its own
     USES_MAX = 3
+    SLACK = 8                       # behind each item: a record grows by a few bytes when it is overwritten
+    PATIENCE = 16                   # segments that one insertion recycles before it drops used records too
+    SHARD_BYTES = 1024 * 1024       # one shard of the index for so much capacity: doubling a shard is quick
+    SHARD_BITS = 16                 # of a hash, the low ones choose the shard, the others the cell
+    CELLS_FIRST = 16
+    PROBES_MAX = 256                # a key that would lie further from its cell is not kept: clients choose the keys
+    GHOST_BYTES = 256               # one ghost for so much capacity
+
+cdef enum:                          # what `_recycle` does with the live items of a segment
+    KEEP_ALL
+    KEEP_USED
+    KEEP_NONE
 
 
-cdef inline uint64_t _print(bytes key) noexcept:
-    """Return the hash that stands for a key among the ghosts, never 0: object keys begin with a hash."""
-    return load_be(<const uint8_t *>PyBytes_AS_STRING(key), 8) | 1
+cdef inline const uint8_t *_chars(bytes data) noexcept:
+    return <const uint8_t *>PyBytes_AS_STRING(data)
 
 
-cdef inline void _append(Queue *queue, Hot hot) noexcept:
-    hot.older = queue.newest
-    hot.newer = NULL
-    if queue.newest == NULL:
-        queue.oldest = <void *>hot
-    else:
-        (<Hot>queue.newest).newer = <void *>hot
-    queue.newest = <void *>hot
-    queue.size += hot.size
+cdef inline uint8_t *_key_of(Item *item) noexcept:
+    return <uint8_t *>(item + 1)
 
 
-cdef inline void _unlink(Queue *queue, Hot hot) noexcept:
-    if hot.older == NULL:
-        queue.oldest = hot.newer
-    else:
-        (<Hot>hot.older).newer = hot.newer
-    if hot.newer == NULL:
-        queue.newest = hot.older
-    else:
-        (<Hot>hot.newer).older = hot.older
-    queue.size -= hot.size
+cdef inline uint32_t _fingerprint(uint64_t hash) noexcept:
+    return <uint32_t>(hash >> 32) | 1
+
+
+cdef uint64_t _mask_for(Py_ssize_t count, int bits_max) noexcept:
+    """Return one less than the largest power of two that is at most *count*, and has at most *bits_max* bits."""
+    cdef int bits = 0
+    while bits < bits_max and <Py_ssize_t>2 << bits <= count:
+        bits += 1
+    return (<uint64_t>1 << bits) - 1
 
 
 @cython.final
-@cython.no_gc                       # it refers to bytes and a record only: the garbage collector need not visit it
-cdef class Hot:
-    pass
+@cython.no_gc
+cdef class Guest:
+    cdef uint32_t epoch
+    cdef bytes stored               # None until the read ends; empty if the store has no record
 
 
 cdef class HotRecords:
-    """At most about *capacity* bytes of records, by object key; keys have at least 8 bytes."""
+    """At most *capacity* bytes of records and their index, by object key. Keys begin with a hash of 8 bytes.
 
-    def __init__(self, Py_ssize_t capacity):
+    Memory is allocated as records come. If the system has none, records are not kept.
+
+    Attributes:
+        hits, misses: lookups since the start.
+    """
+
+    def __cinit__(self, Py_ssize_t capacity):
         if capacity < 0:
             raise ValueError(f"capacity must be at least 0 bytes, got {capacity}")
         self.capacity = capacity
-        self.index = {}
+        self.segment_size = min(capacity // SEGMENT_SHARE, <Py_ssize_t>SEGMENT_MAX)
         self.guests = {}
-
-    def __cinit__(self):
-        self.ghosts = <uint64_t *>PyMem_Calloc(GHOSTS, sizeof(uint64_t))
-        if self.ghosts == NULL:
+        self.shard_mask = _mask_for(capacity // SHARD_BYTES, SHARD_BITS)
+        self.ghost_mask = _mask_for(capacity // GHOST_BYTES, 30)
+        self.shards = <Shard *>PyMem_Calloc(self.shard_mask + 1, sizeof(Shard))
+        self.ghosts = <uint32_t *>PyMem_Calloc(self.ghost_mask + 1, sizeof(uint32_t))
+        if self.shards == NULL or self.ghosts == NULL:
             raise MemoryError
 
     def __dealloc__(self):
+        cdef Segment *segment
+        cdef uint64_t i
+        for i in range(2):
+            while self.queues[i].oldest != NULL:
+                segment = self.queues[i].oldest
+                self.queues[i].oldest = segment.newer
+                PyMem_Free(segment)
+        if self.shards != NULL:
+            for i in range(self.shard_mask + 1):
+                PyMem_Free(self.shards[i].cells)
+        PyMem_Free(self.shards)
         PyMem_Free(self.ghosts)
 
     @property
     def size(self):
-        """Bytes in use."""
-        return self.small.size + self.main.size
+        """Bytes in use, with the index."""
+        return self.queues[<int>SMALL].size + self.queues[<int>MAIN].size + self.index_size
 
     def __len__(self):
         """Return the number of records."""
-        return len(self.index)
+        cdef uint64_t i, count = 0
+        for i in range(self.shard_mask + 1):
+            count += self.shards[i].count
+        return count
 
-    cdef Hot find(self, bytes key):
-        """Return the entry of a key and count the use, or None."""
-        cdef Hot hot = self.index.get(key)
-        if hot is None:
-            return self.guest(key) if self.guests else None
-        if hot.uses < USES_MAX:
-            hot.uses += 1
-        return hot
+    cdef bint find(self, bytes key, uint32_t epoch, Cursor *stored) except -1:
+        """Point *stored* at the bytes of a key and count the use; return False if there are none of this *epoch*.
 
-    cdef Hot guest(self, bytes key):
-        """Return the guest that has arrived under a key, or None."""
-        cdef Hot hot = self.guests.get(key)
-        return None if hot is None or hot.record is None else hot
+        The bytes are valid until the cache is changed. They are empty for a guest that the store does not have.
+        """
+        cdef Cell *cell = self._cell(load_be(_chars(key), 8), _chars(key), PyBytes_GET_SIZE(key))
+        cdef Item *item = NULL if cell == NULL else cell.item
+        cdef Guest guest
+        if item != NULL and item.epoch == epoch:
+            self.hits += 1
+            item.uses += item.uses < USES_MAX
+            stored.at = _key_of(item) + item.key_size
+            stored.end = stored.at + item.size
+            return True
+        guest = self.guests.get(key) if self.guests else None
+        if guest is None or guest.stored is None or guest.epoch != epoch:
+            self.misses += 1
+            return False
+        stored.at = _chars(guest.stored)
+        stored.end = stored.at + PyBytes_GET_SIZE(guest.stored)
+        return True
+
+    cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch) except -1:
+        """Keep a copy of *stored*, which must not lie in the cache. It replaces what the key has, and ends a guest."""
+        cdef Py_ssize_t key_size = PyBytes_GET_SIZE(key)
+        cdef Py_ssize_t needed = <Py_ssize_t>sizeof(Item) + key_size + size
+        cdef uint64_t hash = load_be(_chars(key), 8)
+        cdef Shard *shard = &self.shards[hash & self.shard_mask]
+        cdef Cell *cell
+        cdef Item *item
+        cdef int uses = 0, queue = SMALL
+        if needed > self.capacity // LARGE_SHARE or (4 * shard.count >= 3 * shard.mask and not self._grow(shard)):
+            return self.forget(key)
+        if self.guests:
+            self.guests.pop(key, None)
+        cell = self._cell(hash, _chars(key), key_size)
+        if cell == NULL:
+            return 0
+        item = cell.item
+        if item != NULL:
+            uses, queue = min(item.uses + 1, <int>USES_MAX), item.queue
+        elif self.ghosts[hash & self.ghost_mask] == _fingerprint(hash):
+            queue = MAIN
+        if item == NULL or not needed <= item.span <= 2 * needed:
+            item = self._append(queue, (needed + SLACK + 7) & ~7)
+            if item == NULL:
+                return self.forget(key)
+            if cell.item == NULL:
+                shard.count += 1
+            else:
+                self.queues[queue].dead += cell.item.span
+                cell.item.key_size = 0
+            cell.hash, cell.item = hash, item
+            item.key_size = <uint16_t>key_size
+            memcpy(_key_of(item), _chars(key), key_size)
+        item.size = <uint32_t>size
+        item.epoch = epoch
+        item.uses = <uint8_t>uses
+        memcpy(_key_of(item) + key_size, stored, size)
+        self._shrink()
+        return 0
+
+    cdef int forget(self, bytes key) except -1:
+        """Drop a key and its guest, if they are there."""
+        cdef Cell *cell = self._cell(load_be(_chars(key), 8), _chars(key), PyBytes_GET_SIZE(key))
+        if self.guests:
+            self.guests.pop(key, None)
+        if cell != NULL and cell.item != NULL:
+            self._kill(cell)
+        self._shrink()
+        return 0
+
+    # ---- guests
 
     cdef int expect(self, bytes key, uint32_t epoch) except -1:
         """Add a guest: a read of *key* begins, whose partition has that epoch."""
-        cdef Hot hot = Hot.__new__(Hot)
-        hot.epoch = epoch
-        self.guests[key] = hot
+        cdef Guest guest = Guest.__new__(Guest)
+        guest.epoch = epoch
+        self.guests[key] = guest
         return 0
 
-    cdef Hot expected(self, bytes key):
-        """Return the guest of a key whose read has ended, or None if the key was written meanwhile."""
-        return self.guests.get(key)
+    cdef bint expects(self, bytes key, uint32_t epoch) except -1:
+        """Whether the result of a read is still valid: since `expect` neither the key nor the epoch has changed."""
+        cdef Guest guest = self.guests.get(key)
+        return guest is not None and guest.epoch == epoch
 
-    cdef int arrive(self, bytes key, Record record, const Local *local, uint32_t epoch, bint keep) except -1:
-        """Give the guest of a key its record. *keep*: cache the record too; else drop what the cache has of the key."""
-        cdef Hot hot = Hot.__new__(Hot)
-        if keep:
-            self.keep(key, record, local, epoch)
-        else:
-            self.forget(key)
-        hot.record = record
-        hot.local = local[0]
-        hot.epoch = epoch
-        self.guests[key] = hot
+    cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1:
+        """Let `find` return *stored* until `depart`, or until the key is written."""
+        self.expect(key, epoch)
+        (<Guest>self.guests[key]).stored = stored
         return 0
 
     cdef int depart(self, bytes key) except -1:
@@ -133,83 +219,156 @@ cdef class HotRecords:
         self.guests.pop(key, None)
         return 0
 
-    cdef int keep(self, bytes key, Record record, const Local *local, uint32_t epoch) except -1:
-        """Keep a record. It replaces the one that the cache has under the key, and ends a guest."""
-        cdef Hot hot = self.index.get(key)
-        cdef uint64_t known
-        cdef Py_ssize_t size = OVERHEAD + PyBytes_GET_SIZE(key) + record.value_bytes()
-        size += record.entry_count * sizeof(record.entries[0]) + record.dot_count * sizeof(record.dots[0])
-        if self.guests:
-            self.guests.pop(key, None)
-        if size > self.capacity // LARGE_SHARE:
-            return self.forget(key)
-        if hot is None:
-            hot = Hot.__new__(Hot)
-            hot.key = key
-            known = _print(key)
-            if self.ghosts[(known >> 1) & (GHOSTS - 1)] == known:
-                hot.settled = True
-            self.index[key] = hot
-        else:
-            _unlink(&self.main if hot.settled else &self.small, hot)
-            if hot.uses < USES_MAX:
-                hot.uses += 1
-        hot.record = record
-        hot.local = local[0]
-        hot.epoch = epoch
-        hot.size = size
-        _append(&self.main if hot.settled else &self.small, hot)
-        return self.shrink()
+    # ---- the index
 
-    cdef int forget(self, bytes key) except -1:
-        """Drop a key and its guest, if they are there."""
-        cdef Hot hot = self.index.pop(key, None)
-        if self.guests:
-            self.guests.pop(key, None)
-        if hot is not None:
-            _unlink(&self.main if hot.settled else &self.small, hot)
-        return 0
-
-    cdef int shrink(self) except -1:
-        """Drop entries until the others fit into the capacity."""
-        cdef Hot hot
-        cdef uint64_t known
-        while self.small.size + self.main.size > self.capacity or self.small.size > self.capacity // BORROWED_SHARE:
-            if self.small.oldest != NULL and (
-                self.small.size > self.capacity // SMALL_SHARE or self.main.oldest == NULL
+    cdef Cell *_cell(self, uint64_t hash, const uint8_t *key, Py_ssize_t size) noexcept:
+        """Return the cell of a key, else the free one that it would get, else NULL."""
+        cdef Shard *shard = &self.shards[hash & self.shard_mask]
+        cdef Cell *cell
+        cdef uint64_t i
+        for i in range(0 if shard.cells == NULL else <uint64_t>PROBES_MAX):
+            cell = &shard.cells[((hash >> SHARD_BITS) + i) & shard.mask]
+            if cell.item == NULL or (
+                cell.hash == hash and cell.item.key_size == size and memcmp(_key_of(cell.item), key, size) == 0
             ):
-                hot = <Hot>self.small.oldest
-                _unlink(&self.small, hot)
-                if hot.uses > 0:
-                    hot.uses = 0
-                    hot.settled = True
-                    _append(&self.main, hot)
-                    continue
-                known = _print(hot.key)
-                self.ghosts[(known >> 1) & (GHOSTS - 1)] = known
+                return cell
+        return NULL
+
+    cdef bint _grow(self, Shard *shard) noexcept:
+        """Double a shard; return False if there is no memory."""
+        cdef uint64_t before = 0 if shard.cells == NULL else shard.mask + 1
+        cdef uint64_t i, at, first = 0, count = max(2 * before, <uint64_t>CELLS_FIRST)
+        cdef Cell *cells = <Cell *>PyMem_Calloc(count, sizeof(Cell))
+        cdef Cell *cell
+        if cells == NULL:
+            return False
+        while first < before and shard.cells[first].item != NULL:
+            first += 1
+        for i in range(before):             # from a free cell on, so that no key ends up further from its cell
+            cell = &shard.cells[(first + i) & shard.mask]
+            if cell.item != NULL:
+                at = cell.hash >> SHARD_BITS
+                while cells[at & (count - 1)].item != NULL:
+                    at += 1
+                cells[at & (count - 1)] = cell[0]
+        PyMem_Free(shard.cells)
+        shard.cells, shard.mask = cells, count - 1
+        self.index_size += (count - before) * sizeof(Cell)
+        return True
+
+    cdef void _kill(self, Cell *cell) noexcept:
+        """Mark a cell's item as dead, and close the gap in the index with the cells that had to probe past it."""
+        cdef Shard *shard = &self.shards[cell.hash & self.shard_mask]
+        cdef uint64_t gap = cell - shard.cells, distance = 1
+        cdef Cell *other = &shard.cells[(gap + 1) & shard.mask]
+        self.queues[cell.item.queue].dead += cell.item.span
+        cell.item.key_size = 0
+        while other.item != NULL and distance < PROBES_MAX:
+            if (gap + distance - (other.hash >> SHARD_BITS)) & shard.mask >= distance:
+                shard.cells[gap] = other[0]
+                gap, distance = (gap + distance) & shard.mask, 0
+            distance += 1
+            other = &shard.cells[(gap + distance) & shard.mask]
+        shard.cells[gap].item = NULL
+        shard.count -= 1
+
+    # ---- the queues
+
+    cdef Item *_append(self, int queue, Py_ssize_t span) noexcept:
+        """Return a new item of *span* bytes at the end of a queue, or NULL if there is no memory."""
+        cdef Queue *log = &self.queues[queue]
+        cdef Segment *segment = log.open
+        cdef bint alone = span > self.segment_size // ALONE_SHARE
+        cdef Py_ssize_t size = span + <Py_ssize_t>sizeof(Segment) if alone else self.segment_size
+        cdef Item *item
+        if segment == NULL or segment.used + span > segment.size:
+            segment = <Segment *>PyMem_Malloc(size)
+            if segment == NULL:
+                return NULL
+            segment.newer, segment.size, segment.used = NULL, size, sizeof(Segment)
+            if log.oldest == NULL:
+                log.oldest = segment
             else:
-                hot = <Hot>self.main.oldest
-                _unlink(&self.main, hot)
-                if hot.uses > 0:
-                    hot.uses -= 1
-                    _append(&self.main, hot)
+                log.newest.newer = segment
+            log.newest = segment
+            log.size += size
+            if not alone:
+                log.open = segment
+        item = <Item *>(<uint8_t *>segment + segment.used)
+        segment.used += span
+        item.span = <uint32_t>span
+        item.queue = <uint8_t>queue
+        return item
+
+    cdef void _recycle(self, int queue, int mode) noexcept:
+        """Free the oldest segment of a queue. Its items move to the end of a queue, or are dropped, as *mode* says."""
+        cdef Queue *log = &self.queues[queue]
+        cdef Segment *segment = log.oldest
+        cdef Py_ssize_t at = sizeof(Segment)
+        cdef Item *item
+        cdef Item *moved
+        cdef Cell *cell
+        log.oldest = segment.newer
+        log.size -= segment.size
+        if log.open == segment:
+            log.open = NULL
+        while at < segment.used:
+            item = <Item *>(<uint8_t *>segment + at)
+            at += item.span
+            if item.key_size:
+                cell = self._cell(load_be(_key_of(item), 8), _key_of(item), item.key_size)
+                moved = NULL
+                if mode == KEEP_USED and item.uses:
+                    item.uses = item.uses - 1 if queue == MAIN else 0
+                    item.queue = MAIN
+                    moved = self._append(MAIN, item.span)
+                elif mode == KEEP_ALL:
+                    moved = self._append(queue, item.span)
+                if moved != NULL:
+                    cell.item = <Item *>memcpy(moved, item, item.span)
                     continue
-            del self.index[hot.key]
-        return 0
+                if queue == SMALL:
+                    self.ghosts[cell.hash & self.ghost_mask] = _fingerprint(cell.hash)
+                item.queue = <uint8_t>queue
+                self._kill(cell)
+            log.dead -= item.span
+        PyMem_Free(segment)
+
+    cdef void _shrink(self) noexcept:
+        """Compact a queue that is mostly dead, and drop records until the others fit into the capacity."""
+        cdef Queue *small = &self.queues[<int>SMALL]
+        cdef Queue *main = &self.queues[<int>MAIN]
+        cdef int queue, recycled = 0
+        for queue in range(2):
+            if 2 * self.queues[queue].dead > self.queues[queue].size + self.segment_size:
+                self._recycle(queue, KEEP_ALL)
+        while (
+            small.size + main.size > max(0, self.capacity - self.index_size)
+            or small.size > max(0, self.capacity // BORROWED_SHARE - self.index_size)
+        ):
+            queue = SMALL if small.size > self.capacity // SMALL_SHARE or main.oldest == NULL else MAIN
+            self._recycle(queue, KEEP_USED if recycled < PATIENCE else KEEP_NONE)
+            recycled += 1
 
     # ---- for Python
 
     def get(self, bytes key not None):
-        """Return the record of a key and count the use, or None if the cache does not have it."""
-        cdef Hot hot = self.find(key)
-        return None if hot is None else hot.record
+        """Return the bytes of a key and count the use, or None if the cache does not have it."""
+        cdef Cursor stored
+        if not self.find(_checked(key), 0, &stored):
+            return None
+        return PyBytes_FromStringAndSize(<const char *>stored.at, stored.end - stored.at)
 
-    def put(self, bytes key not None, Record record not None):
-        """Keep a record."""
-        cdef Local local
-        memset(&local, 0, sizeof(Local))
-        self.keep(key, record, &local, 0)
+    def put(self, bytes key not None, bytes stored not None):
+        """Keep the bytes of a key."""
+        self.keep(_checked(key), _chars(stored), PyBytes_GET_SIZE(stored), 0)
 
     def drop(self, bytes key not None):
         """Drop a key, if it is there."""
-        self.forget(key)
+        self.forget(_checked(key))
+
+
+cdef bytes _checked(bytes key):
+    if not 8 <= PyBytes_GET_SIZE(key) <= 0xFFFF:
+        raise ValueError(f"an object key has 8 to 65535 bytes, got {PyBytes_GET_SIZE(key)}")
+    return key

@@ -24,7 +24,7 @@ cdef struct Version:
     uint8_t id[16]                  # write id, chosen by the client
     const uint8_t *value            # inside `owner`
     Py_ssize_t size                 # -1: tombstone
-    PyObject *owner                 # the bytes object, by a reference that the record owns; NULL for a tombstone
+    PyObject *owner                 # the bytes object, by a reference that the record owns; NULL: tombstone, or borrowed
     int replaced_count
     uint64_t[REPLACED_MAX] replaced     # names of the writes that this one replaced, the newest first; not hashed
 
@@ -52,7 +52,7 @@ cdef struct Local:                  # the private part of a stored record: never
 
 
 cdef enum:
-    ENTRIES_USUAL = 2               # entries that have room inside the Record object
+    ENTRIES_USUAL = 3               # entries that have room inside the Record object: one for each replica
     DOTS_USUAL = 1                  # versions that have room there
 
 
@@ -106,6 +106,7 @@ cdef uint64_t stored_last(bytes data) except? 0
 cdef Record read_record(Cursor *c, bytes owner)
 cdef Record decode_record(bytes data)
 cdef Record load_stored(bytes data, Local *local)
+cdef int borrow_stored(Record record, Cursor stored, Local *local) except -1
 cdef uint64_t context_seal(bytes cluster) except? 0
 cdef bytes close_context(Record record, bytes key, uint64_t seal)
 cdef Record read_context(bytes sealed, bytes key, uint64_t seal)

@@ -82,7 +82,7 @@ cdef uint64_t write_name(const uint8_t *id) noexcept:
 cdef uint64_t last_of(const Version *version) noexcept:
     """Return the hybrid time from which on a write has no effect any more: none of its copies may take effect later.
 
-    The coordinator refuses copies that come later (`Coordinator.is_late`). For a value that never ends this is NEVER.
+    The coordinator refuses copies that come later (`DotIssuer.is_late`). For a value that never ends this is NEVER.
     """
     if version.size < 0:
         return version.time + (<uint64_t>REPEAT_MS << 16)
@@ -671,19 +671,26 @@ cdef int _fill_version(Version *to, uint64_t actor, uint64_t counter, uint64_t t
     return 0
 
 
-cdef int _check(Record record) except -1:
-    """Raise ValueError unless entries and dots are sorted, distinct, positive, and every dot is covered."""
+cdef const char *_flaw(Record record) noexcept:
+    """Return NULL if entries and dots are sorted, distinct, positive, and every dot is covered; else what is wrong."""
     cdef Py_ssize_t i
     cdef Version *dot
     for i in range(record.entry_count):
         if record.entries[i].counter == 0 or (i and record.entries[i - 1].actor >= record.entries[i].actor):
-            raise ValueError("context entries must be distinct, sorted by actor, with counters of at least 1")
+            return b"context entries must be distinct, sorted by actor, with counters of at least 1"
     for i in range(record.dot_count):
         dot = &record.dots[i]
         if dot.counter == 0 or not record.covers(dot.actor, dot.counter):
-            raise ValueError("every version's dot must be covered by the context")
+            return b"every version's dot must be covered by the context"
         if i and order(record.dots[i - 1].actor, record.dots[i - 1].counter, dot.actor, dot.counter) >= 0:
-            raise ValueError("versions must be distinct and sorted by dot")
+            return b"versions must be distinct and sorted by dot"
+    return NULL
+
+
+cdef int _check(Record record) except -1:
+    """Raise ValueError if the record has a `_flaw`."""
+    if _flaw(record) != NULL:
+        raise ValueError(_flaw(record).decode())
     return 0
 
 
@@ -932,7 +939,7 @@ cdef bint _read_into(Record record, Cursor *c, bytes owner) except -1:
         memset(&version, 0, sizeof(Version))
         if not _read_version(c, &version):
             return False
-        version.owner = NULL if version.size < 0 else <PyObject *>owner
+        version.owner = NULL if version.size < 0 or owner is None else <PyObject *>owner
         record.keep(&version)
     return True
 
@@ -984,21 +991,27 @@ cdef Record _decode_unusual(bytes data):
     return record
 
 
-cdef Cursor _behind_local(bytes data) except *:
-    """Return where the record begins in the bytes of a store. Raises CorruptRecordError."""
+cdef inline Cursor _whole(bytes data) noexcept:
     cdef Cursor c
-    cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(data)
-    if PyBytes_GET_SIZE(data) < LOCAL_SIZE or at[24] > HINTS_MAX or PyBytes_GET_SIZE(data) < LOCAL_SIZE + 8 * at[24]:
-        raise CorruptRecordError(f"stored record of {PyBytes_GET_SIZE(data)} bytes")
-    c.at = at + LOCAL_SIZE + 8 * at[24]
-    c.end = at + PyBytes_GET_SIZE(data)
+    c.at = <const uint8_t *>PyBytes_AS_STRING(data)
+    c.end = c.at + PyBytes_GET_SIZE(data)
     return c
+
+
+cdef int _skip_local(Cursor *c) except -1:
+    """Move a cursor on the bytes of a store to where the record begins. Raises CorruptRecordError."""
+    cdef Py_ssize_t size = c.end - c.at
+    if size < LOCAL_SIZE or c.at[24] > HINTS_MAX or size < LOCAL_SIZE + 8 * c.at[24]:
+        raise CorruptRecordError(f"stored record of {size} bytes")
+    c.at += LOCAL_SIZE + 8 * c.at[24]
+    return 0
 
 
 cdef uint64_t stored_last(bytes data) except? 0:
     """Return `Record.last` of the record in the bytes of a store, without reading the rest. Errors as `load_stored`."""
-    cdef Cursor c = _behind_local(data)
+    cdef Cursor c = _whole(data)
     cdef uint64_t last
+    _skip_local(&c)
     if not _read_last(&c, &last):
         raise CorruptRecordError("stored record in an unknown form")
     return last
@@ -1010,23 +1023,42 @@ cdef Record load_stored(bytes data, Local *local):
     Raises:
         CorruptRecordError: `Record.stored` cannot have made these bytes.
     """
-    cdef Cursor c = _behind_local(data)
-    cdef Record record
-    cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(data)
+    cdef Record record = Record.__new__(Record)
+    _read_stored(record, _whole(data), data, local)
+    return record
+
+
+cdef int borrow_stored(Record record, Cursor stored, Local *local) except -1:
+    """Do as `load_stored`, but allocate nothing: overwrite *record*, whose values then point into *stored*.
+
+    *record* must be one that is used for nothing else. It is valid as long as those bytes are.
+    """
+    if record.entries != record.usual_entries:
+        PyMem_Free(record.entries)
+    if record.dots != record.usual_dots:
+        PyMem_Free(record.dots)
+    record.entries, record.dots = NULL, NULL
+    record.entry_count = record.dot_count = 0
+    record.hashed = 0
+    record.sealed = record.leaf_key = None
+    return _read_stored(record, stored, None, local)
+
+
+cdef int _read_stored(Record record, Cursor c, bytes owner, Local *local) except -1:
+    cdef const uint8_t *at = c.at
     cdef int i
+    _skip_local(&c)
     local.actor = load_be(at, 8)
     local.boot = load_be(at + 8, 8)
     local.counter = load_be(at + 16, 8)
     local.hint_count = at[24]
     for i in range(local.hint_count):
         local.hints[i] = load_be(at + LOCAL_SIZE + 8 * i, 8)
-    try:
-        record = read_record(&c, data)
-    except ValueError as error:
-        raise CorruptRecordError(f"stored record: {error}") from error
-    if record is None or c.at != c.end:
+    if not _read_into(record, &c, owner) or c.at != c.end:
         raise CorruptRecordError("stored record in an unknown form")
-    return record
+    if _flaw(record) != NULL:
+        raise CorruptRecordError(f"stored record: {_flaw(record).decode()}")
+    return 0
 
 
 # ---- contexts for clients: opaque bytes, bound to their key

@@ -2,8 +2,8 @@
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from dynafast._ext.codec cimport Buffer
-from dynafast._ext.data.cache cimport Hot, HotRecords
+from dynafast._ext.codec cimport Buffer, Cursor
+from dynafast._ext.data.cache cimport HotRecords
 from dynafast._ext.data.record cimport Local, Record
 
 
@@ -26,6 +26,8 @@ cdef class Records:
     cdef Buffer scratch
     cdef object broken_rules
     cdef readonly HotRecords hot    # cached records of the store; out of date if the partition's epoch has changed
+    cdef Record lent                # what `peek` returns to those who borrow
+    cdef Record nothing             # the empty record
     cdef uint32_t *epochs           # per partition how often it was cleared; owned, freed in __dealloc__
     cdef readonly int partitions
     cdef int bits                   # log2 of partitions
@@ -36,8 +38,9 @@ cdef class Records:
     cdef Py_ssize_t partition_of(self, bytes object_key) noexcept
     cdef uint8_t mode_at(self, Py_ssize_t partition) noexcept
     cdef Record load(self, bytes object_key, Local *local)
-    cdef Record glance(self, bytes object_key, Local *local)
-    cdef Record counted(self, Hot hot, Py_ssize_t partition, Local *local)
+    cdef Record peek(self, bytes object_key, Local *local, bint borrow)
+    cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow)
+    cdef int remember(self, bytes object_key, bytes stored, Py_ssize_t skip) except -1
     cdef Record load_cold(self, bytes object_key, Py_ssize_t partition, Local *local)
     cdef Record decoded(self, bytes object_key, Py_ssize_t partition, bytes data, Local *local)
     cdef int expect(self, bytes object_key) except -1

@@ -11,15 +11,16 @@ from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, Family, partition_range
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
-from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.string cimport memset
 
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, store_be
-from dynafast._ext.data.record cimport load_stored
+from dynafast._ext.data.record cimport borrow_stored, load_stored
 
 cdef enum:
+    LENT_MAX = 16 * 1024            # a larger record is copied: the request may have to wait for memory for it
     DAMAGED_MAX = 100_000           # records remembered as unreadable; others are found again when they are read
 
 cdef object _OBJECTS = Family.OBJECTS
@@ -47,6 +48,8 @@ cdef class Records:
         self.staged = store.staged
         self.scratch = Buffer()
         self.hot = HotRecords(cache_bytes)
+        self.lent = Record()
+        self.nothing = Record()
         self.epochs = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
         if self.epochs == NULL:
             raise MemoryError
@@ -73,18 +76,19 @@ cdef class Records:
     cdef Record load(self, bytes object_key, Local *local):
         """Return the record of a key if one counts, else an empty record; fill *local* with its private part."""
         cdef Py_ssize_t partition = self.partition_of(object_key)
-        cdef Hot hot = self.hot.find(object_key)
-        if hot is None or hot.epoch != self.epochs[partition]:
-            return self.load_cold(object_key, partition, local)
-        return self.counted(hot, partition, local)
+        cdef Record record = self.cached(object_key, partition, local, False)
+        return self.load_cold(object_key, partition, local) if record is None else record
 
-    cdef Record glance(self, bytes object_key, Local *local):
-        """Do as `load`, without touching the disk; return None if only the disk can tell."""
+    cdef Record peek(self, bytes object_key, Local *local, bint borrow):
+        """Do as `load`, without waiting for a slow disk; return None if only that can tell.
+
+        With *borrow* the result may be `lent`, which is valid only until the next read or write of any record.
+        """
         cdef Py_ssize_t partition = self.partition_of(object_key)
-        cdef Hot hot = self.hot.find(object_key)
+        cdef Record record = self.cached(object_key, partition, local, borrow)
         cdef object data
-        if hot is not None and hot.epoch == self.epochs[partition]:
-            return self.counted(hot, partition, local)
+        if record is not None:
+            return record
         try:
             data = self.disk.glance(object_key)
             if data is _ON_DISK:
@@ -94,13 +98,28 @@ cdef class Records:
             self.damage(object_key)
             raise
 
-    cdef Record counted(self, Hot hot, Py_ssize_t partition, Local *local):
-        """Return a cached record if it counts, else an empty one."""
-        if hot.local.hint_count or self.mode_at(partition) != NONE:
-            local[0] = hot.local
-            return hot.record
+    cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow):
+        """Do as `peek`, but return None if the cache does not have the key."""
+        cdef Cursor stored
+        cdef Record record = self.lent
+        if not self.hot.find(object_key, self.epochs[partition], &stored):
+            return None
+        if stored.at != stored.end:
+            if borrow and stored.end - stored.at < LENT_MAX:
+                borrow_stored(record, stored, local)
+            else:
+                record = load_stored(PyBytes_FromStringAndSize(<const char *>stored.at, stored.end - stored.at), local)
+            if local.hint_count or self.mode_at(partition) != NONE:
+                return record
         memset(local, 0, sizeof(Local))
-        return Record.__new__(Record)
+        return self.nothing
+
+    cdef int remember(self, bytes object_key, bytes stored, Py_ssize_t skip) except -1:
+        """Cache what the store has under a key: *stored* without its first *skip* bytes."""
+        return self.hot.keep(
+            object_key, <const uint8_t *>PyBytes_AS_STRING(stored) + skip, PyBytes_GET_SIZE(stored) - skip,
+            self.epochs[self.partition_of(object_key)],
+        )
 
     cdef Record load_cold(self, bytes object_key, Py_ssize_t partition, Local *local):
         """Do as `load`, but read the store even if the record is cached."""
@@ -116,10 +135,10 @@ cdef class Records:
         if data is not None:
             record = load_stored(data, local)
             if local.hint_count or self.mode_at(partition) != NONE:
-                self.hot.keep(object_key, record, local, self.epochs[partition])
+                self.remember(object_key, data, 0)
                 return record
         memset(local, 0, sizeof(Local))
-        return Record.__new__(Record)
+        return self.nothing
 
     cdef bytes sealed(self, bytes object_key, Record record, const Local *local):
         """Return what the store keeps under a key: checksum, private part and record."""
@@ -138,32 +157,25 @@ cdef class Records:
     cdef object arrive(self, bytes object_key, object data):
         """Take the result of a background read: the stored bytes, None, or a StoreError. Return the error, if any.
 
-        From now on until `depart`, `glance` finds the record. If the key was written since `expect`, or its partition
+        From now on until `depart`, `peek` finds the record. If the key was written since `expect`, or its partition
         cleared, the result is ignored.
         """
         cdef Py_ssize_t partition = self.partition_of(object_key)
-        cdef Hot guest = self.hot.expected(object_key)
         cdef Local local
-        cdef Record record
-        if guest is None or guest.epoch != self.epochs[partition]:
+        if not self.hot.expects(object_key, self.epochs[partition]):
             self.hot.depart(object_key)
             return None
-        memset(&local, 0, sizeof(Local))
-        record = Record.__new__(Record)
         try:
             if isinstance(data, StoreError):
                 raise data
-            if data is not None:
-                record = load_stored(data, &local)
+            self.hot.forget(object_key)
+            self.decoded(object_key, partition, data, &local)
         except StoreError as error:
             self.hot.depart(object_key)
             if isinstance(error, CorruptRecordError):
                 self.damage(object_key)
             return error
-        self.hot.arrive(
-            object_key, record, &local, guest.epoch,
-            data is not None and (local.hint_count or self.mode_at(partition) != NONE),
-        )
+        self.hot.arrive(object_key, data or b"", self.epochs[partition])
         return None
 
     cdef int depart(self, bytes object_key) except -1:

@@ -12,6 +12,7 @@ from dynafast.storage.interface import Batch, Family, partition_range, walk
 
 from libc.string cimport memset
 
+from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.hints cimport find_hint
 from dynafast._ext.data.record cimport HINTS_MAX, gone_at
@@ -97,17 +98,20 @@ cdef class Replica(Records):
         Raises:
             HintsFullError: the record has too many hints, or those for *target* too many bytes; nothing was written.
         """
+        cdef bytes data
         cdef int i
         for i in range(held.dot_count if held is not record else 0):
             self.outdated += held.dots[i].end != 0
         if target == 0 or find_hint(local, target) >= 0:
             if stage:
-                self.staged[object_key] = self.sealed(object_key, record, local)
+                data = self.staged[object_key] = self.sealed(object_key, record, local)
+                self.remember(object_key, data, SEAL_BYTES)
             else:
-                self.disk.put(object_key, record.stored(local))
+                data = record.stored(local)
+                self.disk.put(object_key, data)
+                self.remember(object_key, data, 0)
             if is_atomic(object_key):
                 self.unsynced[object_key] = self.disk.sequence + stage
-            self.hot.keep(object_key, record, local, self.epochs[self.partition_of(object_key)])
             self.replaced(object_key, held, record)
             return stage
         self.hints.add(object_key, record, local, target)

@@ -28,7 +28,7 @@ cdef class GroupCommit:
         """Let a request go on once the store has accepted its staged write."""
         self.staged.append(request)
         if request.written is not None:
-            self.staged_bytes += request.written.value_bytes()
+            self.staged_bytes += request.written.value_bytes() + request.held.value_bytes()
         return 0
 
     cdef int bound_staged(self) except -1:

@@ -9,6 +9,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
 
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
+from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.bugs cimport by_dots, newest_only
@@ -35,7 +36,7 @@ cdef int on_fetch(
     if table.refuses_early(conn, id):
         return 0
     try:
-        record = table.peek(object_key, &local)
+        record = table.peek(object_key, &local) if is_atomic(object_key) else table.borrow(object_key)
         if record is not None:
             same = has_digest and record.entry_count and record.hash() == digest
             needed = 0 if same else record.value_bytes()
@@ -49,7 +50,7 @@ cdef int on_fetch(
             return deferred.await_record(0, DEFERRED_MS)
     except StoreError as error:
         return table.fail_store(conn, id, error)
-    if object_key in table.replica.unsynced and not breaks(table, "read-unflushed"):
+    if table.replica.unsynced and object_key in table.replica.unsynced and not breaks(table, "read-unflushed"):
         answer = show_record(table, conn, id, table.view.locate(position))
         answer.held = record
         answer.same = same

@@ -58,6 +58,8 @@ cdef class RequestTable(Handler):
     cdef int64_t arrival(self) noexcept
     cdef int enlist(self, Request request, int64_t timeout_ms) except -1
     cdef Record peek(self, bytes object_key, Local *local)
+    cdef Record borrow(self, bytes object_key)
+    cdef bint settle(self, bytes object_key) except -1
     cdef Record peek_staged(self, bytes object_key, Local *local)
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1
     cdef bint refuses_early(self, Connection conn, uint64_t id) except -1

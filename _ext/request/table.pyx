@@ -31,19 +31,28 @@ cdef class RequestTable(Handler):
         """Return when the request that now begins has arrived."""
         return self.arrived_ns or self.now_ns
 
-    cdef Record peek(self, bytes object_key, Local *local):
-        """Return the record to answer with, which the store has accepted; None: call `await_read` first."""
+    cdef bint settle(self, bytes object_key) except -1:
+        """Have the store accept a staged write of a key. Return False if earlier requests wait for the key's record."""
         if self.backlog.reads and object_key in self.backlog.reads:
-            return None                     # wait behind earlier requests for the key
+            return False
         if self.commits.staged and object_key in self.replica.staged:
             self.commits.commit()
-        return self.replica.glance(object_key, local)
+        return True
+
+    cdef Record peek(self, bytes object_key, Local *local):
+        """Return the record to answer with, which the store has accepted; None: call `await_read` first."""
+        return self.replica.peek(object_key, local, False) if self.settle(object_key) else None
+
+    cdef Record borrow(self, bytes object_key):
+        """Do as `peek`, but the result may be `Records.lent`: use it at once, and keep no reference to it."""
+        cdef Local local
+        return self.replica.peek(object_key, &local, True) if self.settle(object_key) else None
 
     cdef Record peek_staged(self, bytes object_key, Local *local):
         """Return the record that a write changes, which may only be staged yet; None: call `await_read` first."""
         if self.backlog.reads and object_key in self.backlog.reads:
             return None
-        return self.replica.glance(object_key, local)
+        return self.replica.peek(object_key, local, False)
 
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1:
         """Count *size* bytes as all large values that a request has in memory; False if there is no room for them."""

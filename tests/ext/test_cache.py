@@ -1,12 +1,13 @@
 """The cache of hot records: it answers what was put last or nothing, stays within its bound, and survives a scan."""
 
 import random
+import tracemalloc
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dynafast._ext.data.cache import HotRecords
-from dynafast._ext.data.record import Record
 
 CAPACITY = 64 * 1024
 
@@ -15,8 +16,8 @@ def key(number: int) -> bytes:
     return random.Random(number).randbytes(8) + b"key-%d" % number
 
 
-def record(counter: int, size: int = 10) -> Record:
-    return Record([(1, counter, 0)], [(1, counter, 0, bytes(16), b"x" * size)])
+def record(counter: int, size: int = 600) -> bytes:
+    return random.Random(counter).randbytes(size)
 
 
 @given(st.lists(st.tuples(st.sampled_from("gpd"), st.integers(0, 120), st.integers(0, 3000))))
@@ -31,7 +32,7 @@ def test_it_answers_what_was_put_last_or_nothing_and_stays_within_its_bound(step
             oracle.pop(name, None)
             hot.drop(name)
         found = hot.get(name)
-        assert found is None or found is oracle[name]
+        assert found is None or found == oracle[name]
         assert hot.size <= CAPACITY
     assert len(hot) <= len(oracle)
 
@@ -52,7 +53,7 @@ def test_records_that_nobody_uses_again_take_half_of_the_room() -> None:
 
 
 def test_records_that_are_used_again_take_all_of_the_room() -> None:
-    hot, keys = HotRecords(CAPACITY), [key(number) for number in range(85)]
+    hot, keys = HotRecords(CAPACITY), [key(number) for number in range(88)]
     for name in 2 * keys:
         if hot.get(name) is None:
             hot.put(name, record(1))
@@ -93,7 +94,8 @@ def test_a_record_too_large_is_not_kept_and_its_older_self_goes() -> None:
     hot.put(key(1), record(1))
     hot.put(key(1), record(2, CAPACITY))
     assert hot.get(key(1)) is None
-    assert hot.size == 0
+    assert len(hot) == 0
+    assert hot.size < 1000
 
 
 def test_without_room_nothing_is_kept() -> None:
@@ -101,3 +103,56 @@ def test_without_room_nothing_is_kept() -> None:
     hot.put(key(1), record(1))
     assert hot.get(key(1)) is None
     assert len(hot) == 0
+
+
+@pytest.mark.parametrize("capacity", [3000, CAPACITY, 64 << 20])
+@pytest.mark.parametrize("hashes", [40, 2**64])
+@pytest.mark.parametrize("seed", range(3))
+def test_long_histories_agree_with_a_dict(capacity: int, hashes: int, seed: int) -> None:
+    """Also where keys share their hash. A cache that has room for everything forgets nothing."""
+    rng = random.Random(seed)
+    keys = [rng.randrange(hashes).to_bytes(5 + 3 * (hashes > 40), "big").ljust(8) + b"%d" % n for n in range(200)]
+    hot, model, roomy = HotRecords(capacity), {}, capacity > CAPACITY
+    for _ in range(8000):
+        name = rng.choice(keys)
+        if rng.random() < 0.5:
+            model[name] = rng.randbytes(rng.choice([1, 30, 100, 110, 1000, 20_000]))
+            hot.put(name, model[name])
+        elif rng.random() < 0.3:
+            model.pop(name, None)
+            hot.drop(name)
+        name = rng.choice(keys)
+        assert hot.get(name) in ((model.get(name),) if roomy else (model.get(name), None))
+        assert hot.size <= capacity
+    assert len(hot) == sum(hot.get(name) is not None for name in keys) > 0
+    assert hot.hits + hot.misses == 8000 + len(keys)
+
+
+def test_keys_with_one_hash_cannot_make_lookups_slow() -> None:
+    hot = HotRecords(64 << 20)
+    for number in range(2000):
+        hot.put(bytes(8) + b"%d" % number, b"%d" % number)
+    assert len(hot) == 256
+    assert all(hot.get(bytes(8) + b"%d" % number) in (None, b"%d" % number) for number in range(2000))
+
+
+@pytest.mark.parametrize("count", [25_000, 50_000])
+def test_a_record_takes_at_most_100_bytes_beyond_its_key_and_bytes(count: int) -> None:
+    rng, hot = random.Random(1), HotRecords(32 << 20)
+    tracemalloc.start()
+    for _ in range(count):
+        hot.put(rng.randbytes(24), bytes(200))
+    allocated = tracemalloc.get_traced_memory()[0]
+    tracemalloc.stop()
+    assert len(hot) == count
+    assert allocated == pytest.approx(hot.size, rel=0.01)
+    assert allocated <= count * (224 + 100)
+
+
+def test_memory_of_dropped_records_is_freed_long_before_the_cache_is_full() -> None:
+    hot = HotRecords(64 << 20)
+    for number in range(20_000):
+        hot.put(key(number), bytes(1000))
+        hot.drop(key(number - 100) if number >= 100 else bytes(8))
+    assert len(hot) == 100
+    assert hot.size < 1 << 20
