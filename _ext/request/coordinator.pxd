@@ -4,6 +4,7 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.codec cimport Cursor
 from dynafast._ext.request.agreement cimport Proposer
+from dynafast._ext.request.get cimport Reader
 from dynafast._ext.request.put cimport Writer
 from dynafast._ext.request.relay cimport Relayer
 from dynafast._ext.request.table cimport RequestTable
@@ -12,6 +13,7 @@ from dynafast._ext.wire.connection cimport Connection
 
 
 cdef class Coordinator(RequestTable):
+    cdef Reader reader
     cdef Writer writer
     cdef Relayer relayer
     cdef Proposer proposer

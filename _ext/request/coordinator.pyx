@@ -30,7 +30,7 @@ from dynafast._ext.request.backlog cimport Backlog
 from dynafast._ext.request.commit cimport GroupCommit
 from dynafast._ext.request.deferred cimport Deferred, start_waiting, wake_crowded
 from dynafast._ext.request.dots cimport DotIssuer
-from dynafast._ext.request.get cimport coordinate_get
+from dynafast._ext.request.get cimport Reader
 from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, object_key_of
 from dynafast._ext.request.pending cimport Pending
 from dynafast._ext.request.put cimport Writer
@@ -95,6 +95,7 @@ cdef class Coordinator(RequestTable):
         self.commits = GroupCommit(replica, store)
         self.backlog = Backlog(self, self.pending, self.commits)
         self.stats = Stats()
+        self.reader = Reader(self)
         self.writer = Writer(self, DotIssuer(self, boot))
         self.relayer = Relayer(self)
         self.proposer = Proposer(self)
@@ -113,7 +114,7 @@ cdef class Coordinator(RequestTable):
         cdef uint64_t position = hash_bytes(key, 0)
         cdef Py_ssize_t partition = self.view.locate(position)
         if self.view.mine(partition):
-            return coordinate_get(self, conn, id, key, position, options)
+            return self.reader.coordinate(conn, id, key, position, options)
         return self.relayer.get(conn, id, key, partition, options)
 
     cdef int put(

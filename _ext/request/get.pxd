@@ -1,12 +1,23 @@
 """See ``_ext/request/get.pyx``."""
 
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.table cimport RequestTable
-from dynafast._ext.wire.connection cimport Connection, Options
+from dynafast._ext.wire.connection cimport Connection, Options, Outcome
+
+
+cdef class Reader(Outcome):
+    cdef RequestTable table
+    cdef Record found               # of the get that is being answered, like the next three
+    cdef bytes key
+    cdef bint newest
+    cdef bint forwarded
+    cdef int coordinate(
+        self, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options
+    ) except -1
 
 
 cdef class Get(Quorum):
@@ -16,7 +27,11 @@ cdef class Get(Quorum):
     cdef uint64_t round             # the least round number of the merged records
     cdef bint spread                # the other replicas have been asked
     cdef bint newest                # see `Options`
-    cdef int begin(self, int timeout_ms) except -1
+    cdef bint spares                # some slots are SPARE
+    cdef int begin(self, int timeout_ms, Record own) except -1
+    cdef bint may_spare(self) noexcept
+    cdef int64_t keep_spares(self) noexcept
+    cdef int ask_spares(self) except -1
     cdef int count_own(self, Record record) except -1
     cdef int conclude_alone(self) except -1
     cdef int ask_all(self) except -1
@@ -30,5 +45,5 @@ cdef class DeferredGet(Deferred):
 
 
 cdef int coordinate_get(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options, Record own
 ) except -1

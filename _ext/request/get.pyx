@@ -1,38 +1,89 @@
-"""Gets, from this node's own record to read repair."""
+"""Gets, from this node's own record to read repair.
+
+A get asks no more replicas than its quorum needs, the fastest ones. It asks the others if one of those fails, is late
+or has another record. A sample of gets asks all, which repairs replicas that no other get reads, and times them.
+"""
 
 from contextlib import suppress
 
 from dynafast.errors import RequestError, StoreError
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
 from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
 from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
-from dynafast._ext.request.operation cimport deadline_of, timeout_of
+from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout_of
 from dynafast._ext.request.pending cimport BUCKET_NS
-from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SPARE, Quorum, Slot, count_bits, put_receipt
 from dynafast._ext.request.stats cimport READING
 from dynafast._ext.request.table cimport RequestTable, breaks
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport FETCHED, LARGE, REPAIR, Connection, Options
+from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connection, Options
 
 cdef enum:
     READ_PATIENCE_NS = 50_000_000   # how long a get waits for this node's disk before it asks the other replicas
     LINGER_NS = 100_000_000         # how long an answered get waits for late answers, to repair those replicas too
+    HEDGE_FACTOR = 4                # spare replicas are asked after so many times the usual latency of the others
+    SAMPLE_BITS = 5                 # one of 2**SAMPLE_BITS gets asks all replicas
+
+
+cdef class Reader(Outcome):
+    """Coordinates the gets of one node. Where its own record is enough, it responds at once, without a `Get`."""
+
+    def __init__(self, RequestTable table not None):
+        self.table = table
+
+    cdef int coordinate(
+        self, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options
+    ) except -1:
+        """Start a get of a key that this node serves. Returns 1 if it must wait for the disk or for memory, else 0."""
+        cdef RequestTable table = self.table
+        cdef Py_ssize_t partition = table.view.locate(position)
+        cdef int wanted = max(options.need or table.read_quorum, options.primaries)
+        cdef Record own = None
+        if wanted == 1 or (
+            len(<tuple>table.view.holders[partition]) == 1 and wanted <= count_bits(table.view.mine(partition))
+        ):
+            try:
+                own = table.borrow(object_key_of(position, key))
+            except StoreError:
+                pass                        # the get meets the error again, and asks other replicas
+        if own is None or own.value_bytes() >= LARGE:   # a large record is never lent
+            return coordinate_get(table, conn, id, key, position, options, own)
+        table.observe(own.newest())
+        table.stats.sample(0)
+        if not conn.lost:
+            self.found, self.key, self.newest, self.forwarded = own, key, options.newest, conn.role_code == PEER
+            table.stats.note(conn, READING, table.arrival())
+            conn.found(id, self, False)
+        return 0
+
+    cdef Record versions(self):
+        return self.found
+
+    cdef bytes context(self):
+        return close_context(self.found, self.key, self.table.seal) if self.found.entry_count else None
+
+    cdef int fields(self, Buffer out) except -1:
+        put_live(out, self.found, self.table.hybrid_now(), self.newest)
+        put_context(out, self.found, self.key, self.table.seal)
+        put_receipt(out, 1, 1, 0, 0, self.forwarded)
+        return put_uint(out, self.table.clock)
 
 
 cdef int coordinate_get(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options
+    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, const Options *options, Record own
 ) except -1:
+    """Start a `Get`. *own*: this node's record, if the caller has read it."""
     cdef Get get = Get.__new__(Get)
     get.newest = options.newest
     try:
         get.start(table, conn, id, key, position, options.need or table.read_quorum, options.primaries, options.strict)
-        return get.begin(options.timeout_ms)
+        return get.begin(options.timeout_ms, own)
     except RequestError as error:
         conn.fail(id, error.code, str(error), error.details)
     return 0
@@ -41,7 +92,7 @@ cdef int coordinate_get(
 cdef class Get(Quorum):
     """One get: merges the answers of R seats, then repairs stale replicas. Source: Dynamo, sections 4.5 and 5."""
 
-    cdef int begin(self, int timeout_ms) except -1:
+    cdef int begin(self, int timeout_ms, Record own) except -1:
         """Count this node's own record, and ask the other replicas unless it is enough.
 
         Returns 1 if the get must first wait, for the disk or for room, else 0. If too many requests wait for the disk
@@ -52,12 +103,12 @@ cdef class Get(Quorum):
         cdef Local local
         cdef Record record
         cdef Py_ssize_t size
-        self.found = Record.__new__(Record)
+        self.found = table.replica.nothing
         self.round = table.replica.round
         if table.room is not None:
             self.room = table.room
         try:
-            record = table.peek(self.object_key, &local)
+            record = table.peek(self.object_key, &local) if own is None else own
             if record is None:
                 table.backlog.check_deferred(0)
         except StoreError:
@@ -74,13 +125,69 @@ cdef class Get(Quorum):
                     self.conclude_alone()
                     return 0
         self.check_reachable()
-        table.enlist(self, timeout_ms)
+        table.pending.add(self)
+        self.deadline_ns = deadline_of(table.now_ns, timeout_ms)
+        table.pending.remind(self, self.keep_spares() if self.may_spare() else self.deadline_ns)
         if self.slots[mine].state == ASKED:
             table.backlog.await_read(self)
             table.pending.remind(self, table.now_ns + READ_PATIENCE_NS)
             return 1
         self.ask_all()
         return 0
+
+    cdef bint may_spare(self) noexcept:
+        """Whether to ask only some replicas: each has one seat, all are up, and this get is not in the sample."""
+        cdef int i, done = 0
+        if not self.need < self.hosts == self.count == self.table.view.replicas or self.primaries > self.need:
+            return False
+        for i in range(self.count):
+            if self.slots[i].state == FAILED:
+                return False
+            done += self.slots[i].state == DONE
+        return done and (self.rid * <uint64_t>0x9E3779B97F4A7C15) >> (64 - SAMPLE_BITS)  # Fibonacci hashing
+
+    cdef int64_t keep_spares(self) noexcept:
+        """Mark the slowest replicas as spares; return when to ask them, if the others have not responded by then."""
+        cdef double latency, slowest = 0
+        cdef int i, left, worst
+        for left in range(self.count, self.need - 1, -1):
+            worst, slowest = -1, -1
+            for i in range(self.count):
+                latency = (<Peer>self.slots[i].peer).latency_ns
+                if self.slots[i].state == ASKED and latency >= slowest:
+                    worst, slowest = i, latency
+            if left > self.need:
+                self.slots[worst].state = SPARE
+        self.spares = True
+        # A timer may fire one bucket early.
+        return min(self.table.now_ns + BUCKET_NS + <int64_t>(HEDGE_FACTOR * slowest), self.deadline_ns)
+
+    cdef int ask_spares(self) except -1:
+        """Ask the spare replicas, if there are any."""
+        cdef int i
+        if not self.spares:
+            return 0
+        self.spares = False
+        self.table.pending.remind(self, self.deadline_ns)
+        for i in range(self.count):
+            if self.slots[i].state == SPARE and self.can_ask(<Peer>self.slots[i].peer):
+                self.slots[i].state = ASKED
+                self.ask(i)
+            elif self.slots[i].state == SPARE:
+                self.slots[i].state = FAILED
+                self.ask_fallback(i)
+        return 0
+
+    cdef int ask_fallback(self, int place) except -1:
+        self.ask_spares()
+        return Quorum.ask_fallback(self, place)
+
+    cdef int check_quorum(self) except -1:
+        if self.spares and self.met():
+            return self.conclude()
+        if self.spares and self.hopeless():
+            self.ask_spares()
+        return Quorum.check_quorum(self)
 
     cdef bint met(self) noexcept:
         # At least one seat must answer, because a fallback may know nothing of a key that all seats have. If no seat
@@ -159,6 +266,8 @@ cdef class Get(Quorum):
         if seats == 0 and slot.target < 0:
             slot.state = FAILED             # it has no seat any more: its record is merged, its answer does not count
             self.reroute()
+        if self.slots[place].digest != self.digest:
+            self.ask_spares()               # they may need repair too
         return self.check_quorum()
 
     cdef int count_own(self, Record record) except -1:
@@ -280,8 +389,8 @@ cdef class Get(Quorum):
     cdef int expired(self) except -1:
         if self.replied:
             return self.settle()
-        if self.table.now_ns + BUCKET_NS < self.deadline_ns:     # this node's disk is slow: ask the other replicas
-            return 0 if self.spread else self.ask_all()
+        if self.table.now_ns + BUCKET_NS < self.deadline_ns:     # a replica or this node's disk is slow
+            return self.ask_spares() if self.spread else self.ask_all()
         what, needed, have = self.lacking(False)
         return self.refuse(
             "timeout", f"needed {needed} {what}, {have} answered in time", {"needed": needed, "answered": have},

@@ -18,6 +18,7 @@ cdef enum State:
     ASKED = 1
     DONE = 2
     FAILED = 3
+    SPARE = 4                       # not asked, as long as the others are enough
 
 
 cdef struct Slot:                   # one node that a request asks
@@ -93,5 +94,6 @@ cdef class Quorum(Request):
     cdef int receipt(self, Buffer out) except -1
 
 
+cdef int put_receipt(Buffer out, int need, int primaries, int fallbacks, int synced, bint forwarded) except -1
 cdef int count_bits(uint8_t mask) noexcept
 cdef object too_many(int asked, int replicas)

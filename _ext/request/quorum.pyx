@@ -14,7 +14,7 @@ from libc.string cimport memcpy, memset
 from dynafast._ext.codec cimport ARRAY, Buffer, put_head, put_uint
 from dynafast._ext.request.operation cimport object_key_of
 from dynafast._ext.request.table cimport Request, RequestTable, breaks
-from dynafast._ext.request.view cimport SEATS_MAX, Peer, View, count_seats
+from dynafast._ext.request.view cimport Peer, View, count_seats
 from dynafast._ext.wire.connection cimport PEER, Connection
 
 cdef enum:
@@ -24,9 +24,10 @@ cdef enum:
 
 
 cdef int count_bits(uint8_t mask) noexcept:
-    cdef int i, count = 0
-    for i in range(SEATS_MAX):
-        count += mask >> i & 1
+    cdef int count = 0
+    while mask:
+        mask &= mask - 1
+        count += 1
     return count
 
 
@@ -446,10 +447,10 @@ cdef class Quorum(Request):
             else:
                 continue                    # two nodes have answered for one seat, which has moved meanwhile
             synced += slot.synced
-        return _put_receipt(out, self.need, primaries, fallbacks, synced, self.forwarded)
+        return put_receipt(out, self.need, primaries, fallbacks, synced, self.forwarded)
 
 
-cdef int _put_receipt(Buffer out, int need, int primaries, int fallbacks, int synced, bint forwarded) except -1:
+cdef int put_receipt(Buffer out, int need, int primaries, int fallbacks, int synced, bint forwarded) except -1:
     cdef int flags = FLAG_FORWARDED if forwarded else 0
     if fallbacks:
         flags |= FLAG_SLOPPY

@@ -242,7 +242,7 @@ cdef class Relay(Request):
         self.table.pending.remove(self)
         self.options.timeout_ms = <int>max(1, left_ms)
         if self.op == GET:
-            return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options)
+            return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
         return self.table.coordinate_put(
             self.client, self.client_id, self.key, position, self.value, self.context, self.write_id, &self.options,
             None,

@@ -70,6 +70,9 @@ cdef class Inquiry(Get):
     cdef bint met(self) noexcept:
         return Quorum.met(self)
 
+    cdef bint may_spare(self) noexcept:
+        return False
+
     cdef int count_own(self, Record record) except -1:
         Get.count_own(self, record)
         self.slots[self.place(self.table.me)].kept = False
@@ -118,7 +121,7 @@ cdef int inquire(
         inquiry.start(
             table, conn, id, key, position, table.view.replicas - table.write_quorum + 1, 0, True,
         )
-        inquiry.begin(options.timeout_ms)
+        inquiry.begin(options.timeout_ms, None)
     except RequestError as error:
         conn.fail(id, error.code, str(error), error.details)
     return 1
