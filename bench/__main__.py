@@ -12,6 +12,7 @@ BENCHMARKS = {
     "failover": "bench.failover.command",
     "footprint": "bench.footprint",
     "gossip": "bench.gossip",
+    "instructions": "bench.instructions",
     "listing": "bench.listing",
     "load": "bench.load.command",
     "micro": "bench.micro.run",
