@@ -12,6 +12,7 @@ import pytest
 from celery import Celery, chord
 
 from dynafast.testing import Cluster
+from tests.cluster.load import eventually
 
 pytestmark = pytest.mark.filterwarnings("ignore")  # warnings of the libraries are theirs
 
@@ -20,7 +21,7 @@ from celery import Celery
 
 app = Celery("shop", broker="filesystem://", backend={url!r})
 app.conf.broker_transport_options = dict(
-    data_folder_in={queue!r}, data_folder_out={queue!r}, control_folder={control!r}, polling_interval=0.05
+    data_folder_in={queue!r}, data_folder_out={outbox!r}, control_folder={control!r}, polling_interval=0.05
 )
 
 @app.task
@@ -42,13 +43,22 @@ def addresses() -> Iterator[list[str]]:
 
 
 def write_shop(folder: Path, url: str) -> ModuleType:
-    (folder / "queue").mkdir()
+    folders = {name: folder / name for name in ("queue", "outbox", "control")}
+    for path in folders.values():
+        path.mkdir()
     path = folder / "shop.py"
-    path.write_text(SHOP.format(url=url, queue=str(folder / "queue"), control=str(folder / "control")))
+    path.write_text(SHOP.format(url=url, **{name: str(path) for name, path in folders.items()}))
     spec = importlib.util.spec_from_file_location("shop", path)
     shop = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(shop)
     return shop
+
+
+def deliver(folder: Path) -> None:
+    """Move complete messages to the queue. With one directory, the broker could read a file before it is written."""
+    for message in (folder / "outbox").iterdir():
+        if message.stat().st_size:
+            message.rename(folder / "queue" / message.name)
 
 
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
@@ -61,8 +71,8 @@ def test_a_worker_runs_tasks_and_chords_whose_results_can_be_pickled(
     options = ["--pool", pool, "--concurrency", "2", "--without-mingle", "--without-gossip"]
     with subprocess.Popen([*CELERY, "worker", *options], cwd=tmp_path) as worker:
         try:
-            assert result.get(timeout=60, interval=0.05) == 5
-            assert summed.get(timeout=60, interval=0.05) == 10
+            eventually(lambda: deliver(tmp_path) or (result.ready() and summed.ready()), "the tasks have run")
+            assert (result.get(), summed.get()) == (5, 10)
         finally:
             worker.terminate()
     Celery("another app")  # becomes the current one, and has no backend
