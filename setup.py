@@ -77,26 +77,27 @@ extensions = [
     if not PREBUILT and (sys.platform == "linux" or path.stem not in LINUX_ONLY)
 ]
 
-sys.stdout.reconfigure(line_buffering=True)  # progress must also reach a pipe or a log file at once
+if __name__ == "__main__":  # Cython's worker processes import this file on macOS, and from Python 3.14 on
+    sys.stdout.reconfigure(line_buffering=True)  # progress must also reach a pipe or a log file at once
 
-# Cython follows cimports and includes, so a changed header rebuilds exactly the modules that depend on it.
-setup(
-    ext_modules=cythonize(
-        extensions,
-        include_path=["."],
-        nthreads=JOBS,
-        annotate=os.environ.get("DYNAFAST_ANNOTATE") == "1",
-        compiler_directives={
-            "language_level": 3,
-            "boundscheck": DEBUG,
-            "wraparound": False,
-            "initializedcheck": DEBUG,
-            "nonecheck": DEBUG,
-            "overflowcheck": False,
-            "cdivision": True,
-            "embedsignature": False,
-            "freethreading_compatible": False,
-        },
-    ),
-    cmdclass={"build_ext": ParallelBuild},
-)
+    # Cython follows cimports and includes, so a changed header rebuilds exactly the modules that depend on it.
+    setup(
+        ext_modules=cythonize(
+            extensions,
+            include_path=["."],
+            nthreads=JOBS,
+            annotate=os.environ.get("DYNAFAST_ANNOTATE") == "1",
+            compiler_directives={
+                "language_level": 3,
+                "boundscheck": DEBUG,
+                "wraparound": False,
+                "initializedcheck": DEBUG,
+                "nonecheck": DEBUG,
+                "overflowcheck": False,
+                "cdivision": True,
+                "embedsignature": False,
+                "freethreading_compatible": False,
+            },
+        ),
+        cmdclass={"build_ext": ParallelBuild},
+    )
