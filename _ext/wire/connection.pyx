@@ -64,6 +64,9 @@ cdef int _TIMEOUT_MAX_MS = TIMEOUT_MAX_MS
 cdef uint64_t _TTL_MAX_MS = TTL_MAX_MS
 cdef int _REPLICAS_MAX = REPLICAS_MAX_COUNT
 
+cdef enum:
+    COMPACT = 52
+
 __all__ = ["Connection", "Handler", "Held", "Outcome"]
 
 
@@ -668,7 +671,7 @@ cdef class Connection:
         if self.role_code == PEER and op in (PREPARE, ACCEPT) and fields == 5:
             return self._ballot(&c, <int>op, id[0], why)
         if (
-            op in (PING, RING, STATUS, SCAN, LEAVE, REMOVE, WEIGHT, PLAN, CHECK)
+            op in (PING, RING, STATUS, SCAN, LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK)
             or (self.role_code == PEER and (op == GOSSIP or CLAIM <= op <= HINT or PERMIT <= op <= LIST))
             or (self.role_code == PEER and op in (PUBLISH, SAME))
             or (self.role_code == JOINER and op == JOIN)
@@ -691,7 +694,7 @@ cdef class Connection:
         cdef int needed = MAY_READ
         cdef bint about_key = op in (GET, PUT, CHANGE) or (op == RING and not read_null(&c))
         cdef bint has_key = about_key and read_bytes(&c, &key, &size)
-        if op in (LEAVE, REMOVE, WEIGHT, PLAN, CHECK):
+        if op in (LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK):
             needed = MAY_ALL
         elif op == PUT:
             needed = MAY_WRITE

@@ -68,6 +68,7 @@ _COMMANDS = {
     "weight": "members",
     "plan": "members",
     "check": "members",
+    "compact": "compact",
     "certs": "keys",
     "web": "web",
     "demo": "dynafast.demo.command",

@@ -432,3 +432,14 @@ class AsyncClient:
             timeout: seconds for this call; None: the timeout of the client, but at least 12.
         """
         return await self._run(lambda call: call.check(at=at, timeout=timeout))
+
+    async def compact(self, *, at: str, start: bool = True) -> dict[str, Any]:
+        """Start erasing deleted and expired data from one node's disk, and return the progress at once.
+
+        The result has "state" (idle, waiting, running, done or failed), "done" and "total" in bytes, and "error".
+
+        Args:
+            at: the address of the node.
+            start: if false, only return the progress of the last compaction.
+        """
+        return await self._run(lambda call: call.compact(at=at, start=start))

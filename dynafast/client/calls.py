@@ -634,6 +634,10 @@ class Call(Caller):
         self._limit(max(self._core.timeout_s, CHECK_S) if timeout is None else timeout)
         return (yield from self._done(at, Request(Op.CHECK)))
 
+    def compact(self, *, at: str, start: bool) -> Generator[Step, Any, dict[str, Any]]:
+        """Start a compaction of the node at the address *at*, or only ask for its progress."""
+        return (yield from self._done(at, Request(Op.COMPACT, (start,))))
+
     # ---- requests
 
     def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:

@@ -10,9 +10,11 @@ from dynafast.core.members.leave import Leave
 from dynafast.core.members.plan import Plan
 from dynafast.core.members.starts import Starts
 from dynafast.core.members.status import StatusAnswers
+from dynafast.core.members.storage import StorageAnswers
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.check import Checks
 from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.repair.files import FileRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
@@ -40,6 +42,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Changes,
     Scans,  # before the repairs: users wait for scans, and much repair would leave them no room
     CorruptionRepair,
+    FileRepair,
     HintedHandoff,
     AntiEntropy,
     Sweep,
@@ -48,5 +51,6 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Leave,
     Plan,
     StatusAnswers,
+    StorageAnswers,
     Channels,
 )

@@ -5,7 +5,6 @@ trio runs one task at a time, so the core needs no lock. May not: decide anythin
 
 import contextlib
 import gc
-import math
 import os
 import random
 import signal
@@ -44,7 +43,7 @@ from dynafast.storage.rocks import RocksStore
 
 TICK_S = 0.02
 SWITCH_S = 0.00005  # a thread that has read from the disk waits so long for a busy loop; Python's default is 5 ms
-TIDY_S = 300.0  # on average, between two looks whether deleted data is still on the disk
+ERASE_S = 0.5  # between two looks whether the eraser has work
 DAY_S = 86_400.0
 WARN_DAYS = 30
 DIAL_S = 2.0  # time to connect to a peer
@@ -62,7 +61,7 @@ _ENDS = {
 _OLD = frozenset({"stale", "copy"})
 
 # Events of the core that somebody should look into.
-_WARNINGS = frozenset({"store.full", "store.refused", "actor.amnesia"})
+_WARNINGS = frozenset({"file.corrupt", "store.unwritable", "store.full", "store.refused", "actor.amnesia"})
 
 log = structlog.get_logger("dynafast")
 
@@ -209,7 +208,8 @@ class _Server:
                     ended=lambda why: log.info("stop.ended", why=why),
                 )
                 nursery.start_soon(self._compute)
-                nursery.start_soon(self._tidy)
+                nursery.start_soon(self._erase)
+                nursery.start_soon(self._warn_of_expiry)
                 nursery.start_soon(self._scripts.serve)
                 nursery.start_soon(self._announce, start, address)
                 nursery.start_soon(self._await_signal, signals)
@@ -362,24 +362,27 @@ class _Server:
             work.done(result)
             self._sockets.pump()
 
-    async def _tidy(self) -> None:
-        """Bring deleted data off the disk from time to time, in a thread. Warn if the certificate expires soon."""
-        warned_s, outdated = -math.inf, 0
+    async def _erase(self) -> None:
+        """Run the eraser in a thread whenever it has work."""
+        eraser, outdated = self._store.eraser, 0
         while True:
-            if self._keys is not None and self._days_left() < WARN_DAYS and trio.current_time() - warned_s > DAY_S:
-                warned_s = trio.current_time()
+            before, outdated = outdated, self._node.cluster.replica.outdated
+            eraser.deletions += outdated != before  # overwritten values with a TTL must leave the disk too
+            try:
+                while eraser.due(time.monotonic()):
+                    await trio.to_thread.run_sync(eraser.work, abandon_on_cancel=True)
+            except StoreError as error:  # tried again later
+                log.warning("store.untidy", error=str(error))
+            await trio.sleep(ERASE_S)
+
+    async def _warn_of_expiry(self) -> None:
+        """Warn once a day if the certificate expires soon."""
+        while self._keys is not None:
+            if self._days_left() < WARN_DAYS:
                 log.warning(
                     "keys.expire", days=self._days_left(), hint="dynafast keys node makes new ones, then SIGHUP"
                 )
-            # Nodes that were started together should not compact together.
-            await trio.sleep(random.uniform(0.5, 1.5) * TIDY_S)  # noqa: S311 - no secret
-            now_outdated = self._node.cluster.replica.outdated
-            tidy = partial(self._store.tidy, replaced=now_outdated != outdated)
-            try:
-                await trio.to_thread.run_sync(tidy, abandon_on_cancel=True)
-                outdated = now_outdated
-            except StoreError as error:  # tried again next time
-                log.warning("store.untidy", error=str(error))
+            await trio.sleep(DAY_S)
 
     async def _announce(self, start: Start, address: Address) -> None:
         """Print that the node is ready: it has its seats and has heard from its peers, or `READY_S` have passed."""

@@ -82,6 +82,10 @@ BROKEN_RULES = {
     "list-one-replica": BrokenRule(("listed-once", "story: the missed key"), "scan-at-a-stale-replica"),
     "forget-origin": BrokenRule(("import-is-safe", "values-written"), 117),
     "same-is-now": BrokenRule(("read-your-writes", "newest-wins", "story: the newest"), "read-with-two-stale-replicas"),
+    # The next rules concern corrupt SST files.
+    "discard-early": BrokenRule((*LOST, *BACK, "story: the deleted value"), "corrupt-file-over-a-deleted-value"),
+    "give-up-unshared": BrokenRule(LOST, "corrupt-file-beside-a-last-copy"),
+    "give-up-last-copy": BrokenRule((*LOST, "story: no last copy"), "corrupt-files-at-every-replica"),
     # The next rules concern atomic keys.
     "promise-twice": BrokenRule(("linearizable", "story"), "one-promise-for-each-ballot"),
     "accept-known": BrokenRule(("linearizable", "story"), "accepted-by-repair"),

@@ -12,7 +12,7 @@ from random import Random
 from dynafast._ext.checksum import unseal
 from dynafast._ext.data.record import Record
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import ON_DISK, Family, Place
+from dynafast.storage.interface import ON_DISK, Batch, CorruptFile, Family, Place, Until
 from dynafast.storage.memory import MemoryStore
 
 _LOCAL_SIZE = 25  # actor, boot, counter, number of hints; then come the ids of the hints' targets, and the record
@@ -45,6 +45,8 @@ class Disk(MemoryStore):
         self.full = False
         self.unreadable = False
         self.away: Callable[[], bool] = lambda: False
+        self._beneath: dict[bytes, bytes | None] = {}  # what discarding the corrupt file would uncover, sealed
+        self._covered: list[tuple[int, bytes, bytes]] = []  # ranges deleted since it was found, by sequence number
         super().__init__()
 
     def get(self, key: bytes) -> bytes | None:
@@ -91,6 +93,7 @@ class Disk(MemoryStore):
             for change in before:
                 self._set(*change)
         self._undo.clear()
+        self._covered.clear()  # stricter than a real disk: a node must not rely on what an earlier process has done
         self._accepted_bytes = self._synced_bytes
         return lost
 
@@ -144,6 +147,32 @@ class Disk(MemoryStore):
         self._stored[Family.OBJECTS][key] = stored[:-1] + bytes([stored[-1] ^ 1])
         return True
 
+    def contents(self) -> dict[bytes, bytes]:
+        """Return all objects, sealed, for `corrupt_file`."""
+        return dict(self._stored[Family.OBJECTS])
+
+    def corrupt_file(self, older: dict[bytes, bytes], first: bytes = b"\0", last: bytes = b"\xff" * 9) -> None:
+        """Report a corrupt file that holds all changes from key *first* to *last* since the `contents` *older*."""
+        keys = sorted({*older, *self._stored[Family.OBJECTS]})
+        self._beneath = {key: older.get(key) for key in keys if first <= key <= last}
+        self._covered = []
+        self.corrupt_files = [CorruptFile("000007.sst", Family.OBJECTS, first, last)]
+
+    def write(self, batch: Batch) -> int:
+        """See `Store`."""
+        sequence = super().write(batch)
+        for family, key, change in batch.ops if self.corrupt_files else ():
+            if family is Family.OBJECTS and isinstance(change, Until):
+                self._covered.append((sequence, key, change.end))
+        return sequence
+
+    def discard(self, file: CorruptFile) -> None:
+        """See `Store`. Keys that no durable range deletion covers get their older values back."""
+        for key, stored in self._beneath.items() if file in self.corrupt_files else ():
+            if not any(sequence <= self._synced and start <= key < end for sequence, start, end in self._covered):
+                self._set(Family.OBJECTS, key, stored)
+        super().discard(file)
+
     def copy(self) -> "Disk":
         """Return a copy of the disk with its present content, writes that are not flushed included."""
         twin = Disk.__new__(Disk)
@@ -154,6 +183,7 @@ class Disk(MemoryStore):
         twin._size = self._size
         twin._accepted_bytes = twin._synced_bytes = self._accepted_bytes
         twin._undo = []
+        twin.corrupt_files, twin._beneath, twin._covered = list(self.corrupt_files), dict(self._beneath), []
         twin.staged = {}
         twin.boot, twin.was_clean, twin._is_open = self.boot, self.was_clean, True
         twin.sequence = twin._synced = 0

@@ -58,7 +58,8 @@ def opening_error(path: Path, error: Exception) -> StoreError:
 def prepare(path: Path) -> None:
     """Make the folder if it does not exist. Refuse a folder with anything but a dynafast store, and do not change it.
 
-    A store that is not complete, because a crash interrupted its first opening, is accepted.
+    A store that is not complete, because a crash interrupted its first opening, is accepted. The torn end of a WAL
+    is cut off.
     """
     try:
         try:
@@ -81,9 +82,7 @@ def prepare(path: Path) -> None:
             raise StoreFormatError(f"{path} holds data but lacks its file CURRENT: put it back, or choose another")
         return
     try:
-        for name in sizes:
-            if _LOG_FILE.fullmatch(name):
-                check_log(path / name)
+        tails = {name: check_log(path / name) for name in sizes if _LOG_FILE.fullmatch(name)}
         families = set(Rdict.list_cf(str(path)))
     except FileNotFoundError as error:
         raise StoreFormatError(_IN_USE.format(path)) from error
@@ -97,6 +96,12 @@ def prepare(path: Path) -> None:
             f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is damaged; "
             "choose another folder"
         )
+    try:
+        for name, tail in tails.items():
+            if tail is not None and name.endswith(".log"):  # a manifest that is cut short could lose whole files
+                os.truncate(path / name, tail)
+    except OSError as error:
+        raise StoreError(f"cannot cut the torn end off a WAL in {path}: {error.strerror}") from error
 
 
 def _make_folder(path: Path) -> None:

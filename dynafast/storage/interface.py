@@ -47,6 +47,16 @@ class Until:
     end: bytes
 
 
+@dataclass(frozen=True, slots=True)
+class CorruptFile:
+    """A file of the store that fails its checksums, with its first and last key. *family* is None for a blob file."""
+
+    name: str
+    family: Family | None
+    first: bytes
+    last: bytes
+
+
 @dataclass(slots=True)
 class Batch:
     """Changes that are applied in order, all or none of them."""
@@ -81,6 +91,7 @@ class Store(Protocol):
         sequence: the number of changes accepted since the store was opened. Each `put` counts as one, as does each
             `write` of a batch that is not empty, and each `commit` that has something to accept. `sync` returns the
             number up to which changes are durable.
+        corrupt_files: the files in which a read or a compaction has found corruption since the store was opened.
         staged: object key -> sealed value (`dynafast._ext.checksum`). The owner may add writes here. The next `commit`
             puts them into `Family.OBJECTS`, or the next other change does so before it. Reads see them at once. It
             costs much less to accept many writes together than one by one. The dict stays the same while the store is
@@ -92,11 +103,16 @@ class Store(Protocol):
     boot: int
     was_clean: bool
     sequence: int
+    corrupt_files: list[CorruptFile]
     staged: dict[bytes, bytes]
 
     @property
     def full(self) -> bool:
         """Whether the last write was refused because the disk is full."""
+
+    @property
+    def refusal(self) -> str | None:
+        """Why the store refuses writes, other than for a pause; None once it has accepted one."""
 
     @property
     def unsynced_bytes(self) -> int:
@@ -173,6 +189,21 @@ class Store(Protocol):
 
     def stats(self) -> dict[str, int]:
         """Return the store's metrics for ``status``. Raises StoreError."""
+
+    def discard(self, file: CorruptFile) -> None:
+        """Remove a corrupt file. All keys in its span must have been durably deleted or rewritten since it was found.
+
+        Otherwise their older values come back.
+        """
+
+    def compact(self) -> None:
+        """Begin to erase everything from the disk that has been deleted or overwritten so far."""
+
+    def compaction(self) -> dict[str, object]:
+        """Return the progress of the last `compact`.
+
+        ``state`` is idle, running, done or failed; ``done`` and ``total`` are bytes; ``error`` is a message or None.
+        """
 
     def usage(self) -> tuple[int, int]:
         """Return an estimate of the number of objects, and the bytes that the store takes. This is cheap.

@@ -9,8 +9,12 @@ RocksDB (9.8) refuses a log with a wrong checksum. But it does not notice three 
 * There are zeros where a record should start. RocksDB skips them and all records up to the end of the block.
 
 Each of these would hang the node, or lose acknowledged writes without a word. So this module refuses such a log.
+
+Conversely, RocksDB refuses a WAL whose last record is torn and followed by zeros. That is what a power cut leaves when
+the file's size has reached the disk and its last sectors have not. `check_log` finds where to cut such a tail off.
 """
 
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
@@ -18,28 +22,80 @@ from dynafast.errors import CorruptRecordError
 
 _BLOCK_SIZE = 32 * 1024
 _HEADER_SIZE = 7  # checksum (4 bytes), length (2), both little-endian, type (1); no record crosses the end of a block
-_KINDS = range(1, 5)  # types: a whole record, its first, a middle and its last part; 0 is never written
+_SECTOR_SIZE = 512
+_WHOLE, _FIRST, _MIDDLE, _LAST = _KINDS = range(1, 5)  # a record, or a part of one; type 0 is never written
 _KINDS_OF_REUSED_LOGS = frozenset({5, 6, 7, 8, 11})  # the store never lets RocksDB reuse a log
 _CASTAGNOLI = 0x82F63B78  # the polynomial of CRC-32C
 
 
-def check_log(path: Path) -> None:
-    """Raise `CorruptRecordError` if the log has one of the three kinds of damage above.
+def check_log(path: Path) -> int | None:
+    """Return where a tail of zeros begins, including the record that it has torn; None if the log has no such tail.
 
-    RocksDB itself checks the checksums of whole records. Cost: about 0.2 µs for each record, of logs that have 20 MiB
-    together at most; up to some seconds if the log ends with a torn record.
+    RocksDB itself checks the checksums of whole records. Cost: about 0.2 µs for each record; up to some seconds if the
+    log ends with a torn record.
+
+    Raises:
+        CorruptRecordError: the log has one of the three kinds of damage above.
     """
+    start, zeros, last = 0, None, (0, b"")  # `last`: the last block that holds data, and its offset
     with path.open("rb") as log:
-        start = 0
         while block := log.read(_BLOCK_SIZE):
-            end = _walk_block(block, f"{path.name}, block at {start}")
+            end = 0
+            if zeros is None:
+                end = _walk_block(block, f"{path.name}, block at {start}")
+                last = (start, block) if end else last
+                if block[end + 4 : end + _HEADER_SIZE] == bytes(3):  # length and type are zero: only zeros may follow
+                    zeros = start + end
+                    end += 4 * ((zeros + 4) % _SECTOR_SIZE < 4)  # a sector may end within the checksum
             start += len(block)
-            if block[end + 4 : end + _HEADER_SIZE] == bytes(3):  # length and type are zero: only zeros may follow
-                while block:
-                    if block.count(0, end) < len(block) - end:
-                        raise CorruptRecordError(f"{path.name}: zeros and then more data before byte {start}")
-                    block, end = log.read(_BLOCK_SIZE), 0
-                    start += len(block)
+            if zeros is not None and block.count(0, end) < len(block) - end:
+                raise CorruptRecordError(f"{path.name}: zeros and then more data before byte {start}")
+    torn = _torn_record(last[1])
+    return zeros if torn is None else last[0] + torn
+
+
+def _torn_record(block: bytes) -> int | None:
+    """Return the offset of a record that fails its checksum and has only zeros from a sector boundary within it on."""
+    boundary = -(-len(block.rstrip(b"\0")) // _SECTOR_SIZE) * _SECTOR_SIZE
+    offset = 0
+    while offset < boundary < len(block):
+        end = offset + _HEADER_SIZE + int.from_bytes(block[offset + 4 : offset + 6], "little")
+        if end > boundary:
+            kept = int.from_bytes(block[offset : offset + 4], "little")
+            whole = offset + _HEADER_SIZE <= end <= len(block) and any(block[offset:end])
+            return offset if whole and kept != _masked_checksum(block[offset + 6 : end]) else None
+        offset = end
+    return None
+
+
+def records(log: bytes) -> Iterator[bytes]:
+    """Yield the records of an intact log."""
+    record = b""
+    for start in range(0, len(log), _BLOCK_SIZE):
+        block, offset = log[start : start + _BLOCK_SIZE], 0
+        while offset + _HEADER_SIZE <= len(block):
+            kind, length = block[offset + 6], block[offset + 4] | block[offset + 5] << 8
+            offset += _HEADER_SIZE + length
+            record += block[offset - length : offset]
+            if kind in (_WHOLE, _LAST):
+                yield record
+                record = b""
+
+
+def framed(record: bytes, size: int) -> bytes:
+    """Return the bytes that append *record* to a log of *size* bytes."""
+    result, begun = b"", False
+    while True:
+        space = _BLOCK_SIZE - (size + len(result)) % _BLOCK_SIZE - _HEADER_SIZE
+        if space < 0:
+            result += bytes(space + _HEADER_SIZE)
+            continue
+        part, record = record[:space], record[space:]
+        body = bytes([(_MIDDLE if record else _LAST) if begun else (_FIRST if record else _WHOLE)]) + part
+        result += _masked_checksum(body).to_bytes(4, "little") + len(part).to_bytes(2, "little") + body
+        if not record:
+            return result
+        begun = True
 
 
 def _walk_block(block: bytes, place: str) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from dynafast._ext.checksum import SEAL_SIZE, seal, try_unseal, unseal
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Place, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, CorruptFile, Family, Place, Until
 from dynafast.storage.opening import begin, finish
 
 _Change = tuple[Family, bytes, bytes | None]  # family, key and sealed value; None: no entry
@@ -20,10 +20,12 @@ class MemoryStore:
 
     full = False  # a store in memory is never full
     throttled = False
+    refusal: str | None = None
 
     def __init__(self) -> None:
         self._stored: dict[Family, dict[bytes, bytes]] = {family: {} for family in Family}
         self._keys: dict[Family, list[bytes]] = {family: [] for family in Family}
+        self.corrupt_files: list[CorruptFile] = []
         self._size = 0  # bytes of keys and sealed values
         self._accepted_bytes = self._synced_bytes = 0
         self.staged: dict[bytes, bytes] = {}
@@ -138,6 +140,17 @@ class MemoryStore:
     def stats(self) -> dict[str, int]:
         """See `Store`. This store has no caches and no compaction to report on."""
         return {}
+
+    def discard(self, file: CorruptFile) -> None:
+        """See `Store`."""
+        self.corrupt_files = [other for other in self.corrupt_files if other != file]
+
+    def compact(self) -> None:
+        """See `Store`. This store keeps nothing that was deleted."""
+
+    def compaction(self) -> dict[str, object]:
+        """See `Store`."""
+        return {"state": "done", "done": self._size, "total": self._size, "error": None}
 
     def usage(self) -> tuple[int, int]:
         """See `Store`. The numbers of this store are exact."""

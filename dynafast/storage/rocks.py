@@ -3,55 +3,41 @@
 A write reaches the system's page cache before the call returns. So a process that is killed loses nothing that was
 accepted, and a power cut loses only what no `sync` has covered. All errors of rocksdict become errors of
 `dynafast.errors` here.
-
-After an input or output error, RocksDB (9.8) refuses all writes. It recovers by itself only from a full disk, and not
-always. So if a store has refused all writes for `REOPEN_S`, this module closes the database and opens it again, once
-there are enough room on the disk and free file descriptors. Accepted writes are in the logs, and so are not lost.
 """
 
-import re
 import sys
-import threading
-import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
-from rocksdict import Rdict, WriteBatch
+from rocksdict import ReadOptions, WriteBatch
 
 from dynafast._ext.checksum import SEAL_SIZE, put_sealed, seal, take_sealed, try_unseal, unseal
-from dynafast._ext.lookup import Lookup
-from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
+from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.budget import Budget
-from dynafast.storage.directory import can_open, opening_error, prepare
+from dynafast.storage.database import Database
+from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
-from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Batch, Family, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.throttle import Backlog, Throttle
-from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
 
 if sys.platform == "linux":
     from dynafast._ext.wire.flusher import LogFlusher
 
-_NO_SPACE = re.compile(r"No space left on device|Disk quota exceeded")
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
 _SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
-_TIDIED = (Family.OBJECTS, Family.HINTS)  # the families with users' data
+_ERASED = (Family.OBJECTS, Family.HINTS)  # the families whose deletions start a pass of the eraser
 _NOTHING = Batch()  # an empty batch, to write only what is staged
 
-REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether a full disk has room again
-REWRITE_RATE = 2 * 1024 * 1024  # bytes a second that `RocksStore.tidy` rewrites on average
-BLOB_CUTOFF = "blob_garbage_collection_age_cutoff"  # the share of blob files, the oldest, that a compaction rewrites
-TIDY_SHARE = 16  # of the 256 first bytes of all keys: what `RocksStore.tidy` compacts at once
 
-
-class RocksStore:
+class RocksStore(Database):
     """A `Store` in the folder *path*, which is made if it does not exist.
 
     Attributes:
-        budget: the memory that the store may use, and the share that it leaves to the record cache.
+        eraser: erases deleted data from the disk, if the owner runs it.
         throttle: slows writers down while compaction is behind. The owner must call `tick` for that.
 
     Raises:
@@ -61,32 +47,20 @@ class RocksStore:
     """
 
     def __init__(self, path: Path, budget: Budget | None = None) -> None:
-        self.budget = budget or Budget()
-        self._is_open = False
-        self._deletions = self._tidied = 0  # changes that deleted objects or hints, now and at the last `tidy`
-        self._tidying = threading.Lock()
-        self._closing = threading.Event()  # ends the pauses of `tidy`
+        super().__init__(path, budget or Budget())
         self._logs: LogFlusher | None = None  # syncs the logs on Linux; None on other systems
         self._lost: StoreError | None = None  # the error of a failed sync, for which no later sync can make up
-        # `sequence` when writes began to be refused, and the time of that or of the last attempt to open again.
-        self._refusing = (-1, 0.0)
-        self._path = path
         self._accepted_bytes = self._synced_bytes = 0
-        self.staged: dict[bytes, bytes] = {}
-        self.sequence = 0
-        self._full_at: int | None = None  # `sequence` when a write was last refused because the disk was full
-        self._lookup = Lookup(self.staged, ON_DISK, store_error)
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
         self.throttle = Throttle(lambda: self._accepted_bytes)
-        self._stalls = 0  # writes that RocksDB refused because of its backlog
+        self.eraser = Eraser(self, lambda: self._accepted_bytes)
         self._ticked = -1  # `sequence` at the last `tick`
-        self._open()
         self._is_open = True
         try:
             if sys.platform == "linux":
                 self._logs = LogFlusher(path)
             self.boot, self.was_clean = begin(self)
-            self._deletions += self.boot > 1  # something may have been deleted before
+            self.eraser.deletions += self.boot > 1  # something may have been deleted before
         except OSError as error:
             self.close(clean=False)
             raise StoreError(f"cannot watch {path}: {error.strerror}") from error
@@ -94,57 +68,6 @@ class RocksStore:
             self.close(clean=False)
             raise type(error)(f"{path}: {error}") from error
         self.sequence = 0
-
-    def _open(self) -> None:
-        prepare(self._path)
-        try:
-            self._database = Rdict(str(self._path), database_options(self.budget), family_options(self.budget))
-        except Exception as error:
-            raise opening_error(self._path, error) from error
-        self._database.set_write_options(write_options())  # the column families inherit them
-        self._families = {family: self._database.get_column_family(family.value) for family in Family}
-        self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
-        self._objects = self._families[Family.OBJECTS]
-        self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
-        self._partitioned = False  # whether new SST files get partitioned indexes and filters
-
-    def _refused(self, error: Exception) -> StoreError:
-        """Return the error to raise for a failed write. Open the database again if all writes fail for `REOPEN_S`."""
-        refused = self._refusal(error)
-        self._stalls += isinstance(refused, StoreBusyError)
-        if type(refused) is not StoreError:  # the database is damaged, or busy for a while
-            return refused
-        now = time.monotonic()
-        sequence, since = self._refusing
-        if sequence != self.sequence:
-            self._refusing = self.sequence, now
-        elif now - since >= REOPEN_S:
-            self._refusing = self.sequence, now
-            if can_open(self._path):
-                with suppress(StoreError):  # if this fails, a later write tries again
-                    self._reopen()
-        return refused
-
-    def _reopen(self) -> None:
-        """Close the database and open it again.
-
-        Meanwhile reads in other threads fail. If such a read is under way, the database cannot be closed yet, and this
-        method raises `StoreError`.
-        """
-        for part in (self._objects, *self._families.values(), self._database):  # other threads read from the first one
-            try:
-                part.close()
-            except RuntimeError as error:
-                raise store_error(error) from error
-            except Exception:  # noqa: BLE001, S110 - RocksDB only repeats why it refuses writes
-                pass
-            self._handles.clear()
-        self._open()
-
-    @property
-    def full(self) -> bool:
-        """See `Store`."""
-        return self._full_at == self.sequence
 
     @property
     def unsynced_bytes(self) -> int:
@@ -158,7 +81,7 @@ class RocksStore:
         try:
             stored = self._objects.get(key)
         except Exception as error:
-            raise store_error(error) from error
+            raise self.failure(error) from error
         return None if stored is None else unseal(key, stored)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
@@ -166,7 +89,7 @@ class RocksStore:
         try:
             found: Any = self._objects.get(list(keys))
         except Exception as error:  # noqa: BLE001 - one of the keys failed: read each by itself to see which
-            return [store_error(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
+            return [self.failure(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
         return [None if stored is None else try_unseal(key, stored) for key, stored in zip(keys, found, strict=True)]
 
     def commit(self) -> None:
@@ -201,7 +124,7 @@ class RocksStore:
         try:
             stored = self._families[family].get(key)
         except Exception as error:
-            raise store_error(error) from error
+            raise self.failure(error) from error
         return None if stored is None else unseal(key, stored)
 
     def write(self, batch: Batch) -> int:
@@ -222,10 +145,10 @@ class RocksStore:
         for family, key, change in batch.ops:
             size += len(key)
             if change is None:
-                deletes = deletes or family in _TIDIED
+                deletes = deletes or family in _ERASED
                 changes.delete(key, self._handles[family])
             elif isinstance(change, Until):
-                deletes = deletes or family in _TIDIED
+                deletes = deletes or family in _ERASED
                 changes.delete_range(key, change.end, self._handles[family])
             else:
                 changes.put(key, seal(key, change), self._handles[family])
@@ -236,18 +159,9 @@ class RocksStore:
             raise self._refused(error) from error
         self.staged.clear()
         self._accepted_bytes += size
-        self._deletions += deletes
+        self.eraser.deletions += deletes
         self.sequence += 1
         return self.sequence
-
-    def _refusal(self, error: Exception) -> StoreError:
-        """Return the error for a refused write, and record whether the disk is full."""
-        mapped = store_error(error)
-        no_space = _NO_SPACE.search(str(error))
-        if no_space is None:
-            return mapped
-        self._full_at = self.sequence
-        return type(mapped)(f"the disk is full: {no_space[0]}")
 
     def scan(
         self, family: Family, start: bytes, end: bytes | None, *, limit: int
@@ -255,9 +169,12 @@ class RocksStore:
         """See `Store`."""
         if self.staged:
             self._submit(_NOTHING)
+        bounds = ReadOptions()
+        if end is not None:  # else RocksDB would step over all deleted keys behind the range
+            bounds.set_iterate_upper_bound(end)  # keeps only a pointer: *end* must outlive the iterator
         try:
             # Do not use `items()`: it stops at a damaged block as if the range ended there. Here `status` raises.
-            iterator = self._families[family].iter()
+            iterator = self._families[family].iter(bounds)
             try:
                 iterator.seek(start)
                 result = take_sealed(iterator, end, limit, SCAN_SIZE)
@@ -265,7 +182,7 @@ class RocksStore:
             finally:
                 del iterator  # else the traceback of an error would keep it alive, and so keep the folder locked
         except Exception as error:
-            raise store_error(error) from error
+            raise self.failure(error) from error
         return result
 
     def sync(self) -> int:
@@ -301,50 +218,18 @@ class RocksStore:
         self._synced_bytes = accepted_bytes
         return sequence
 
-    def tidy(self, *, replaced: bool = False) -> None:
-        """Bring what was deleted since the last call off the disk, also out of RocksDB's logs.
+    def compact(self) -> None:
+        """See `Store`."""
+        self.eraser.request()
 
-        RocksDB keeps the bytes of a deleted value until a compaction comes by, which may never happen if nobody writes.
-        This method compacts everything, but in parts with pauses, so that requests hardly notice: on average, it
-        rewrites no more than REWRITE_RATE bytes a second. So it blocks for long, and should run in a thread of its own
-        while the owner uses the store.
-
-        Args:
-            replaced: whether values were replaced that must leave the disk too, even if nothing was deleted.
-
-        Raises:
-            StoreError: the disk is full or broken.
-        """
-        deletions = self._deletions
-        if (deletions == self._tidied and not replaced) or not self._tidying.acquire(blocking=False):
-            return
-        try:
-            for first in range(0, 256, TIDY_SHARE):
-                for family in self._families.values():
-                    family.flush(wait=True)  # after that, RocksDB deletes the logs
-                self._compact(bytes([first]), bytes([first + TIDY_SHARE - 1]) + b"\xff" * 8)
-                if self._closing.wait(self.usage()[1] * TIDY_SHARE / 256 / REWRITE_RATE):
-                    return
-            self._tidied = deletions
-        except Exception as error:
-            raise store_error(error) from error
-        finally:
-            self._tidying.release()
-
-    def _compact(self, first: bytes, last: bytes) -> None:
-        # Else blob files with live values keep the deleted ones until half of them is deleted. Both calls of
-        # `set_options` hold the interpreter's lock for 5 ms, so there are few parts.
-        self._objects.set_options({BLOB_CUTOFF: "1.0"})
-        try:
-            for family in _TIDIED:
-                self._families[family].compact_range(first, last)
-        finally:
-            self._objects.set_options({BLOB_CUTOFF: "0.25"})  # RocksDB's default, which rewrites less
+    def compaction(self) -> dict[str, object]:
+        """See `Store`."""
+        return self.eraser.progress()
 
     @property
     def pauses(self) -> bool:
         """See `Store`."""
-        return any(self._number(name) for name in _PAUSES)
+        return any(self.number(name) for name in _PAUSES)
 
     @property
     def throttled(self) -> bool:
@@ -352,33 +237,21 @@ class RocksStore:
         return self.throttle.rate > 0
 
     def tick(self) -> None:
-        """Adapt the throttle to the backlog, and the index format to the store's size. Call this every 20 ms or so."""
-        if self._ticked == self.sequence and not self.throttled:
-            return
-        self._ticked = self.sequence
-        with suppress(StoreError):  # the database could not be reopened, which each write reports
-            backlog = self._backlog()
-            self.throttle.adjust(backlog.pressure)
-            if not self._partitioned and not indexes_fit(self.budget, self._number("estimate-num-keys"), backlog.size):
-                self._partitioned = True
-                try:
-                    self._objects.set_options(PARTITIONED_INDEXES)
-                except Exception as error:
-                    raise store_error(error) from error
-
-    def _number(self, name: str, family: Family = Family.OBJECTS) -> int:
-        """Return one of RocksDB's numeric properties."""
-        try:
-            return self._families[family].property_int_value(f"rocksdb.{name}") or 0
-        except Exception as error:
-            raise store_error(error) from error
+        """Recover from errors, and adapt the throttle to the backlog. Call this every 20 ms or so."""
+        with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
+            self._recover()
+            if self._ticked != self.sequence or self.throttled:
+                self._ticked = self.sequence
+                backlog = self._backlog()
+                self.throttle.adjust(backlog.pressure)
+                self._fit_indexes(backlog.size)
 
     def _backlog(self) -> Backlog:
         return Backlog(
-            level0_files=self._number("num-files-at-level0"),
-            debt=self._number("estimate-pending-compaction-bytes"),
-            size=self._number("live-sst-files-size"),
-            memtables=self._number("cur-size-all-mem-tables") / self.budget.memtable,
+            level0_files=self.number("num-files-at-level0"),
+            debt=self.number("estimate-pending-compaction-bytes"),
+            size=self.number("live-sst-files-size"),
+            memtables=self.number("cur-size-all-mem-tables") / self.budget.memtable,
         )
 
     def stats(self) -> dict[str, int]:
@@ -386,8 +259,8 @@ class RocksStore:
         backlog = self._backlog()
         return {
             "memory_budget": self.budget.total,
-            "block_cache_bytes": self._number("block-cache-usage"),
-            "memtable_bytes": sum(self._number("size-all-mem-tables", family) for family in Family),
+            "block_cache_bytes": self.number("block-cache-usage"),
+            "memtable_bytes": sum(self.number("size-all-mem-tables", family) for family in Family),
             "lookups": self._lookup.lookups,
             "disk_lookups": self._lookup.waited + self._lookup.deferred,
             "level0_files": backlog.level0_files,
@@ -399,9 +272,7 @@ class RocksStore:
 
     def usage(self) -> tuple[int, int]:
         """See `Store`. All writes of a key are counted until a flush or a compaction has merged them."""
-        return self._number("estimate-num-keys"), sum(
-            self._number(name, family) for family in Family for name in _SIZES
-        )
+        return self.number("estimate-num-keys"), sum(self.number(name, family) for family in Family for name in _SIZES)
 
     def close(self, *, clean: bool = True) -> None:
         """See `Store`. Closing the store twice is no error."""
@@ -412,18 +283,21 @@ class RocksStore:
                 finish(self)
         finally:
             self._is_open = False
-            self._closing.set()
-            self._tidying.acquire()  # `tidy` ends soon
-            self._handles.clear()  # RocksDB stays open as long as one of these handles exists
             try:
                 with ExitStack() as closing:
-                    closing.callback(self._database.close)  # runs last
-                    for family in self._families.values():
-                        closing.callback(family.close)
+                    closing.callback(self._close_when_idle)  # runs last
                     if self._logs is not None:
                         closing.callback(self._logs.close)
             except Exception as error:
                 raise store_error(error) from error
+
+    def _close_when_idle(self) -> None:
+        """Close the database. A forced compaction is aborted: everything is in the WAL, so nothing is lost."""
+        aborted = self.in_use.locked()
+        if aborted:
+            self._database.cancel_all_background(False)
+        with self.in_use, suppress(Exception) if aborted else nullcontext():  # RocksDB reports its shutdown as an error
+            self._close()
 
     def _check_open(self) -> None:
         if not self._is_open:

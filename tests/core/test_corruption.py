@@ -5,12 +5,13 @@ from typing import Any
 import pytest
 
 from dynafast._ext.data.replica import MODE_GIVEN
+from dynafast.core.members.alarms import Alarms
 from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.take import Take
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
-from dynafast.storage.interface import Batch, Family, Until, partition_range
+from dynafast.storage.interface import Batch, CorruptFile, Family, Until, partition_range
 from tests.core.harness import Cluster, Member
 from tests.core.stories import damage, held, holders, keys_of, okey, put, record, run_ms
 
@@ -232,3 +233,33 @@ def test_a_broken_range_is_kept_while_another_seat_cannot_be_asked() -> None:
         damaged.node.cluster.replica.scan(number, b"", 10)
     run_ms(cluster, 5_000)
     assert damaged.node.cluster.view.own[number]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "family", "advice"),
+    [(1, Family.OBJECTS, "Export what is readable"), (3, Family.META, "replace it"), (3, None, "blob file")],
+)
+def test_a_corrupt_file_that_cannot_be_replaced_stays_and_the_warning_says_what_to_do(
+    nodes: int, family: Family | None, advice: str
+) -> None:
+    cluster = Cluster(nodes)
+    member = cluster.members[0]
+    member.node.cluster.replica.merge(okey(b"key"), record(1))
+    member.store.corrupt_files.append(CorruptFile("000007.sst", family, b"\0", b"\xff" * 9))
+    run_ms(cluster, 5_000)
+    [warning] = member.node.runner.task(Alarms).sentences()
+    assert advice in warning
+    assert member.store.corrupt_files
+    assert held(member, b"key") == record(1).digest()
+
+
+def test_a_corrupt_file_of_merkle_trees_is_discarded_without_a_peer() -> None:
+    cluster = Cluster(1)
+    member, number = cluster.members[0], partition(cluster, b"key")
+    member.node.cluster.replica.merge(okey(b"key"), record(1))
+    root = member.node.cluster.replica.trees.root(number)
+    member.store.corrupt_files.append(CorruptFile("000007.sst", Family.MERKLE, b"c", b"j"))
+    cluster.run_until(lambda: not member.store.corrupt_files, limit_ms=2_000)
+    cluster.kill(member)
+    cluster.restart(member)
+    cluster.run_until(lambda: member.node.cluster.replica.trees.root(number) == root, limit_ms=5_000)

@@ -15,11 +15,10 @@ from rocksdict import Options, Rdict
 
 from dynafast._ext.checksum import seal
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError, StoreFormatError
-from dynafast.storage import rocks
+from dynafast.storage import database
 from dynafast.storage.interface import READ_MAX, Batch, Family, entries
 from dynafast.storage.opening import FORMAT, FORMAT_KEY
 from dynafast.storage.rocks import RocksStore
-from tests.client.server import wait_until
 from tests.ext.leaks import assert_no_leak
 from tests.storage.children import Child
 from tests.storage.rigs import RocksRig
@@ -204,7 +203,7 @@ def test_a_store_that_could_open_no_file_takes_writes_again_once_it_can(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RocksDB would refuse them until it is opened anew. Nothing that was accepted is lost."""
-    monkeypatch.setattr(rocks, "REOPEN_S", 0.0)
+    monkeypatch.setattr(database, "REOPEN_S", 0.0)
     store = RocksStore(tmp_path / "store")
     kept: list[int] = []
 
@@ -220,9 +219,11 @@ def test_a_store_that_could_open_no_file_takes_writes_again_once_it_can(
         for _ in range(3):
             with pytest.raises(StoreError, match="Too many open files"):
                 fill(20)
+            assert "Too many open files" in str(store.refusal)
     with pytest.raises(StoreError, match="Too many open files"):  # the last one: then it has been opened anew
         fill(20)
     fill(0.2)
+    assert store.refusal is None
     batch = Batch()
     batch.put(Family.HINTS, b"hint", b"1")
     deadline = time.monotonic() + 20
@@ -239,102 +240,6 @@ def test_a_store_that_could_open_no_file_takes_writes_again_once_it_can(
         store.close()
         if not again:
             store = RocksStore(tmp_path / "store")
-
-
-def delete(store: RocksStore, key: bytes) -> None:
-    batch = Batch()
-    batch.delete(Family.OBJECTS, key)
-    store.write(batch)
-
-
-@pytest.mark.parametrize("size", [1000, 10_000])  # in the tables, and in a blob file
-def test_no_byte_of_a_deleted_value_stays_on_the_disk(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
-) -> None:
-    """Also if nobody writes any more, and if other values in the same files live on."""
-    monkeypatch.setattr(rocks, "REWRITE_RATE", 2**40)
-    secret, others = random.Random(1).randbytes(size), random.Random(2).randbytes(size)
-
-    def on_disk(value: bytes) -> bool:
-        return any(value[:50] in path.read_bytes() for path in tmp_path.iterdir() if path.is_file())
-
-    store = RocksStore(tmp_path)
-    for number in range(20):
-        store.put(b"key %d" % number, others)
-    store.put(b"secret", secret)
-    delete(store, b"key 1")
-    store.tidy()
-    assert on_disk(secret)
-    delete(store, b"secret")
-    store.tidy()
-    assert not on_disk(secret)
-    assert store.get(b"key 7") == others
-    store.close()
-
-
-def test_only_a_store_in_which_something_was_deleted_is_rewritten(tmp_path: Path) -> None:
-    store = RocksStore(tmp_path)
-    for number in range(1000):
-        store.put(b"key %d" % number, b"value")
-    store.tidy()
-    assert not files(tmp_path, ".sst")
-    delete(store, b"key 1")
-    store.tidy()
-    assert files(tmp_path, ".sst")
-    store.put(b"key 2", b"new")
-    store.tidy(replaced=True)
-    assert not any(b"key 2" in path.read_bytes() for path in tmp_path.glob("*.log"))
-    store.close()
-
-
-def test_a_deleted_value_leaves_the_logs_before_everything_is_compacted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """With a large store, `tidy` takes hours."""
-    monkeypatch.setattr(rocks, "REWRITE_RATE", 60_000)  # 16 pauses of a second
-    secret = random.Random(1).randbytes(1000)
-
-    def in_logs(value: bytes) -> bool:
-        found = False
-        for path in tmp_path.glob("*.log"):
-            with suppress(FileNotFoundError):  # RocksDB has just deleted it
-                found = found or value in path.read_bytes()
-        return found
-
-    store = RocksStore(tmp_path)
-    for number in range(1000):
-        store.put(b"key %d" % number, random.Random(number).randbytes(1000))
-    store.put(b"first", secret)
-    delete(store, b"key 1")
-    tidying = threading.Thread(target=store.tidy)
-    tidying.start()
-    wait_until(lambda: not in_logs(secret), "the logs are flushed")
-    store.put(b"\0second", secret)  # among the keys that are compacted first
-    delete(store, b"\0second")
-    assert in_logs(secret)
-    wait_until(lambda: not in_logs(secret), "the logs are flushed again")
-    assert tidying.is_alive()
-    store.close()
-    tidying.join(30.0)
-
-
-@pytest.mark.parametrize("rate", [2**40, 1])  # while it compacts, and in a pause
-def test_a_store_is_closed_while_another_thread_tidies_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rate: int
-) -> None:
-    monkeypatch.setattr(rocks, "REWRITE_RATE", rate)
-    store = RocksStore(tmp_path)
-    for number in range(20_000):
-        store.put(b"key %d" % number, bytes(1000))
-    delete(store, b"key 1")
-    tidying = threading.Thread(target=store.tidy)
-    tidying.start()
-    store.close()
-    tidying.join(30.0)
-    store = RocksStore(tmp_path)
-    assert store.was_clean
-    assert store.get(b"key 19999") == bytes(1000)
-    store.close()
 
 
 def test_a_wrong_type_is_a_bug_not_a_store_error(tmp_path: Path) -> None:
@@ -412,6 +317,49 @@ def test_a_log_that_ends_in_half_a_record_or_in_zeros_is_opened(killed: Path, ta
     log = the_log(killed)
     os.truncate(log, log.stat().st_size + tail)
     assert objects_in(killed) == [True] * 19 + [tail > 0]
+
+
+def test_a_wal_that_is_torn_at_any_sector_and_ends_in_zeros_is_opened(tmp_path: Path) -> None:
+    """Records of several blocks, and of a few bytes, so that sectors also end within headers."""
+    store = RocksStore(tmp_path / "live")
+    ends = []
+    for number, size in enumerate([70_000, *range(1, 150)]):
+        store.put(b"%d" % number, b"v" * size)
+        ends.append(the_log(tmp_path / "live").stat().st_size)
+    in_header = [cut for cut in range(512, ends[-1], 512) if any(0 < cut - end < 7 for end in ends)]
+    assert in_header
+    for cut in [4096, 32_768, 65_536, 73_728, *in_header]:
+        torn = shutil.copytree(tmp_path / "live", tmp_path / f"{cut}")
+        os.truncate(log := the_log(torn), cut)
+        os.truncate(log, ends[-1])
+        opened = RocksStore(torn)
+        assert [opened.get(b"%d" % number) is not None for number in range(150)] == [end <= cut for end in ends]
+        opened.close(clean=False)
+    store.close()
+
+
+@pytest.mark.parametrize("back", [200, 1500])  # in the last record, and in the one before
+def test_damage_before_a_tail_of_zeros_is_not_taken_for_a_torn_end(killed: Path, back: int) -> None:
+    size = the_log(killed).stat().st_size
+    flip_byte(the_log(killed), size - back)
+    os.truncate(the_log(killed), size + 4096)
+    with pytest.raises(CorruptRecordError):
+        RocksStore(killed)
+
+
+def test_a_scan_stops_at_its_bound(tmp_path: Path) -> None:
+    """Without a bound RocksDB reads on to the next live key, which here lies behind a corrupt block."""
+    store = RocksStore(tmp_path)
+    for number in range(1000):
+        store.put(b"b%04d" % number, os.urandom(200))
+    store.close()
+    flip_byte(max(files(tmp_path, ".sst"), key=lambda path: path.stat().st_size), 100_000)
+    store = RocksStore(tmp_path)
+    store.write(Batch([(Family.OBJECTS, b"b%04d" % number, None) for number in range(1000)]))
+    assert store.scan(Family.OBJECTS, b"a", b"b0001", limit=1) == []
+    with pytest.raises(CorruptRecordError):
+        store.scan(Family.OBJECTS, b"a", None, limit=1)
+    store.close()
 
 
 def test_a_log_damaged_in_the_middle_is_not_opened(killed: Path) -> None:

@@ -1,10 +1,12 @@
 """What an operator must mend at this node, or should know about it.
 
-Answers to heartbeats carry these alarms, so that ``status`` shows them at any node. There are two:
+Answers to heartbeats carry these alarms, so that ``status`` shows them at any node. They are:
 
 * The disk is full: the store refuses every write until there is room again. This is logged when it begins and when it
   ends, not for each write. The store notices free space only when it writes, so this task tries a small write each
   second.
+* The store refuses writes for another reason, which is handled likewise, or has stalled for several seconds.
+* A file is corrupt (`dynafast.core.repair.files`).
 * This node has refused another node that was started on an old copy of its folder. The process of that node has ended,
   and only its own log and the nodes that refused it know why.
 """
@@ -16,19 +18,30 @@ from dynafast.errors import RefusedError, StoreError
 from dynafast.storage.interface import Batch
 
 TRY_NS = 1_000_000_000
+STALL_NS = 5_000_000_000  # shorter write stalls are not reported
 REMEMBER_NS = 3_600_000_000_000  # an old copy is reported this long after it was refused last
 TOLD_MAX = 8  # sentences of one node
 TOLD_SIZE = 300  # characters of one sentence
 
 FULL = "the disk is full: this node stores nothing until there is room again"
+UNWRITABLE = "this node refuses writes: check its disk. It retries every few seconds ({})"
+STALLED = "writes are stalled: the disk is too slow, or hangs"
 
 
 class Alarms(BackgroundTask):
-    """Knows what an operator should be told about this node."""
+    """Knows what an operator should be told about this node.
+
+    Attributes:
+        disk: the warnings about corrupt files.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.disk: list[str] = []
         self._full = False
+        self._refusal: str | None = None  # why writes are refused, if not for a full disk
+        self._flowed_ns: int | None = None  # when writes were last seen not to be stalled
+        self._stalled = False
         self._try_ns = 0
         self._copies: dict[bytes, int] = {}  # node that ran on an old copy -> when this node last refused it
 
@@ -39,8 +52,10 @@ class Alarms(BackgroundTask):
             entries[id].name for id, seen_ns in self._copies.items() if seen_ns > since_ns and entries[id].member
         )
         told = [FULL] if self._full else []
+        told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
+        told += [STALLED] * self._stalled + self.disk
         told += [f"refused {name}, which was started on a copy of its folder" for name in copies]
-        return told[:TOLD_MAX]
+        return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
     def refused(self, id: bytes, refusal: RefusedError) -> None:
         """This node has refused the HELLO of node *id*. Remember that if the reason is a copy of its folder."""
@@ -52,11 +67,18 @@ class Alarms(BackgroundTask):
         self._copies.pop(id, None)
 
     def tick(self, now_ns: int) -> None:
-        """Notice when the disk becomes full, and when there is room again."""
+        """Notice when the store begins to refuse writes, and when it takes them again."""
         store = self.cluster.store
-        if store.full and now_ns >= self._try_ns:
+        if (store.full or store.refusal) and now_ns >= self._try_ns:
             self._try_ns = now_ns + TRY_NS
             self._try_to_write()
+        refusal = None if store.full else store.refusal
+        if refusal and not self._refusal:
+            self.runner.trace("store.unwritable", error=refusal)
+        self._refusal = refusal
+        if self._flowed_ns is None or store.full or refusal or not store.pauses:
+            self._flowed_ns = now_ns
+        self._stalled = now_ns - self._flowed_ns > STALL_NS
         if store.full != self._full:
             self._full = store.full
             self.runner.trace("store.full" if self._full else "store.has-room", node=self.cluster.own.name)

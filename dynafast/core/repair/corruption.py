@@ -8,7 +8,7 @@ If the copy of another seat is missing too, because it is damaged or the seat ha
 lack an acknowledged write. Then this node also asks all members for copies that they still keep without a seat. If no
 copy is intact, the record stays damaged until a peer offers one, which is then taken as it is.
 
-If not even the keys of a range can be read, this node gives up its seats of that partition and pulls it anew.
+If not even the keys of a range can be read, `dynafast.core.repair.files` gives the partition up.
 
 What this node has promised and accepted for the atomic keys is lost with their records. So it first begins a new round,
 and each other seat takes that over before its copy is compared. Then no agreement can count the earlier votes any more.
@@ -20,18 +20,16 @@ from typing import Any
 
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.record import Record
-from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import RECORD
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
-from dynafast.core.cluster import identity
 from dynafast.core.cluster.membership import NODE_ID_SIZE
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import records_of, roots_of
 from dynafast.errors import DynafastError, RefusedError
 from dynafast.protocol import Op
-from dynafast.storage.interface import Batch, Family
+from dynafast.storage.interface import Family
 
 LOOK_NS = 200_000_000
 RETRY_NS = 1_000_000_000
@@ -59,7 +57,7 @@ class CorruptionRepair(BackgroundTask):
         self._conversations.tick()
         if self._lost:
             self._lost &= replica.damaged  # a repaired one may be damaged again, and have intact copies by then
-        if not (replica.damaged or replica.broken or self.cluster.given) or now_ns < self._next_ns:
+        if not (replica.damaged or self.cluster.given) or now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
         if not self._queue and now_ns >= self._retry_ns:
@@ -67,8 +65,6 @@ class CorruptionRepair(BackgroundTask):
             self._retry_ns = now_ns + RETRY_NS
         while self._queue and not self._conversations.full:
             self._heal(self._queue.pop())
-        for partition in sorted(replica.broken):
-            self._give_up(partition)
         given_up = self._given_up()
         self._told &= given_up
         for partition in sorted(given_up - self._told - self._telling):
@@ -119,7 +115,7 @@ class CorruptionRepair(BackgroundTask):
             replica.forget(object_key)  # a leftover, which counts for nothing
             return
         if is_atomic_key(object_key) and "heal-in-round" not in self.runner.broken_rules:
-            self._begin_round()
+            self.begin_round()
         found, intact, answered = Record(), 0, False
         unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]
         damaged_too = 0
@@ -198,30 +194,6 @@ class CorruptionRepair(BackgroundTask):
             found = found if record is None else found.merge(record)
         return found
 
-    def _give_up(self, partition: int) -> None:
-        """Give this node's seats of a partition to nobody.
-
-        `Take` claims them back once it has pulled the partition from the other seats. Nothing is given up while one of
-        these cannot be reached: the records that can still be read here are better than nothing.
-        """
-        cluster = self.cluster
-        seats = cluster.seats.seats_of(cluster.own.id, partition)
-        holders = cluster.view.seats(partition)
-        served = set().union(*(_bits(mask) for _, mask in holders))
-        if not seats or len(holders) < 2 or len(served) < cluster.facts.replicas:
-            return
-        if not all(peer.usable for peer, _ in holders):
-            return
-        given = {p: dict(gifts) for p, gifts in cluster.given.items()}
-        batch = Batch()
-        for seat in seats:
-            given.setdefault(partition, {})[seat.seat] = (NOBODY, seat.k + 1)
-            identity.put_given(batch, partition, seat.seat, NOBODY, seat.k + 1)
-        kept = [seat for seat in cluster.own_seats() if seat.partition != partition]
-        self._begin_round()
-        cluster.change_own(batch, seats=kept, given=given, modes={partition: (MODE_NONE, b"")})
-        self.runner.trace("seats.given-up", partition=partition, count=len(seats))
-
     def _given_up(self) -> set[int]:
         """Return the partitions of which this node has given seats to nobody."""
         given = self.cluster.given
@@ -240,7 +212,7 @@ class CorruptionRepair(BackgroundTask):
         if error is None:
             self._told.add(partition)
 
-    def _begin_round(self) -> None:
+    def begin_round(self) -> None:
         """Take a new round number. This node has forgotten what it has promised and accepted for some atomic keys.
 
         The other seats take the number over before they answer, and then accept nothing that goes with an older one.
@@ -253,7 +225,3 @@ class CorruptionRepair(BackgroundTask):
             self.cluster.store.read(Family.HINTS, target + object_key) is not None
             for target in sorted(self.cluster.replica.hints.pending)
         )
-
-
-def _bits(mask: int) -> set[int]:
-    return {bit for bit in range(mask.bit_length()) if mask >> bit & 1}

@@ -1,0 +1,51 @@
+"""``dynafast compact``: erases deleted and expired data from the disks."""
+
+import time
+
+import click
+
+from dynafast import Client, DynafastError, NotReachedError
+from dynafast.cli.options import node_options, open_client
+from dynafast.cli.output import size_text
+from dynafast.protocol import GONE
+
+POLL_S = 0.2
+TELL_S = 5.0
+
+
+@click.command()
+@click.option("--node", "names", metavar="NAME", multiple=True, help="Compact only this node; repeatable.")
+@node_options()
+def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
+    """Erase deleted, expired and overwritten values from the disks now, one node after another.
+
+    Each node rewrites all its data and keeps serving meanwhile. The command fails if a node does not answer or cannot
+    finish. Interrupting it does not stop the node that is compacting.
+    """
+    with open_client(at, timeout) as client:
+        members = {row["name"]: row for row in client.status(at=at)["members"] if row["status"] not in GONE}
+        for name in names:
+            if name not in members:
+                raise click.BadParameter(f"the members are {', '.join(members)}, got {name!r}", param_hint="--node")
+        chosen = names or tuple(members)
+        away = [name for name in chosen if not members[name]["alive"]]
+        for name in chosen:
+            if name not in away:
+                _compact_node(client, name, members[name]["address"])
+        if away:
+            raise NotReachedError(f"not compacted, since they do not answer: {', '.join(away)}")
+
+
+def _compact_node(client: Client, name: str, address: str) -> None:
+    tell_s = 0.0
+    progress = client.compact(at=address)
+    while progress["state"] in ("waiting", "running"):
+        if time.monotonic() >= tell_s:
+            tell_s = time.monotonic() + TELL_S
+            doing = f"{size_text(progress['done'])} of {size_text(progress['total'])}"
+            click.echo(f"{name}: {doing if progress['state'] == 'running' else 'deleting expired values'}", err=True)
+        time.sleep(POLL_S)
+        progress = client.compact(at=address, start=False)
+    if progress["state"] != "done":
+        raise DynafastError(f"{name} has not finished: {progress['error'] or 'it was restarted'}")
+    click.echo(f"{name}: compacted {size_text(progress['total'])}")

@@ -1,0 +1,245 @@
+"""The RocksDB instance beneath a store: opens it, and brings it back after errors.
+
+After an I/O error, RocksDB (9.8) refuses all writes. It recovers by itself only from a full disk, and not always. So
+once all writes have been refused for `REOPEN_S`, the database is reopened, provided that there is free space and file
+descriptors are available. Accepted writes are in the WAL, and so are not lost.
+
+RocksDB also refuses all writes once a compaction has met a corrupt block. So as soon as a read or a compaction names a
+corrupt SST file, the database is reopened with compaction suspended for that column family, until the owner has the
+file discarded. After a corrupt blob file only blob garbage collection is suspended: compaction reads no blobs then.
+"""
+
+import re
+import threading
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from rocksdict import Rdict, WriteBatch
+
+from dynafast._ext.lookup import Lookup
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
+from dynafast.storage.budget import Budget
+from dynafast.storage.directory import can_open, opening_error, prepare
+from dynafast.storage.failures import store_error
+from dynafast.storage.interface import ON_DISK, CorruptFile, Family
+from dynafast.storage.manifest import remove_table
+from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
+
+REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether a full disk has room again
+PROBE_S = 1.0  # between two looks at RocksDB's count of background errors
+
+_NO_SPACE = re.compile(r"No space left on device|Disk quota exceeded")
+_TABLE_NAME = re.compile(r"\b\d{6,}\.sst\b")
+_LISTED_TABLE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)  # in the property "sstables"
+_BLOBS = CorruptFile("a blob file", None, b"", b"")  # RocksDB does not say which
+
+
+class Table(NamedTuple):
+    """An SST file, with its first and last key."""
+
+    name: str
+    level: int
+    size: int
+    first: bytes
+    last: bytes
+
+
+class Database:
+    """The open column families of the RocksDB database in *path*.
+
+    Attributes:
+        corrupt_files, sequence, staged: see `Store`.
+        budget: the memory that the store may use, and the share that it leaves to the record cache.
+        in_use: held by a thread that compacts; the database is neither closed nor reopened meanwhile.
+    """
+
+    def __init__(self, path: Path, budget: Budget) -> None:
+        self.budget = budget
+        self.corrupt_files: list[CorruptFile] = []
+        self.sequence = 0
+        self.staged: dict[bytes, bytes] = {}
+        self.in_use = threading.Lock()
+        self._path = path
+        self._lookup = Lookup(self.staged, ON_DISK, self.failure)
+        self._suspects: set[str] = set()  # files that errors have named; any thread adds to it
+        self._discarded: set[str] = set()  # corrupt files to remove at the next reopening
+        self._reopen_at: float | None = None  # when to reopen because `corrupt_files` has changed
+        self._probed = (0.0, 0)  # when the background errors were last counted, and their number
+        self._stalls = 0  # writes that RocksDB refused because of its backlog
+        # `sequence` when writes began to be refused, and the time of that or of the last attempt to open again.
+        self._refusing = (-1, 0.0)
+        self._refusal = ""
+        self._open()
+
+    def _open(self) -> None:
+        prepare(self._path)
+        options = family_options(self.budget)
+        for file in self.corrupt_files:
+            if file.family is None:
+                options[Family.OBJECTS].set_enable_blob_gc(False)
+            else:
+                options[file.family].set_disable_auto_compactions(True)
+        try:
+            self._database = Rdict(str(self._path), database_options(self.budget), options)
+        except Exception as error:
+            raise opening_error(self._path, error) from error
+        self._database.set_write_options(write_options())  # the column families inherit them
+        self._families = {family: self._database.get_column_family(family.value) for family in Family}
+        self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
+        self._objects = self._families[Family.OBJECTS]
+        self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
+        self._partitioned = False  # whether new SST files get partitioned indexes and filters
+        self._probed = (0.0, 0)
+
+    def _close(self) -> None:
+        self._handles.clear()  # RocksDB stays open as long as one of these handles exists
+        with ExitStack() as closing:
+            closing.callback(self._database.close)  # runs last
+            for family in self._families.values():
+                closing.callback(family.close)
+
+    # ---- what RocksDB reports
+
+    def family(self, family: Family) -> Rdict:
+        """Return a column family. It is valid until the database is reopened."""
+        return self._families[family]
+
+    def number(self, name: str, family: Family = Family.OBJECTS) -> int:
+        """Return one of RocksDB's numeric properties."""
+        try:
+            return self._families[family].property_int_value(f"rocksdb.{name}") or 0
+        except Exception as error:
+            raise store_error(error) from error
+
+    def tables(self, family: Family) -> list[Table]:
+        """Return the SST files of a column family, ordered by first key."""
+        try:
+            files = self._database.live_files()  # of all families, without telling which
+            listed = _LISTED_TABLE.findall(self._families[family].property_value("rocksdb.sstables") or "")
+        except Exception as error:
+            raise store_error(error) from error
+        names = {f"{number:0>6}.sst" for number in listed}
+        tables = (Table(f["name"].lstrip("/"), f["level"], f["size"], f["start_key"], f["end_key"]) for f in files)
+        return sorted((table for table in tables if table.name in names), key=lambda table: table.first)
+
+    def _fit_indexes(self, size: int) -> None:
+        """Partition the indexes of new SST files once those of a store of *size* bytes outgrow the block cache."""
+        if not self._partitioned and not indexes_fit(self.budget, self.number("estimate-num-keys"), size):
+            self._partitioned = True
+            try:
+                self._objects.set_options(PARTITIONED_INDEXES)
+            except Exception as error:
+                raise store_error(error) from error
+
+    # ---- errors
+
+    @property
+    def refusal(self) -> str | None:
+        """See `Store`."""
+        return self._refusal if self._refusing[0] == self.sequence else None
+
+    @property
+    def full(self) -> bool:
+        """See `Store`."""
+        return self._refusing[0] == self.sequence and _NO_SPACE.search(self._refusal) is not None
+
+    def failure(self, error: Exception) -> StoreError:
+        """Return the error to raise for an error of rocksdict, and note the SST file that it calls corrupt."""
+        mapped = store_error(error)
+        if isinstance(mapped, CorruptRecordError):
+            self._suspects.update(_TABLE_NAME.findall(str(error)))
+        return mapped
+
+    def background_error(self) -> Exception | None:
+        """Return the error of a flush or a compaction because of which RocksDB refuses writes, if there is one."""
+        try:
+            self._database.write(WriteBatch(raw_mode=True))
+        except Exception as error:  # noqa: BLE001 - `store_error` raises it again if it is not RocksDB's
+            return None if isinstance(store_error(error), StoreBusyError) else error
+        return None
+
+    def _refused(self, error: Exception) -> StoreError:
+        """Return the error to raise for a failed write. Reopen the database if all writes fail for `REOPEN_S`."""
+        refused = self.failure(error)
+        if isinstance(refused, StoreBusyError):
+            self._stalls += 1
+            return refused
+        if isinstance(refused, CorruptRecordError):
+            if "blob" in str(error).rpartition("/")[2].lower():
+                self._add_corrupt(_BLOBS)
+            if self._suspects or self._reopen_at is not None:
+                return StoreBusyError(f"the store is setting a corrupt file aside: {error}")
+        no_space = _NO_SPACE.search(str(error))
+        self._refusal = f"the disk is full: {no_space[0]}" if no_space else str(refused)
+        refused, now = StoreError(self._refusal), time.monotonic()
+        sequence, since = self._refusing
+        if sequence != self.sequence:
+            self._refusing = self.sequence, now
+        elif now - since >= REOPEN_S:
+            self._refusing = self.sequence, now
+            if can_open(self._path):
+                with suppress(StoreError):  # if this fails, a later write tries again
+                    self._reopen()
+        return refused
+
+    def discard(self, file: CorruptFile) -> None:
+        """See `Store`. This takes effect within the next ticks."""
+        if file in self.corrupt_files and file.name not in self._discarded:
+            self._discarded.add(file.name)
+            self._reopen_at = 0.0
+
+    def _add_corrupt(self, file: CorruptFile) -> None:
+        if all(known.name != file.name for known in self.corrupt_files):
+            self.corrupt_files.append(file)
+            self._reopen_at = 0.0
+
+    def _recover(self) -> None:
+        """Notice background errors and corrupt files, and reopen the database where that helps. Raises StoreError."""
+        now = time.monotonic()
+        if now - self._probed[0] >= PROBE_S and self._handles:
+            before, self._probed = self._probed[1], (now, self.number("background-errors"))
+            if self._probed[1] != before and (error := self.background_error()) is not None:
+                self._refused(error)
+        while self._suspects:
+            name = self._suspects.pop()
+            if all(known.name != name for known in self.corrupt_files):
+                for family, table in self._find({name}):
+                    self._add_corrupt(CorruptFile(name, family, table.first, table.last))
+        if self._reopen_at is not None and now >= self._reopen_at:
+            try:
+                self._reopen()
+            except StoreError:
+                if not self._handles:  # closed, and not opened again: from here on, refused writes cause the attempts
+                    self._reopen_at = None
+                raise
+
+    def _find(self, names: set[str]) -> list[tuple[Family, Table]]:
+        return [(family, table) for family in Family for table in self.tables(family) if table.name in names]
+
+    def _reopen(self) -> None:
+        """Close the database, remove the discarded files, and open it again.
+
+        Meanwhile reads in other threads fail. While such a read or a manual compaction is in flight, the database
+        cannot be closed, and this method raises `StoreError`.
+        """
+        if not self.in_use.acquire(blocking=False):
+            raise StoreBusyError("a compaction is in flight")
+        try:
+            for part in (self._objects, *self._families.values(), self._database):  # threads read from the first
+                try:
+                    part.close()
+                except RuntimeError as error:
+                    raise store_error(error) from error
+                except Exception:  # noqa: BLE001, S110 - RocksDB only repeats why it refuses writes
+                    pass
+                self._handles.clear()
+            for file in [file for file in self.corrupt_files if file.name in self._discarded]:
+                remove_table(self._path, file.name)
+                self._discarded.remove(file.name)
+                self.corrupt_files.remove(file)
+            self._open()
+            self._reopen_at = None
+        finally:
+            self.in_use.release()
