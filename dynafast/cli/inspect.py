@@ -50,6 +50,7 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
         facts = "  ".join(f"{name}={cluster[name]}" for name in ("partitions", "replicas", "r", "w"))
         click.echo(f"cluster {cluster['id']}  {facts}")
         _show_members(found["members"])
+        _show_storage(found)
         _show_work(found)
         warnings = list(_warnings(found))
         if warnings:
@@ -97,6 +98,24 @@ def _show_members(members: list[dict[str, Any]]) -> None:
 
 def _size(item: dict[str, Any]) -> str | None:
     return None if item["bytes"] is None else size_text(item["bytes"])
+
+
+def _show_storage(status: dict[str, Any]) -> None:
+    """Show the node's memory use, hit rates since its start, and compaction debt."""
+    stats = status.get("storage", {})
+    if "memory_budget" not in stats:  # an earlier release
+        return
+    used = stats["cache_bytes"] + stats["block_cache_bytes"] + stats["memtable_bytes"]
+    parts = [f"memory {size_text(used)} of {size_text(stats['memory_budget'])}"]
+    if lookups := stats.get("cache_hits", 0) + stats.get("cache_misses", 0):
+        parts.append(f"cache hits {stats['cache_hits'] / lookups:.1%}")
+    if stats["lookups"]:
+        parts.append(f"misses served from memory {1 - stats['disk_lookups'] / stats['lookups']:.1%}")
+    parts.append(f"compaction debt {size_text(stats['compaction_debt'])}")
+    if stats["write_limit"]:
+        parts.append(f"writes throttled to {size_text(stats['write_limit'])}/s")
+    click.echo("")
+    print_text(f"{status['node']}: {', '.join(parts)}")
 
 
 def _show_work(status: dict[str, Any]) -> None:

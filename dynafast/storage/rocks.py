@@ -293,6 +293,8 @@ class RocksStore(Database):
 
     def _close_when_idle(self) -> None:
         """Close the database. A forced compaction is aborted: everything is in the WAL, so nothing is lost."""
+        if not self._handles:  # a reopening has failed
+            return
         aborted = self.in_use.locked()
         if aborted:
             self._database.cancel_all_background(False)

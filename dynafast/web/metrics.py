@@ -21,6 +21,11 @@ def _own(field: str) -> Callable[[Told], float | None]:
     return lambda told: next((row[field] for row in told["members"] if row["name"] == told["node"]), None)
 
 
+def _storage(field: str, scale: float = 1) -> Callable[[Told], float | None]:
+    """Return how to find *field* in a node's storage metrics."""
+    return lambda told: told["storage"][field] * scale if field in told.get("storage", ()) else None
+
+
 # Name, help, and the value in a node's answer to STATUS; None: the node does not tell it.
 GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_keys", "Keys that the node stores, tombstones included.", _own("keys")),
@@ -48,6 +53,21 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
         "Things that an operator must repair.",
         lambda told: sum(len(row["warnings"]) for row in told["members"] if row["name"] == told["node"]),
     ),
+    ("dynafast_corrupt_files", "Corrupt files in the node's store.", lambda told: told.get("corrupt", {}).get("files")),
+    ("dynafast_memory_budget_bytes", "The node's budget for caches and memtables.", _storage("memory_budget")),
+    ("dynafast_record_cache_bytes", "Size of the record cache.", _storage("cache_bytes")),
+    ("dynafast_block_cache_bytes", "Size of RocksDB's block cache.", _storage("block_cache_bytes")),
+    ("dynafast_memtable_bytes", "Size of RocksDB's memtables.", _storage("memtable_bytes")),
+    ("dynafast_compaction_debt_bytes", "What compactions have yet to rewrite.", _storage("compaction_debt")),
+    ("dynafast_level0_files", "SST files in level 0.", _storage("level0_files")),
+]
+COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
+    ("dynafast_record_cache_hits", "Lookups that the record cache has answered.", _storage("cache_hits")),
+    ("dynafast_record_cache_misses", "Lookups that it has not.", _storage("cache_misses")),
+    ("dynafast_store_lookups", "Lookups of requests in RocksDB.", _storage("lookups")),
+    ("dynafast_disk_lookups", "Those that waited for the disk, or were left to a thread.", _storage("disk_lookups")),
+    ("dynafast_throttled_seconds", "Time for which backpressure has delayed writers.", _storage("throttled_ms", 1e-3)),
+    ("dynafast_write_stalls", "Batches that RocksDB has refused because of its backlog.", _storage("write_stalls")),
 ]
 
 
@@ -82,12 +102,13 @@ class _States(Collector):
         for member in state.members:
             up.add_metric([member["name"]], float(member["name"] in state.told))
         yield up
-        for name, text, value_of in GAUGES:
-            gauge = GaugeMetricFamily(name, text, labels=["node"])
-            for node, told in state.told.items():
-                if (value := value_of(told)) is not None:
-                    gauge.add_metric([node], float(value))
-            yield gauge
+        for family, rows in ((GaugeMetricFamily, GAUGES), (CounterMetricFamily, COUNTERS)):
+            for name, text, value_of in rows:
+                metric = family(name, text, labels=["node"])
+                for node, told in state.told.items():
+                    if (value := value_of(told)) is not None:
+                        metric.add_metric([node], float(value))
+                yield metric
         yield from _hints(state)
         yield from _requests(state)
 
