@@ -37,7 +37,7 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
         assert (result.returncode, result.stdout.count("compacted")) == (0, 2)
         wait_until(lambda: not any(on_disk(cluster.folder, value) for value in secrets.values()), "they are erased")
 
-        table = max((cluster.folder / "n1").glob("*.sst"), key=lambda path: path.stat().st_size)
+        table = max((cluster.folder / "n1").rglob("*.sst"), key=lambda path: path.stat().st_size)
         with table.open("r+b") as file:
             file.seek(100_000)
             file.write(b"corrupt")

@@ -263,3 +263,16 @@ def test_a_corrupt_file_of_merkle_trees_is_discarded_without_a_peer() -> None:
     cluster.kill(member)
     cluster.restart(member)
     cluster.run_until(lambda: member.node.cluster.replica.trees.root(number) == root, limit_ms=5_000)
+
+
+def test_a_node_with_two_seats_of_a_partition_takes_both_back() -> None:
+    cluster = Cluster(2)
+    for member in cluster.members:
+        member.node.cluster.replica.merge(okey(b"key"), record(1))
+    member = cluster.members[0]
+    before = bytes(member.node.cluster.view.own)
+    assert any(seats.bit_count() == 2 for seats in before)
+    member.store.corrupt_files.append(CorruptFile("000007.sst", Family.OBJECTS, b"\0", b"\xff" * 9))
+    cluster.run_until(lambda: not member.store.corrupt_files, limit_ms=5_000)
+    cluster.run_until(lambda: bytes(member.node.cluster.view.own) == before, limit_ms=15_000)
+    assert held(member, b"key") == record(1).digest()

@@ -21,6 +21,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.repair.corruption import NOBODY
 from dynafast.errors import DynafastError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import Batch
@@ -173,7 +174,8 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
         if cluster.peers[id].link is None:
             raise WaitError(f"{cluster.peers[id].name} must consent to the claim of a seat, and cannot be reached")
     stated = 1 << seat.seat | cluster.view.own[partition]
-    for lost in (*cluster.seats.lost.get(partition, {}), *vacant):
+    given_up = [number for number, (to, _) in cluster.given.get(partition, {}).items() if to == NOBODY]
+    for lost in (*cluster.seats.lost.get(partition, {}), *vacant, *given_up):
         stated |= 1 << lost
     keepers: list[bytes] = []
     removals = task.cluster.membership.removals()
