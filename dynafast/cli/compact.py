@@ -17,9 +17,9 @@ TELL_S = 5.0
 @click.option("--node", "names", metavar="NAME", multiple=True, help="Compact only this node; repeatable.")
 @node_options()
 def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
-    """Erase deleted, expired and overwritten values from the disks now, one node after another.
+    """Erase deleted and expired data from the disks now.
 
-    Each node rewrites all its data and keeps serving meanwhile. The command fails if a node does not answer or cannot
+    One node after another rewrites its data while it keeps serving. The command fails if a node is down or cannot
     finish. Interrupting it does not stop the node that is compacting.
     """
     with open_client(at, timeout) as client:

@@ -107,7 +107,7 @@ def _show_storage(status: dict[str, Any]) -> None:
         return
     used = stats["cache_bytes"] + stats["block_cache_bytes"] + stats["memtable_bytes"]
     parts = [f"memory {size_text(used)} of {size_text(stats['memory_budget'])}"]
-    if lookups := stats.get("cache_hits", 0) + stats.get("cache_misses", 0):
+    if lookups := stats["cache_hits"] + stats["cache_misses"]:
         parts.append(f"cache hits {stats['cache_hits'] / lookups:.1%}")
     if stats["lookups"]:
         parts.append(f"misses served from memory {1 - stats['disk_lookups'] / stats['lookups']:.1%}")

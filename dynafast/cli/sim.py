@@ -76,7 +76,7 @@ def sim(
     scenario: str | None,
     as_json: bool,
 ) -> None:
-    """Run a cluster under faults in virtual time, and check its answers.
+    """Run a cluster under faults in virtual time, and check it.
 
     Runs with the same seed are equal to the last event. Exit status 1 means that an invariant is broken. The output
     then names the invariant, shows the history of the key, and ends with the command that repeats the run.

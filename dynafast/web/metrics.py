@@ -59,7 +59,7 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_block_cache_bytes", "Size of RocksDB's block cache.", _storage("block_cache_bytes")),
     ("dynafast_memtable_bytes", "Size of RocksDB's memtables.", _storage("memtable_bytes")),
     ("dynafast_compaction_debt_bytes", "What compactions have yet to rewrite.", _storage("compaction_debt")),
-    ("dynafast_level0_files", "SST files in level 0.", _storage("level0_files")),
+    ("dynafast_level_zero_files", "SST files in level 0.", _storage("level0_files")),
 ]
 COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_record_cache_hits", "Lookups that the record cache has answered.", _storage("cache_hits")),

@@ -18,7 +18,8 @@ class StorageAnswers(BackgroundTask):
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""
         cache = self.cluster.replica.hot
-        return {"storage": {"cache_bytes": cache.size, "cache_capacity": cache.capacity, **self.cluster.store.stats()}}
+        own = {"hits": cache.hits, "misses": cache.misses, "bytes": cache.size, "capacity": cache.capacity}
+        return {"storage": {f"cache_{name}": value for name, value in own.items()} | self.cluster.store.stats()}
 
     def _compact(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """COMPACT [start] -> the progress of the last requested compaction. With true, one begins."""
