@@ -61,6 +61,10 @@ def _memory(setting: str, value: object) -> int:
     return _integer(setting, value, MEMORY_MIN_MIB, 2 * CACHE_MAX_MIB)
 
 
+def _percent(setting: str, value: object) -> int:
+    return _integer(setting, value, 1, 100)
+
+
 def _replicas(setting: str, value: object) -> int:
     return _integer(setting, value, 1, REPLICAS_MAX_COUNT)
 
@@ -176,6 +180,9 @@ OPTIONS = {
     ),
     "cache": Option(
         _cache, "MIB", "Size of the record cache, in MiB; without --memory, the budget adapts.", "half of --memory"
+    ),
+    "background_limit": Option(
+        _percent, "PERCENT", "Largest share of the node's time for streaming, repair and scans, even when it is idle."
     ),
     "sockets": Option(
         _one_of(SOCKETS),
@@ -307,6 +314,7 @@ class NodeConfig:
     durability: Literal["group", "interval"] = "group"
     memory: int | None = None  # MiB for caches and memtables; None: see `dynafast.storage.budget`
     cache: int | None = None  # MiB of that for the record cache
+    background_limit: int = 100  # percent of the event loop's time; low: slow joins and repairs
     sockets: Literal["auto", "reactor", "streams"] = "auto"  # auto: the reactor on Linux, else streams
     keys: Path | None = None  # the folder that ``dynafast keys node`` has made; None: no encryption, no access control
     trusted_network: bool = False  # whether callers without keys have all rights, from other machines too

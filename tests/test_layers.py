@@ -10,8 +10,8 @@ from Cython.Compiler.TreeFragment import parse_from_strings
 from Cython.Compiler.Visitor import TreeVisitor
 
 ROOT = Path(__file__).parent.parent
-PURE = ["access", "address", "errors", "limits", "protocol"]
-REPLICA = ["records", "hints", "trees", "gc", "replica"]  # the compiled modules that use a store
+PURE = ["access", "address", "errors", "limits", "protocol", "wording"]
+REPLICA = ["records", "hints", "trees", "gc", "replica", "pages"]  # the compiled modules that use a store
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
     "": ["xxh3", "codec", "checksum"],

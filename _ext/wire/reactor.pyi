@@ -38,7 +38,7 @@ class Reactor:
         read: Callable[[], None],
         read_fd: int,
         arrived: Callable[[], None],
-        go_on: Callable[[], None],
+        go_on: Callable[[], bool],
         gap_ms: int,
         throttle: Throttle,
     ) -> None: ...

@@ -302,7 +302,7 @@ cdef class Reactor:
         read: called while requests wait for records on the disk that no thread is reading yet.
         read_fd: a descriptor that is readable when threads have read records; the caller closes it.
         arrived: called when *read_fd* is readable; must make it unreadable again.
-        go_on: called while long work waits, *gap_ms* after its last piece (see `dynafast.core.node`).
+        go_on: called while long work waits, *gap_ms* after its last piece, or at once if that returned True.
         throttle: a `dynafast.storage.throttle.Throttle`.
 
     Attributes:
@@ -400,7 +400,9 @@ cdef class Reactor:
                 count = epoll_wait(self.epoll, events, EVENTS, wait_ms)
             if count < 0 and errno != EINTR:
                 raise _os_error("epoll_wait")
-            if count <= 0 and not (wait_ms and (self.delayed or self.handler.awaits_gap())):
+            if count <= 0 and self.eager and self.gap_ns:
+                self.flush_awaited()
+            elif count <= 0 and not (wait_ms and (self.delayed or self.handler.awaits_gap())):
                 if wait_ms:
                     return True
                 self.flush_awaited()        # all requests that have arrived so far share one flush
@@ -535,9 +537,10 @@ cdef class Reactor:
 
     cdef int end_gap(self) except -1:
         """Let long work go on if requests have had their time."""
-        if self.gap_ns and _time_ns(CLOCK_MONOTONIC) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000:
+        if self.gap_ns and (self.eager or _time_ns(CLOCK_MONOTONIC) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000):
+            self.send_all()                 # responses that are ready do not wait for it
             self.gap_ns = 0
-            self.go_on()
+            self.eager = self.go_on()
         return 0
 
     cdef int flush_awaited(self) except -1:

@@ -1,24 +1,18 @@
-"""The command ``dynafast`` without admission control: background work is never limited.
+"""The command ``dynafast`` without admission control: background work is never throttled.
 
 `bench.paper.background` runs nodes with this program, to show what admission control is good for. No setting does this,
 since nobody should run a node so.
 """
 
 import sys
-from collections.abc import Callable
 
 from dynafast.cli.main import main
-from dynafast.core.background.admission import Admission
+from dynafast.core.background import admission
 
-# Method of `Admission` -> what replaces it. These are all methods that background tasks call before or after they send.
-INSTEAD: dict[str, Callable[[Admission, int], bool | None]] = {
-    "room": lambda _admission, _size: True,
-    "start": lambda _admission, _size: True,
-    "end": lambda _admission, _size: None,
-    "spend": lambda _admission, _size: None,
-}
+# Constant of `admission` -> what replaces it: all of the event loop's time, in slices as long as the work.
+INSTEAD = {"GUARANTEED": 1.0, "SLICE_NS": 10**9}
 
 if __name__ == "__main__":
-    for name, method in INSTEAD.items():
-        setattr(Admission, name, method)
+    for name, value in INSTEAD.items():
+        setattr(admission, name, value)
     sys.exit(main())

@@ -24,10 +24,11 @@ from dynafast.cli.formats.source import FORMATS, Source
 from dynafast.cli.formats.table import DELIMITERS, Table
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import JSON, count_text, print_json, print_text, progress, size_text
+from dynafast.cli.output import JSON, count_text, print_json, print_text, progress
 from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
 from dynafast.client.calls import batches
 from dynafast.errors import ExportFileError
+from dynafast.wording import size_text
 
 Show = Callable[[int, float | None], None]
 Page = list[tuple[bytes, GetResult]]

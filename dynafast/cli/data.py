@@ -21,8 +21,9 @@ from dynafast.cli.options import (
     parse_context,
     read_value,
 )
-from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width, size_text
+from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width
 from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.wording import size_text
 
 _QUORUM = click.IntRange(1, REPLICAS_MAX_COUNT)
 _context_option = click.option(

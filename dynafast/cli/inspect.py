@@ -7,8 +7,9 @@ import click
 
 from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
-from dynafast.cli.output import cell, print_json, print_table, print_text, size_text, some_of
+from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.config import OPTIONS, default_of
+from dynafast.wording import size_text, streaming_text
 
 # The columns of the two tables of members. The second table is shown only if the members differ in it.
 _MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size")
@@ -127,6 +128,8 @@ def _show_work(status: dict[str, Any]) -> None:
             print_table(
                 fields, [[_size(item) if field == "size" else item[field] for field in fields] for item in items]
             )
+    if progress := streaming_text(status):
+        print_text(f"streaming: {progress}")
     if status.get("differ"):
         click.echo("")
         print_text(f"partitions whose replicas differ: {some_of(status['differ'])}")

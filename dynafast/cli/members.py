@@ -15,10 +15,11 @@ import click
 from dynafast import Client, DynafastError
 from dynafast.cli.main import CommandGroup, Exit
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import cell, print_json, print_table, print_text, size_text, some_of
+from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.client.calls import CHECK_S
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import GONE
+from dynafast.wording import size_text, streaming_text
 
 NOT_CLEAN = 1  # the exit status of `check` if all nodes answer but something is amiss
 PAUSE_S = 0.2
@@ -176,11 +177,24 @@ def _await(is_done: Callable[[], bool], client: Client, at: str) -> None:
     while not is_done():
         if time.monotonic() >= tell_s:
             tell_s = time.monotonic() + TELL_S
+            for sentence in _streams(client):
+                click.echo(sentence, err=True)
             with suppress(DynafastError):  # the node may have left
                 found = client.check(at=at)
                 for sentence in () if _is_settled(found) else _findings(found):
                     click.echo(f"waiting: {sentence}", err=True)
         time.sleep(PAUSE_S)
+
+
+def _streams(client: Client) -> Iterator[str]:
+    """Yield the progress of each node that receives partitions."""
+    members = []
+    with suppress(DynafastError):
+        members = client.status()["members"]
+    for member in members:
+        with suppress(DynafastError):  # the findings of `check` name a node that does not answer
+            if member["alive"] and (progress := streaming_text(client.status(at=member["address"]))):
+                yield f"streaming to {member['name']}: {progress}"
 
 
 def short_id(ids: Sequence[str]) -> int:

@@ -59,16 +59,6 @@ def count_text(count: int, thing: str) -> str:
     return f"{count:,} {thing}" if count == 1 else f"{count:,} {thing}s"
 
 
-def size_text(size: int) -> str:
-    """Return a number of bytes as text with a unit, for example "1.6 MB"."""
-    number = float(size)
-    for unit in ("B", "kB", "MB", "GB"):
-        if number < 999.5:  # a larger number would be rounded to 1000
-            return f"{number:.0f} {unit}" if unit == "B" or number >= 99.5 else f"{number:.1f} {unit}"
-        number /= 1000
-    return f"{number:.1f} TB"
-
-
 def screen_width() -> int:
     """Return the width of the terminal in characters; 80 if there is none."""
     return shutil.get_terminal_size((80, 24)).columns

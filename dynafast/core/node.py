@@ -16,6 +16,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
    reads may be under way at once, and they may end in any order.
 6. When `has_work` is true, call `go_on` after `GAP_MS`. Do not only handle other events meanwhile, but sleep if
    there are none: Linux often queues a process that this one has woken behind it, although another core is idle.
+   But if the last `go_on` returned True, only handle the events that have arrived.
 7. Take long computations from `computations`. Call ``run`` of each in a thread, one at a time, then ``done`` with its
    result.
 8. When `ended` is set, drain the node and stop it for good.
@@ -30,6 +31,7 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES, Replica
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
+from dynafast.core.background.admission import Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.identity import Identity, kept_boot, load_clock
@@ -62,7 +64,9 @@ class Node:
         random64: returns random integers in 0..2**64-1.
         trace: receives events.
         settings: the settings that ``status --config`` and redis clients are shown.
-        build_count: how many records a tick reads at most to build Merkle trees.
+        build_count: how many records background work reads in one piece.
+        stopwatch: times background work and the load, for `Admission`; None: work takes no time.
+        background_limit: the largest share of the event loop's time that background work gets, in percent.
         rest_ms: how old tombstones are before they are collected: as old as a put may be that a client still repeats.
         placing: `place`, or a version of it that remembers results.
         cache_bytes: how many bytes of records are kept in memory.
@@ -88,6 +92,8 @@ class Node:
         trace: Trace,
         settings: dict[str, object],
         build_count: int = BUILD_COUNT,
+        stopwatch: Stopwatch | None = None,
+        background_limit: int = 100,
         rest_ms: int = 0,
         placing: Callable[..., Placement] = place,
         cache_bytes: int = DEFAULT_CACHE_BYTES,
@@ -131,6 +137,8 @@ class Node:
             settings=settings,
             build_count=build_count,
             rest_ms=rest_ms,
+            stopwatch=stopwatch,
+            background_limit=background_limit,
             broken_rules=broken_rules,
         )
         self.cluster.start()
@@ -215,9 +223,10 @@ class Node:
         """Whether a piece of long work waits for `go_on`."""
         return self.coordinator.has_work
 
-    def go_on(self) -> None:
-        """Do the next pieces of long work."""
+    def go_on(self) -> bool:
+        """Do the next pieces of long work. Return whether more of it may follow without a gap."""
         self.coordinator.go_on()
+        return self.runner.admission.eager
 
     def take_dirty(self) -> list[Connection]:
         """Return the connections that have got output, or have begun to close, since the last call."""

@@ -25,6 +25,7 @@ from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.give import Give
+from dynafast.core.transfer.stream import StreamServer
 from dynafast.core.transfer.take import Take
 
 TASKS: tuple[type[BackgroundTask], ...] = (
@@ -35,12 +36,13 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Gossip,
     JoinServer,
     SyncServer,
+    StreamServer,
     Take,
     Give,
     Claim,
     Drop,
     Changes,
-    Scans,  # before the repairs: users wait for scans, and much repair would leave them no room
+    Scans,
     CorruptionRepair,
     FileRepair,
     HintedHandoff,

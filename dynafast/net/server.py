@@ -305,6 +305,8 @@ class _Server:
             store=self._store,
             group=self._settings.node.durability == "group",
             cache_bytes=budget.record_cache,
+            stopwatch=lambda: (time.monotonic_ns(), time.thread_time_ns()),
+            background_limit=self._settings.node.background_limit,
             rest_ms=TIMEOUT_MAX_MS,
             seeds=[str(seed) for seed in self._settings.node.join],
             random64=partial(next, _random_numbers()),

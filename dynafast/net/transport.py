@@ -137,12 +137,13 @@ class StreamSockets:
             self.pump()
 
     async def _go_on(self) -> None:
+        eager = False
         while True:
             await self._work.wait()
-            await trio.sleep(GAP_MS / 1000)
+            await trio.sleep(0 if eager else GAP_MS / 1000)
             self._work = trio.Event()
             self._turn()
-            self._node.go_on()
+            eager = self._node.go_on()
             self.pump()
 
 

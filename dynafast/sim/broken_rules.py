@@ -98,6 +98,10 @@ BROKEN_RULES = {
     "nameless-change": BrokenRule(("linearizable", "story"), "change-that-arrives-twice"),
     "forget-refusal": BrokenRule(("linearizable", "story"), "refused-copy-that-arrives-late"),
     "old-change": BrokenRule(("linearizable", "story"), "change-that-arrives-late"),
+    # The next rules concern streams.
+    "stream-overwrites": BrokenRule(("story: the page", *LOST, "merkle-tells"), "page-merged-after-a-write"),
+    "stream-over-corrupt": BrokenRule(("story: the page",), "page-merged-over-a-corrupt-record"),
+    "stream-late-page": BrokenRule(("story: the page", *BACK), "page-merged-after-garbage-collection"),
     # A record whose hint was forgotten is neither delivered nor deleted.
     "drop-hint": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own"), 3),
     "skip-repair": BrokenRule(("comes-to-rest: differ", *LOST), 9),

@@ -29,6 +29,7 @@ from dynafast.sim.network import Network
 from dynafast.sim.world import EPOCH_MS, MS, SECOND, World
 
 TICK_NS = 40 * MS
+PIECE_NS = 400_000  # a piece of background work seems to take up to so long
 READS_MAX = 4  # reads of the disk at a time; a real node has fewer threads for them
 
 
@@ -71,6 +72,7 @@ class Host:
         self.process: Process | None = None
         self.id = b""  # the id of the node that runs here, or ran here last
         self.skew_ms = 0  # how far the wall clock is ahead
+        self.starved = False  # whether background work that waits for a slice gets none
         self.slow = 1  # how many times longer flushes and reads take
         self.flush_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
         self.lives = 0  # how many processes have run here
@@ -251,6 +253,9 @@ class Process:
         self._heard: dict[Connection, int] = {}  # when bytes last arrived at each connection
         self._next_check_ns = 0
         self._stopped: Callable[[], None] | None = None  # called when the process has ended in good order
+        self._work_rng = host.world.random(f"work/{host.name}/{host.lives}")
+        self._worked_ns = 0
+        self._load = self._work_rng.choice([0.0, 0.5, 1.0])  # of the event loop, as the throttle sees it
         self.node = Node(
             identity=who,
             own=own,
@@ -260,6 +265,7 @@ class Process:
             trace=self._trace,
             settings={},
             build_count=host.plan.build_count,
+            stopwatch=self._stopwatch,
             placing=host.plan.placing,
             cache_bytes=host.plan.cache_bytes,
             seeds=host.seeds,
@@ -445,8 +451,14 @@ class Process:
     def _go_on(self) -> None:
         self._in_gap = False
         self.at()
-        self.node.go_on()
+        if not self.host.starved:
+            self.node.go_on()
         self.pump()
+
+    def _stopwatch(self) -> tuple[int, int]:
+        if not self.host.starved:
+            self._worked_ns += self._work_rng.randrange(PIECE_NS)
+        return self.world.now + self._worked_ns, int(self.world.now * self._load)
 
     # ---- ends
 

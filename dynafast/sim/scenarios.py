@@ -7,7 +7,7 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from dynafast.protocol import Op
-from dynafast.sim import ballots, corrupt_files, folders
+from dynafast.sim import ballots, corrupt_files, folders, streams
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
@@ -42,7 +42,7 @@ def play(
     return None, stage.world.digest()
 
 
-for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES):
+for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES, *streams.STORIES):
     story(told)
 
 

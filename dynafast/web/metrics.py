@@ -45,8 +45,18 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_damaged_records", "Records that cannot be read and wait for repair.", lambda told: told.get("damaged")),
     (
         "dynafast_background_bytes_per_second",
-        "How fast repair and transfer may go at present.",
+        "Bytes per second that the node's streams send and receive.",
         lambda told: told.get("background", {}).get("bytes_per_second"),
+    ),
+    (
+        "dynafast_background_used_percent",
+        "Share of the node's time that background work takes.",
+        lambda told: told.get("background", {}).get("used_percent"),
+    ),
+    (
+        "dynafast_streaming_bytes_left",
+        "Estimated bytes that the node has yet to receive.",
+        lambda told: (told.get("streaming") or {}).get("bytes_left"),
     ),
     (
         "dynafast_warnings",

@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from dynafast.wording import streaming_text
+
 SHOWN_MAX = 50
 
 Sentence = dict[str, str]  # "level": bad, wait or note; "text"
@@ -53,6 +55,8 @@ def _waiting(told: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
         if moving := status.get("moving"):
             why = _why(row["waiting"] for row in status["transfers"])
             yield f"{count(moving, 'partition')} {'is' if moving == 1 else 'are'} on the way to {name}{why}."
+        if progress := streaming_text(status):
+            yield f"Streaming to {name}: {progress}."
         if dropping := status.get("dropping"):
             yield f"{name} will delete {count(dropping, 'partition')} that it serves no more, once others have them."
         if differ := status.get("differ"):

@@ -26,7 +26,7 @@ from bench.paper.experiment import Claim, Experiment
 from bench.report import ROOT
 from dynafast._ext.client.ring import RingMap
 from dynafast._ext.data.ring import Ring
-from dynafast.core.background.admission import Admission
+from dynafast.core.background import admission
 from dynafast.protocol import HASH_NAME
 from dynafast.testing import Cluster
 from tests.core.test_placement import node, nodes
@@ -237,8 +237,8 @@ def test_versions_are_several_with_many_writers_and_no_write_is_lost(tmp_path: P
 
 
 def test_nodes_without_admission_serve_and_replace_what_exists() -> None:
-    assert set(unpaced.INSTEAD) <= set(vars(Admission))
-    assert Admission.room not in unpaced.INSTEAD.values()  # the import alone changes nothing
+    assert set(unpaced.INSTEAD) <= set(vars(admission))
+    assert admission.GUARANTEED < 1  # the import alone changes nothing
     cluster = Cluster(1, replicas=1)
     cluster.command = UNPACED
     with cluster, cluster.client() as client:

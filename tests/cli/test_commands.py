@@ -9,7 +9,7 @@ import pytest
 
 from dynafast.cli.main import Exit, exit_status
 from dynafast.cli.options import context_text, parse_context
-from dynafast.cli.output import print_table, size_text
+from dynafast.cli.output import print_table
 from dynafast.errors import (
     BadContextError,
     BadRequestError,
@@ -26,6 +26,7 @@ from dynafast.errors import (
     WriteUncertainError,
 )
 from dynafast.limits import KEY_MAX, VALUE_MAX
+from dynafast.wording import size_text
 from tests.cli.conftest import CLUSTER, CONFIG, MEMBER, STATUS_RESULT, Command, Done, StatusNode
 from tests.client.fake import GET, PUT, Fail, Node, Twist
 

@@ -84,6 +84,14 @@ def test_wait_knows_a_node_by_its_id_too(node: StatusNode, run: Command, words: 
     assert len(node.requests(STATUS)) == 3
 
 
+def test_wait_shows_the_progress_of_streams(node: StatusNode, run: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dynafast.cli.members.TELL_S", 0)
+    streaming = {"bytes": 2_000_000, "bytes_left": 6_000_000, "bytes_per_second": 500_000, "seconds_left": 12}
+    node.statuses = [status(address=node.address) | {"streaming": streaming}] * 3 + [status(status="left")]
+    said = run("leave", "n1", "--wait").err
+    assert "streaming to n1: 2.0 MB of about 8.0 MB received, 500 kB/s, 12 s left" in said
+
+
 def test_remove_wait_ends_when_others_have_what_it_served(node: StatusNode, run: Command) -> None:
     node.statuses = [status(), status(status="removed")]
     node.checks = [{**CLEAN, "divergent": [3]}, {**CLEAN, "unreachable": ["n2"]}, {**CLEAN, "hints": 5}]
@@ -166,6 +174,7 @@ def test_status_shows_hints_transfers_and_what_differs(node: StatusNode, run: Co
             **STATUS_RESULT,
             "hints": [{"target": "n2", "count": 3, "bytes": 300, "reason": "not reachable"}],
             "transfers": [{"partition": 5, "from": "n2", "progress": 40, "waiting": None}],
+            "streaming": {"bytes": 2_000_000, "bytes_left": 6_000_000, "bytes_per_second": 500_000, "seconds_left": 12},
             "differ": [1, 5],
             "tombstones": {"waiting": 2, "reason": "n2 cannot be reached"},
         }
@@ -179,6 +188,7 @@ def test_status_shows_hints_transfers_and_what_differs(node: StatusNode, run: Co
         "partitions on their way to this node:",
         "partition  from  progress  waiting",
         "        5  n2          40        -",
+        "streaming: 2.0 MB of about 8.0 MB received, 500 kB/s, 12 s left",
         "",
         "partitions whose replicas differ: 1 5",
         "",

@@ -4,7 +4,9 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, cast
 
-from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest
+import pytest
+
+from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Sleep
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError
 from dynafast.protocol import Op
 
@@ -13,27 +15,21 @@ class World:
     """A node whose peers answer when the test says so."""
 
     def __init__(self) -> None:
-        self.budget = 10**9
-        self.flying = 0
+        self.has_credit = True
+        self.charged = 0
         self.asked: list[tuple[list[Any], Any]] = []
         self.pieces: list[Callable[[], None]] = []
-        self.node = cast("Any", SimpleNamespace(admission=self, call=self.call, after_gap=self.pieces.append, now_ns=0))
+        self.node = cast("Any", SimpleNamespace(admission=self, call=self.call, now_ns=0))
 
-    def start(self, size: int) -> bool:
-        if self.budget <= 0:
-            return False
-        self.start_anyway(size)
-        return True
+    def run(self, piece: Callable[[], None], **_: bool) -> None:
+        (self.charge if self.has_credit else self.later)(piece)
 
-    def start_anyway(self, size: int) -> None:
-        self.spend(size)
-        self.flying += size
+    def later(self, piece: Callable[[], None], **_: bool) -> None:
+        self.pieces.append(piece)
 
-    def end(self, size: int) -> None:
-        self.flying -= size
-
-    def spend(self, size: int) -> None:
-        self.budget -= size
+    def charge(self, piece: Callable[[], None]) -> None:
+        self.charged += 1
+        piece()
 
     def call(self, _peer: object, _op: Op, fields: list[Any], _timeout_ms: int, done: Any) -> None:
         self.asked.append((fields, done))
@@ -43,8 +39,8 @@ class World:
         done(result, error)
 
 
-def ask(*fields: Any, size: int = 1) -> Ask:
-    return Ask(cast("Any", None), Op.ROOTS, list(fields), size)
+def ask(*fields: Any) -> Ask:
+    return Ask(cast("Any", None), Op.ROOTS, list(fields))
 
 
 def test_questions_go_out_one_after_the_other_and_the_end_is_told_once() -> None:
@@ -80,80 +76,44 @@ def test_an_error_is_thrown_into_the_conversation_which_may_go_on() -> None:
     assert ended == [refusal]
 
 
-def test_without_room_questions_wait_for_a_tick_in_their_order() -> None:
+@pytest.mark.parametrize("urgent", [False, True])
+def test_without_credit_only_urgent_requests_are_sent_and_every_response_is_charged(urgent: bool) -> None:
     world, ended = World(), []
-    conversations = Conversations(world.node, 5)
-
-    def conversation(number: int) -> Conversation:
-        yield ask(number, size=100)
-
-    world.budget = 0
-    for number in range(3):
-        conversations.start(conversation(number), ended.append)
-    conversations.tick()
-    assert world.asked == []
-    world.budget = 150
-    conversations.tick()
-    assert [fields for fields, _ in world.asked] == [[0], [1]]
-    world.budget = 1
-    conversations.tick()
-    assert [fields for fields, _ in world.asked] == [[0], [1], [2]]
-    for _ in range(3):
-        world.answer()
-    assert ended == [None, None, None]
-    assert world.flying == 0
-
-
-def test_without_room_all_conversations_together_get_their_least_rate_and_no_more() -> None:
-    world = World()
-    world.budget = 0
-    conversations = Conversations(world.node, 5, least_rate=100)
+    world.has_credit = False
 
     def conversation() -> Conversation:
-        yield ask(size=150)
+        yield ask(1)
 
-    for _ in range(5):
-        conversations.start(conversation(), lambda _error: None)
-    for second in range(5):
-        world.node.now_ns = second * 1_000_000_000
-        conversations.tick()
-        assert len(world.asked) == second // 2
-    assert world.budget == -300
-
-
-def test_urgent_questions_go_at_once_and_are_charged() -> None:
-    world = World()
-    world.budget = 0
-
-    def conversation() -> Conversation:
-        yield ask(1, size=100)
-
-    Conversations(world.node, 1, urgent=True).start(conversation(), lambda _error: None)
-    assert [fields for fields, _ in world.asked] == [[1]]
-    assert world.budget == -100
+    Conversations(world.node, 1, urgent=urgent).start(conversation(), ended.append)
+    assert (len(world.asked), len(world.pieces)) == (urgent, not urgent)
+    for piece in world.pieces:
+        piece()
+    charged = world.charged
+    world.answer()
+    assert (ended, world.charged) == ([None], charged + 1)
 
 
-def test_long_work_goes_on_after_a_gap_and_once_there_is_room() -> None:
-    world, pieces = World(), []
-    world.budget = 150
+def test_long_work_continues_in_a_later_slice_and_after_its_sleep() -> None:
+    world, done = World(), []
 
     def conversation() -> Conversation:
-        for number in range(3):
-            pieces.append(number)
-            yield Rest(100)
+        yield Rest()
+        done.append(1)
+        yield Sleep(100)
+        done.append(2)
 
     conversations = Conversations(world.node, 1)
     conversations.start(conversation(), lambda _error: None)
-    conversations.tick()
-    assert pieces == [0]
+    assert done == []
     world.pieces.pop()()
-    assert pieces == [0, 1]
-    assert world.budget == -50
-    world.pieces.pop()()
-    assert pieces == [0, 1]
-    world.budget = 1
+    world.node.now_ns = 99
     conversations.tick()
-    assert pieces == [0, 1, 2]
+    assert (done, world.pieces) == ([1], [])
+    world.node.now_ns = 100
+    conversations.tick()
+    conversations.tick()
+    world.pieces.pop()()
+    assert (done, world.pieces) == ([1, 2], [])
 
 
 def test_full_counts_those_under_way() -> None:

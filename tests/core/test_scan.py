@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from dynafast._ext.data.record import Record
-from dynafast.core.background.admission import CEILING, FLIGHT_MAX
 from dynafast.protocol import Op
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster, Pipe
@@ -58,9 +58,10 @@ def test_large_values_are_read_in_steps_so_that_others_get_their_turn(*, values:
     client = cluster.client(0)
     for number in range(5):
         put(client, b"large-%d" % number, bytes(1_500_000))
-    before = cluster.now_ns
-    assert len(scanned(client, values=values)) == 5
-    assert cluster.now_ns - before > 100_000_000
+    admission = cluster.members[0].node.runner.admission
+    with patch.object(admission, "later", wraps=admission.later) as later:
+        assert len(scanned(client, values=values)) == 5
+    assert later.call_count >= 5
 
 
 def test_the_context_of_a_scan_is_that_of_a_get() -> None:
@@ -125,44 +126,28 @@ def _noted(
 
 
 def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynafast.core.requests.scan.LEAST_RATE", 0)  # with it, these few keys would fit in one page
     cluster = Cluster(3)
     keys = [b"key-%d" % number for number in range(100)]
     for key in keys:
         put(cluster.client(0), key, b"value", w=3)
     node = cluster.members[0].node
     ready_ns = 0
+    waiting: list[Callable[[], None]] = []
 
-    def start(_size: int) -> bool:
+    def tick(now_ns: int) -> None:
         nonlocal ready_ns
-        if cluster.now_ns < ready_ns:
-            return False
-        ready_ns = cluster.now_ns + 300_000_000
-        return True
+        if waiting and now_ns >= ready_ns:
+            ready_ns = now_ns + 300_000_000
+            waiting.pop(0)()
 
-    monkeypatch.setattr(node.runner.admission, "start", start)
+    monkeypatch.setattr(
+        node.runner.admission, "run", lambda piece, awaited: waiting.append(piece) if awaited else piece()
+    )
+    node.runner._ticks.append(tick)
     begun = cluster.now_ns
     first = cluster.client(0).ask(Op.SCAN, None)
     assert first[0] == Op.OK, first
     assert first[2][CURSOR] is not None
-    assert cluster.now_ns - begun < 1_000_000_000
-    assert sorted(scanned(cluster.client(0))) == sorted(keys)
-
-
-@pytest.mark.parametrize("used_up", ["the rate", "the room for open questions"])
-def test_a_scan_goes_on_while_other_work_leaves_it_no_room_at_all(used_up: str) -> None:
-    """A node that joins has none until it has taken all its partitions."""
-    cluster = Cluster(3)
-    keys = [b"key-%d" % number for number in range(100)]
-    for key in keys:
-        put(cluster.client(0), key, b"value", w=3)
-    admission = cluster.members[0].node.runner.admission
-    if used_up == "the rate":
-        admission.spend(1000 * CEILING)
-    else:
-        assert admission.start(FLIGHT_MAX)
-    begun = cluster.now_ns
-    assert cluster.client(0).ask(Op.SCAN, None)[2][KEYS]
     assert cluster.now_ns - begun < 1_000_000_000
     assert sorted(scanned(cluster.client(0))) == sorted(keys)
 

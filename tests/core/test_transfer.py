@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynafast.core.background.admission import Piece
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.transfer.take import Take
 from dynafast.errors import CorruptRecordError
@@ -102,12 +103,13 @@ def test_a_seat_that_was_given_is_taken_without_waiting_for_room() -> None:
     cluster = Cluster(3)
     Load(cluster).fill(100)
     node = cluster.add("new").node
-    taking, start = node.runner.task(Take), node.runner.admission.start
+    taking, run = node.runner.task(Take), node.runner.admission.run
 
-    def none_for_gifts(size: int) -> bool:
-        return not any(transfer.giver is not None for transfer in taking._transfers.values()) and start(size)
+    def none_for_gifts(piece: Piece, *, awaited: bool) -> None:
+        assert awaited or all(transfer.giver is None for transfer in taking._transfers.values())
+        run(piece, awaited=awaited)
 
-    node.runner.admission.start = none_for_gifts  # type: ignore[method-assign]
+    node.runner.admission.run = none_for_gifts  # type: ignore[method-assign, assignment]
     cluster.settle()
     assert node.cluster.own_seats()
 

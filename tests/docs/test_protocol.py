@@ -56,7 +56,8 @@ def assert_shape(real: Any, shown: Any, where: str, *, sized: bool) -> None:
     if isinstance(shown, dict):
         assert real.keys() == shown.keys(), where
         for key, value in shown.items():
-            assert_shape(real[key], value, f"{where}.{key}", sized=sized)
+            found = real[key][: len(value)] if key == "ops" else real[key]  # the document shortens that list
+            assert_shape(found, value, f"{where}.{key}", sized=sized)
     elif isinstance(shown, list) and shown and isinstance(shown[0], dict):
         assert_shape(real[0], shown[0], f"{where}[0]", sized=sized)
     elif isinstance(shown, list):

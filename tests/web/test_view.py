@@ -45,8 +45,9 @@ def test_ranges_of_a_node_are_summed_up_to_the_powers_of_two() -> None:
 def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
     hint = {"target": "n3", "count": 2, "bytes": 5, "reason": "not connected"}
     transfer = {"partition": 1, "from": "n2", "progress": 5, "waiting": None}
+    streaming = {"bytes": 2_000_000, "bytes_left": 6_000_000, "bytes_per_second": 500_000, "seconds_left": 12}
     told = {
-        "n1": {"hints": [hint], "damaged": 1, "moving": 1, "transfers": [transfer]},
+        "n1": {"hints": [hint], "damaged": 1, "moving": 1, "transfers": [transfer], "streaming": streaming},
         "n2": {"hints": [hint], "differ": [1, 2], "tombstones": {"waiting": 1500, "reason": "n3 is down"}},
     }
     full = state(**told)
@@ -55,6 +56,7 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
         ("bad", "n1 has 1 damaged record, to be repaired from other replicas."),
         ("wait", "4 writes for n3 wait at n1 and n2 (not connected)."),
         ("wait", "1 partition is on the way to n1."),
+        ("wait", "Streaming to n1: 2.0 MB of about 8.0 MB received, 500 kB/s, 12 s left."),
         ("wait", "In 2 partitions a replica differed from that of n2, and is being repaired."),
         ("wait", "1,500 deleted keys cannot be forgotten yet (n3 is down)."),
         ("note", "there are fewer zones than replicas"),

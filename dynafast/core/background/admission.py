@@ -1,44 +1,41 @@
-"""Limits background work so that it does not slow down client requests.
+"""Throttles background work by the time that it takes, so that it does not slow down client requests.
 
-Source: Dynamo (SOSP 2007), section 6.5: a controller grants time slices to background tasks, depending on the 99th
-percentile (p99) of foreground latencies. Here a bucket of bytes refills at a rate between a floor, so that repair never
-stops, and a ceiling. After each window the rate changes, much as in TCP:
+Source: Dynamo (SOSP 2007), section 6.5: a controller grants time slices to background tasks, depending on the load.
 
-* If p99 is too high and background work has run, the rate is halved.
-* If p99 is fine and background work has used the rate, the rate grows slowly.
-* If background work has not used the rate, the rate falls to the floor: nothing shows that it would do no harm.
-* If there were next to no requests, the rate doubles. It falls to the floor when requests come back.
+Background work comes in pieces of a millisecond or less, and each piece is timed. Its duration is taken from a credit
+that grows at the *share* of the event loop that background work may have. That share is whatever requests leave idle,
+less some headroom for them, but at least `GUARANTEED`, so that repair never stops. Pieces for which there is no credit
+wait in order, and run in slices of `SLICE_NS` between which the node serves requests.
 
-No setting says which p99 is too high: the limit is a multiple of the p99 in windows with almost no background work.
-
-Background work is cut into small messages, and few of them are under way at a time, since a node serves no request
-while it handles one.
+The shell provides the stopwatch, so the simulator can provide a deterministic one.
 """
 
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
 
 from dynafast._ext.request.coordinator import Coordinator
+from dynafast.errors import StoreError
 
-WINDOW_NS = 500_000_000
-SAMPLES_MIN_COUNT = 20  # a window with fewer requests has no meaningful p99, and leaves room for background work
-FLOOR = 2_000_000  # bytes per second, and the first rate: some 500 small records, a few percent of a core
-CEILING = 64_000_000
-RAISE = 500_000  # per window
-OPERATION = 1_000  # bytes charged for a message besides its own
-RECORD = 2_000  # bytes charged for a record besides its own: reading, sending, merging and writing it takes some 30 us
-LISTED = 500  # bytes charged for listing a key with its digest, and comparing that
+# Returns (monotonic time, CPU time of the thread that owns the core), in nanoseconds.
+Stopwatch = Callable[[], tuple[int, int]]
+Piece = Callable[[], None]
 
-# Limits of one message of background work. A node serves no request while it handles the message, which should
-# therefore take less than half a millisecond. A larger record travels alone.
+SLICE_NS = 1_000_000
+SLICE_PIECES_MAX = 32
+CREDIT_MAX_NS = 2 * SLICE_NS  # enough to make up for a late wake-up
+PAUSE_MAX_NS = 250_000_000  # the longest wait that one piece causes, such as one that met a slow disk
+GUARANTEED = 0.2  # of the event loop's time
+HEADROOM = 1.5  # times the CPU time that requests use is kept for them, so that their load can grow
+LOAD_WINDOW_NS = 100_000_000
+WINDOW_NS = 500_000_000  # of the latencies and the time used that ``status`` shows
+SAMPLES_MIN_COUNT = 20  # a window with fewer requests has no meaningful p99
+
+# Limits of one message of repair. A node serves no request while it handles the message, which should therefore take
+# less than half a millisecond. A larger record travels alone.
 MESSAGE_RECORDS_MAX = 16
 MESSAGE_KEYS_MAX = 64
 MESSAGE_BYTES_MAX = 64 * 1024
-FLIGHT_MAX = 48_000  # bytes that a node's open questions may move: answers that arrive together are handled in one go
-BURST_NS = 50_000_000  # the bucket holds what refills in this time
-TARGET_MIN_NS = 500_000  # a p99 below this is never too high
-TARGET_FACTOR = 2  # times the quiet p99: above this a p99 is too high
-USED_SHARE = 0.5  # of the rate: background work that moved less has not used the rate
-QUIET_SHARE = 0.04  # of the ceiling: a window with less background work is quiet
+RECORD = LISTED = 0
 
 
 def p99(samples: Sequence[float]) -> float:
@@ -46,106 +43,136 @@ def p99(samples: Sequence[float]) -> float:
     return sorted(samples)[(99 * len(samples) + 99) // 100 - 1]
 
 
-class Bucket:
-    """A budget of bytes that refills with time. One item may overdraw it, so that a large record still passes."""
-
-    def __init__(self) -> None:
-        self.rate = FLOOR
-        self._level = 0
-        self._filled_ns = 0
-
-    def take(self, size: int, now_ns: int) -> bool:
-        """Take *size* bytes unless the bucket is empty or overdrawn; return whether they were taken."""
-        most = self.rate * BURST_NS // 1_000_000_000
-        gained = self.rate * (now_ns - self._filled_ns) // 1_000_000_000
-        if gained > 0:
-            self._level = min(most, self._level + gained)
-            self._filled_ns = now_ns
-        if self._level <= 0:
-            return False
-        self._level -= size
-        return True
-
-    def overdraw(self, size: int) -> None:
-        """Take *size* bytes, whatever the bucket holds."""
-        self._level -= size
-
-
 class Admission:
-    """Decides when background work may start; learns from the latencies of client requests how much is harmless.
+    """Decides when the pieces of background work run.
+
+    Args:
+        requests: the request path of the node.
+        stopwatch: measures the pieces and the load; None: pieces take no time.
+        limit_percent: the largest share of the event loop's time that background work gets.
+        refused: called with the error of a waiting piece whose write the store has refused.
 
     Attributes:
+        share: the part of the event loop's time that background work may have at present, 0 to 1.
         alone: whether the last window had next to no requests.
     """
 
-    def __init__(self, requests: Coordinator) -> None:
+    def __init__(
+        self,
+        requests: Coordinator,
+        *,
+        stopwatch: Stopwatch | None,
+        limit_percent: int,
+        refused: Callable[[StoreError], None],
+    ) -> None:
         self._requests = requests
-        self._bucket = Bucket()
+        self._stopwatch = stopwatch or (lambda: (requests.now_ns, 0))
+        self._limit = limit_percent / 100
+        self._refused = refused
+        self.share = min(self._limit, GUARANTEED)
         self.alone = False
-        self._window_ns = 0  # when the present window ends
-        self._granted = 0  # bytes, in the present window
-        self._flying = 0  # bytes granted to questions that are not answered yet
-        self._quiet_ns = 0.0  # averaged p99 of quiet windows; 0: not known
-        self._p99_ns = 0.0
+        self._queues: deque[deque[Piece]] = deque([deque(), deque()])  # they take turns
+        self._bulk, self._awaited = self._queues
+        self._armed = False  # whether the shell will call `_slice`
+        self._timing = False  # whether a piece is running
+        self._credit_ns: float = CREDIT_MAX_NS
+        self._credited_ns, cpu_ns = self._stopwatch()  # up to when the credit has grown
+        self._used_ns = self._used_cpu_ns = 0  # by all pieces so far
+        self._load_mark = (self._credited_ns, cpu_ns)  # the time, and the CPU time of everything but pieces
+        self._window_mark = (self._credited_ns, 0)  # the time, and `_used_ns`
+        self._used_share = self._p99_ns = 0.0
 
-    def room(self, size: int) -> bool:
-        """Return whether background work of *size* bytes may start now. If so, the bytes are charged."""
-        if not self._bucket.take(size + OPERATION, self._requests.now_ns):
-            return False
-        self._granted += size + OPERATION
-        return True
+    @property
+    def waiting(self) -> int:
+        """How many pieces wait."""
+        return len(self._bulk) + len(self._awaited)
 
-    def start(self, size: int) -> bool:
-        """As `room`, for a question to a peer. It counts as under way until `end`, which limits how many are."""
-        if (self._flying and self._flying + size > FLIGHT_MAX) or not self.room(size):
-            return False
-        self._flying += size
-        return True
+    @property
+    def eager(self) -> bool:
+        """Whether pieces wait that may run as soon as the events that have arrived are handled."""
+        return self._armed and self._credit_ns > 0
 
-    def start_anyway(self, size: int) -> None:
-        """As `start`, for a question that can wait no longer. Other work waits until the bucket has made up for it."""
-        self.spend(size + OPERATION)
-        self._flying += size
+    def run(self, piece: Piece, *, awaited: bool = False) -> None:
+        """Run *piece* now if there is credit and no other piece waits; otherwise as `later` does."""
+        if not self.waiting and self._refill() > 0:
+            self.charge(piece)
+        else:
+            self.later(piece, awaited=awaited)
 
-    def end(self, size: int) -> None:
-        """A question that `start` has admitted was answered, or never will be."""
-        self._flying -= size
+    def later(self, piece: Piece, *, awaited: bool = False) -> None:
+        """Run *piece* in a slice. *awaited*: a user or a handover waits for it, so it need not wait for bulk work."""
+        (self._awaited if awaited else self._bulk).append(piece)
+        self._arm()
+
+    def charge(self, piece: Piece) -> None:
+        """Run *piece* now. Other work waits until the credit has made up for it."""
+        if self._timing:
+            piece()
+            return
+        begun_ns, begun_cpu_ns = self._stopwatch()
+        self._grow(begun_ns)
+        self._timing = True
+        try:
+            piece()
+        finally:
+            self._timing = False
+            self._credited_ns, cpu_ns = self._stopwatch()
+            took_ns = self._credited_ns - begun_ns
+            self._credit_ns = max(self._credit_ns - took_ns * (1 - self.share), -PAUSE_MAX_NS * self.share)
+            self._used_ns += took_ns
+            self._used_cpu_ns += cpu_ns - begun_cpu_ns
 
     def spend(self, size: int) -> None:
-        """Charge *size* bytes of work that does not wait for room, or whose size is known only now.
+        """Do nothing: work is charged by its time."""
 
-        Later work waits until the bucket has made up for them.
-        """
-        self._bucket.overdraw(size)
-        self._granted += size
+    def tick(self, _now_ns: int) -> None:
+        """Set the share from the recent load."""
+        now_ns, cpu_ns = self._stopwatch()
+        since_ns, before_ns = self._load_mark
+        if now_ns - since_ns >= LOAD_WINDOW_NS:
+            self._load_mark = (now_ns, cpu_ns - self._used_cpu_ns)
+            load = (self._load_mark[1] - before_ns) / (now_ns - since_ns)
+            self.share = min(self._limit, max(GUARANTEED, 1 - HEADROOM * load))
+        since_ns, before_ns = self._window_mark
+        if now_ns - since_ns >= WINDOW_NS:
+            self._window_mark = (now_ns, self._used_ns)
+            self._used_share = (self._used_ns - before_ns) / (now_ns - since_ns)
+            samples = self._requests.take_latencies()
+            self.alone = len(samples) < SAMPLES_MIN_COUNT
+            self._p99_ns = self._p99_ns if self.alone else p99(samples)
 
-    def tick(self, now_ns: int) -> None:
-        """If the present window is over, set the rate for the next one."""
-        if now_ns < self._window_ns:
-            return
-        self._window_ns = now_ns + WINDOW_NS
-        self._learn(self._requests.take_latencies())
-        self._granted = 0
+    def figures(self) -> dict[str, int]:
+        """Return what ``status`` shows of the throttle."""
+        return {
+            "allowed_percent": round(100 * self.share),
+            "used_percent": round(100 * self._used_share),
+            "p99_us": int(self._p99_ns) // 1000,
+        }
 
-    def figures(self) -> dict[str, object]:
-        """Return what ``status`` shows of background work."""
-        return {"background": {"bytes_per_second": self._bucket.rate, "p99_us": int(self._p99_ns) // 1000}}
+    def _refill(self) -> float:
+        if not self._timing:
+            self._grow(self._stopwatch()[0])
+        return self._credit_ns
 
-    def _learn(self, samples: Sequence[float]) -> None:
-        bucket, alone = self._bucket, self.alone
-        self.alone = len(samples) < SAMPLES_MIN_COUNT
-        if self.alone:
-            bucket.rate = min(CEILING, 2 * bucket.rate)
-            return
-        self._p99_ns = p99(samples)
-        quiet = self._granted < QUIET_SHARE * CEILING * WINDOW_NS / 1e9
-        if quiet:
-            # Other nodes may have done background work in this window, so a lower p99 is the better measure.
-            weight = 1 / 2 if self._p99_ns < self._quiet_ns else 1 / 32
-            self._quiet_ns += weight * (self._p99_ns - self._quiet_ns) if self._quiet_ns else self._p99_ns
-        if alone or self._granted < USED_SHARE * bucket.rate * WINDOW_NS / 1e9:
-            bucket.rate = FLOOR
-        elif self._p99_ns <= max(TARGET_MIN_NS, TARGET_FACTOR * self._quiet_ns):
-            bucket.rate = min(CEILING, bucket.rate + RAISE)
-        elif not quiet:
-            bucket.rate = max(FLOOR, bucket.rate // 2)
+    def _grow(self, now_ns: int) -> None:
+        self._credit_ns = min(CREDIT_MAX_NS, self._credit_ns + (now_ns - self._credited_ns) * self.share)
+        self._credited_ns = now_ns
+
+    def _arm(self) -> None:
+        if self.waiting and not self._armed:
+            self._armed = True
+            self._requests.after_gap(self._slice)
+
+    def _slice(self) -> None:
+        self._refill()
+        until_ns = self._used_ns + SLICE_NS
+        for _ in range(SLICE_PIECES_MAX):
+            if not self.waiting or self._credit_ns <= 0 or self._used_ns >= until_ns:
+                break
+            self._queues.rotate()
+            try:
+                self.charge((self._queues[0] or self._queues[1]).popleft())
+            except StoreError as error:
+                self._refused(error)
+        self._armed = False
+        self._arm()

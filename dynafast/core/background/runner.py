@@ -6,19 +6,26 @@ files. To add a task, write a subclass of `BackgroundTask` and list it in `dynaf
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.admission import Admission
+from dynafast.core.background.admission import Admission, Piece, Stopwatch
 from dynafast.core.background.computation import Computations
+from dynafast.core.background.meter import Meter
 from dynafast.core.cluster.state import ClusterState, Trace
-from dynafast.errors import DynafastError, StoreError
+from dynafast.errors import DynafastError, PeerProtocolError, RequestError, StoreError
 from dynafast.protocol import Op
 
 Answering = Callable[[Connection, int, list[Any]], None]
 Ops = Mapping[Op, tuple[int, Answering]]
+
+# Requests of the background work of peers. Those that only read wait for admission; the others are charged.
+BULK_READS = frozenset({Op.KEYS, Op.READ})
+BULK_OTHERS = frozenset({Op.MERGE, Op.HINT, Op.LIST})
+WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
 
 _T = TypeVar("_T", bound="BackgroundTask")
 
@@ -32,11 +39,13 @@ class BackgroundRunner:
         random64: returns random integers in 0..2**64-1.
         trace: receives events.
         settings: the settings that ``status --config`` shows.
-        build_count: how many records a tick reads at most to build Merkle trees.
+        build_count: how many records background work reads in one piece.
+        stopwatch, background_limit: see `Admission`.
         broken_rules: names of safeguards to leave out, for the simulator.
 
     Attributes:
         admission: decides when background work may start.
+        streamed: the bytes that streams have sent and received.
         computations: the computations that take too long for the thread that owns the core.
     """
 
@@ -50,6 +59,8 @@ class BackgroundRunner:
         settings: Mapping[str, object],
         build_count: int,
         rest_ms: int,
+        stopwatch: Stopwatch | None,
+        background_limit: int,
         broken_rules: Collection[str],
     ) -> None:
         self._cluster = cluster
@@ -60,7 +71,8 @@ class BackgroundRunner:
         self.build_count = build_count
         self.rest_ms = rest_ms
         self.broken_rules = broken_rules
-        self.admission = Admission(requests)
+        self.admission = Admission(requests, stopwatch=stopwatch, limit_percent=background_limit, refused=self._refused)
+        self.streamed = Meter()
         self.computations = Computations()
         self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
         self._ticks: list[Callable[[int], None]] = [self.admission.tick]
@@ -72,7 +84,35 @@ class BackgroundRunner:
             task = self._tasks[kind] = kind(self._cluster, self)
             if kind.tick is not BackgroundTask.tick:
                 self._ticks.append(task.tick)
-            self._answers.update(task.ops())
+            for op, (count, answer) in task.ops().items():
+                bulk = op in BULK_READS or op in BULK_OTHERS
+                self._answers[op] = (count, partial(self._answer_bulk, op, answer) if bulk else answer)
+
+    def _answer_bulk(self, op: Op, answer: Answering, connection: Connection, id: int, fields: list[Any]) -> None:
+        piece = partial(answer, connection, id, fields)
+        if op in BULK_OTHERS:
+            self.admission.charge(piece)
+        elif self._has_room(connection, id):
+            self.admission.run(partial(self._answer, connection, id, piece), awaited=True)
+
+    def answer_later(self, connection: Connection, id: int, piece: Piece) -> None:
+        """Work on a peer's request in a slice of background work. An error that *piece* raises becomes the response."""
+        if self._has_room(connection, id):
+            self.admission.later(partial(self._answer, connection, id, piece))
+
+    def _has_room(self, connection: Connection, id: int) -> bool:
+        if self.admission.waiting >= WAITING_MAX:
+            connection.fail(id, "overloaded", "too much background work waits at this node")
+        return self.admission.waiting < WAITING_MAX
+
+    def _answer(self, connection: Connection, id: int, piece: Piece) -> None:
+        try:
+            piece()
+        except PeerProtocolError as error:
+            connection.fail(id, "bad-request", str(error))
+        except (RequestError, StoreError) as error:
+            refusal = self._cluster.refusal(error) if isinstance(error, StoreError) else error
+            connection.fail(id, refusal.code, str(refusal), refusal.details)
 
     def task(self, kind: type[_T]) -> _T:
         """Return the task of that kind."""
@@ -86,8 +126,11 @@ class BackgroundRunner:
             try:
                 tick(now_ns)
             except StoreError as error:  # the task tries again at its next tick
-                if not self._cluster.store.full:  # `Alarms` reports a full disk, and only once
-                    self.trace("store.refused", what="background work", error=str(error))
+                self._refused(error)
+
+    def _refused(self, error: StoreError) -> None:
+        if not self._cluster.store.full:  # `Alarms` reports a full disk, and only once
+            self.trace("store.refused", what="background work", error=str(error))
 
     def linked(self, peer: Peer) -> None:
         """A connection to *peer* can take requests now."""
@@ -108,7 +151,14 @@ class BackgroundRunner:
 
     def figures(self) -> dict[str, object]:
         """Return what ``status`` shows of admission and of all tasks."""
-        figures = self.admission.figures()
+        rate = round(self.streamed.rate(self.now_ns))
+        figures: dict[str, object] = {
+            "background": {
+                "bytes_per_second": rate,
+                "records_read": self._cluster.replica.records_read,
+                **self.admission.figures(),
+            }
+        }
         for task in self._tasks.values():
             figures.update(task.figures())
         return figures
@@ -159,10 +209,6 @@ class BackgroundRunner:
     def after_flush(self, done: Callable[[], None]) -> None:
         """Call *done* once everything written so far is durable."""
         self.requests.after_flush(done)
-
-    def after_gap(self, done: Callable[[], None]) -> None:
-        """Call *done* a moment later. So long work is done in short pieces, with requests in between."""
-        self.requests.after_gap(done)
 
 
 class BackgroundTask:

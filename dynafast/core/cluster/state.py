@@ -85,6 +85,7 @@ class ClusterState:
         given: the seats that this node has given away, and that it has not seen to be taken.
         peers: node id -> what the request path knows of that node.
         reports: node id -> what that node has told of itself. `FailureDetector` keeps them up to date.
+        peer_ops: node id -> the operations that it listed in its last HELLO.
         me: what the request path knows of this node.
         view: which nodes serve each partition, for the request path.
         ended: why this node has ended itself: ``left``, ``removed``, ``stale`` (its folder is an old copy) or ``copy``
@@ -118,6 +119,7 @@ class ClusterState:
         self.given = identity.load_given(store)
         self.peers: dict[bytes, Peer] = {}
         self.reports: dict[bytes, Report] = {}
+        self.peer_ops: dict[bytes, frozenset[int]] = {}
         self._hosts: dict[str, int] = {}  # label of a host -> its number
         self.me = self._peer(own)
         self.view = View(partitions=facts.partitions, replicas=facts.replicas)
@@ -267,6 +269,10 @@ class ClusterState:
         """Hand a batch to the store, unless it is empty. Raises StoreError."""
         if batch.ops:
             self.store.write(batch)
+
+    def knows(self, peer: Peer, op: int) -> bool:
+        """Whether *peer* has listed an operation in its HELLO. Releases that list none lack all those after SAME."""
+        return op in self.peer_ops.get(peer.id, ())
 
     def refusal(self, error: StoreError) -> RefusedError:
         """Return the error that answers a request which the store has refused. It names this node."""

@@ -117,6 +117,8 @@ class Links:
             raise
         if peer.link is not None and peer.link is not connection:
             peer.link.close()
+        ops = fields.get("ops")
+        cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops) if isinstance(ops, list) else ())
         peer.link = connection
         peer.heard_ns = runner.now_ns
         peer.suspected = False
@@ -195,6 +197,7 @@ class Links:
             "name": own.name,
             **own.start.to_wire(),
             "time": self._runner.requests.time,
+            **({"ops": [op.value for op in Op]} if fields["role"] == "peer" else {}),
         }
 
     def _check_peer(self, fields: dict[Any, Any]) -> None:

@@ -30,7 +30,6 @@ LOOK_NS = 50_000_000
 ANSWER_MS = 5_000
 MESSAGES_MAX = 4  # under way to one target
 RETRY_NS = 1_000_000_000  # after a pass that skipped hints
-MESSAGE_GUESS = 1_000  # bytes, before the records are read
 
 
 class Delivery:
@@ -41,6 +40,7 @@ class Delivery:
         self.link: object = None  # the connection that this pass uses
         self.after = b""  # the object key up to which this pass has come
         self.all_sent = False  # whether this pass has nothing more to send
+        self.queued = False  # whether the next step waits for admission
         self.asked = 0  # messages that are not answered yet
         self.skipped = 0  # hints that this pass skipped
         self.refused_round = 0  # the round number because of which the target last refused a message
@@ -68,9 +68,9 @@ class HintedHandoff(BackgroundTask):
             return
         self._next_ns = now_ns + LOOK_NS
         for target in sorted(hinted):
-            self._advance(self._deliveries.setdefault(target, Delivery(target)), now_ns)
+            self._advance(self._deliveries.setdefault(target, Delivery(target)))
         if len(self._deliveries) > len(hinted):
-            self._deliveries = {id: it for id, it in self._deliveries.items() if id in hinted or it.asked}
+            self._deliveries = {id: it for id, it in self._deliveries.items() if id in hinted or it.asked or it.queued}
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""
@@ -90,7 +90,13 @@ class HintedHandoff(BackgroundTask):
 
     # ---- a pass
 
-    def _advance(self, delivery: Delivery, now_ns: int) -> None:
+    def _advance(self, delivery: Delivery) -> None:
+        if not delivery.queued:
+            delivery.queued = True
+            self.runner.admission.later(lambda: self._step(delivery, self.runner.now_ns))
+
+    def _step(self, delivery: Delivery, now_ns: int) -> None:
+        delivery.queued = False
         try:
             self._go_on(delivery, now_ns)
         except StoreError as error:
@@ -121,11 +127,10 @@ class HintedHandoff(BackgroundTask):
             delivery.next_ns = max(delivery.next_ns, now_ns + self.runner.jitter(RETRY_NS // 4))
         if now_ns < delivery.next_ns:
             return
-        while not delivery.all_sent and delivery.asked < MESSAGES_MAX:
-            if not self.runner.admission.room(MESSAGE_GUESS):
-                delivery.reason = "other work goes first"
-                return
+        if not delivery.all_sent and delivery.asked < MESSAGES_MAX:
             self._send_next(delivery, peer)
+            self._advance(delivery)
+            return
         if delivery.all_sent and not delivery.asked:
             delivery.after, delivery.all_sent = b"", False
             delivery.next_ns = now_ns + self.runner.jitter(RETRY_NS if delivery.skipped else RETRY_NS // 4)
@@ -151,7 +156,6 @@ class HintedHandoff(BackgroundTask):
         if packed.damaged:
             self._note(delivery, "a record is damaged", len(packed.damaged))
         if packed.items:
-            self.runner.admission.spend(packed.size)
             self._send(delivery, peer, partition, packed)
 
     def _send(self, delivery: Delivery, peer: Peer, partition: int, packed: Packed) -> None:
@@ -161,8 +165,8 @@ class HintedHandoff(BackgroundTask):
         def done(result: Any, error: DynafastError | None) -> None:
             delivery.asked -= 1
             if error is None and isinstance(result, list) and len(result) == len(packed.items):
-                self._delivered(delivery, packed.items, result)
-                self._advance(delivery, self.runner.now_ns)
+                self.runner.admission.charge(lambda: self._delivered(delivery, packed.items, result))
+                self._advance(delivery)
                 return
             self._note(delivery, str(error or "malformed answer"), len(packed.items))
             delivery.all_sent = (

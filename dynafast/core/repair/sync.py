@@ -46,10 +46,12 @@ class Passed:
 
     Attributes:
         merged: the number of records merged.
+        size: the bytes of the records that have arrived.
         share: the part of the partition's key space that a pull has covered, 0 to 1.
     """
 
     merged: int = 0
+    size: int = 0
     share: float = 0.0
 
 
@@ -177,7 +179,7 @@ def _take_page(task: BackgroundTask, peer: Peer, partition: int, page: dict[byte
         asked = wanted[:MESSAGE_RECORDS_MAX]
         answer = yield Ask(peer, Op.READ, [partition, asked, replica.round], RECORD * len(asked))
         number, records = records_of(answer, asked)
-        task.runner.admission.spend(sum(len(item) for item in answer[1] if item))
+        passed.size += sum(len(item) for item in answer[1] if item)
         if number < replica.round:  # a round may have deleted these records since the peer read them
             tries += 1
             if tries >= TRIES_MAX:

@@ -17,7 +17,7 @@ from dynafast._ext.data.listing import compare_rows, read_rows
 from dynafast._ext.data.record import Record, seal_context
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.admission import FLOOR, LISTED, MESSAGE_RECORDS_MAX, RECORD
+from dynafast.core.background.admission import LISTED, MESSAGE_RECORDS_MAX, RECORD
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
@@ -47,7 +47,6 @@ LISTED_SIZE = 16 * 1024  # what a key of another node counts, whose size is not 
 READ_SIZE = 1024 * 1024  # bytes of values that this node reads of its own before other requests get their turn
 RETRY_AFTER_MS = 100
 ANSWER_MS = 1000  # after that, another replica is asked, while the client still waits
-LEAST_RATE = FLOOR // 2  # bytes per second: a client waits, and a transfer of partitions may take all room for hours
 _MARK_SIZE = 8  # bytes of the cluster id in a cursor
 
 
@@ -74,7 +73,7 @@ class Scans(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._conversations = Conversations(runner, SCANS_MAX, answer_ms=ANSWER_MS, least_rate=LEAST_RATE)
+        self._conversations = Conversations(runner, SCANS_MAX, answer_ms=ANSWER_MS, awaited=True)
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""

@@ -3,7 +3,7 @@
 The transfer of one partition to this node has these steps:
 
 1. Empty the partition's range. Leftover records there belong to no seat, pull or hint, and must not be merged.
-2. Pull the partition page by page, with a durable cursor, from nodes that serve it.
+2. Stream the partition, with a durable cursor, from nodes that serve it (`dynafast.core.transfer.stream`).
 3. Compare Merkle trees with such a node, and pull what differs, until that is little.
 4. Ask an owner for a seat. The owner stops serving the seat before it answers.
 5. Compare with the owner once more. This brings everything that the owner received before it stopped.
@@ -16,6 +16,7 @@ Writes meanwhile reach both nodes: quorums count the owner, and this node gets a
 deadline, bulk work waits for admission, and `figures` says why a transfer waits.
 """
 
+from collections import deque
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
@@ -32,6 +33,8 @@ from dynafast.core.repair.answers import roots_of
 from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.repair.sync import NotReadyError, Passed, catch_up, pull
 from dynafast.core.transfer.claim import CONSENT_NS, WaitError, claim
+from dynafast.core.transfer.progress import Progress
+from dynafast.core.transfer.stream import share_below, stream
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, Status, is_uint
 from dynafast.storage.interface import Batch
@@ -41,7 +44,8 @@ RETRY_MIN_NS = 100_000_000
 RETRY_MAX_NS = 2_000_000_000
 VACANT_NS = 15_000_000_000  # a seat that no entry names for so long counts as lost: gossip would have told of an owner
 CONVERSATIONS_MAX = 8
-BEGIN_MAX = 16  # partitions emptied in one turn
+PAGE_MS = 30_000  # for a page: the donor may be throttled, and serve other nodes too
+BEGIN_MAX = 64  # partitions emptied in one turn
 BEGIN_OPS_MAX = 64  # operations after which a turn empties no further partition: hints can make them many
 GATHER_NS = 500_000_000  # while partitions are pulled, seats are asked for only so often, and many at a time
 TOGETHER_MAX = 256  # partitions in one message
@@ -87,9 +91,13 @@ class Take(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._transfers: dict[int, Transfer] = {}
-        self._conversations = Conversations(runner, CONVERSATIONS_MAX)
+        self._conversations = Conversations(runner, CONVERSATIONS_MAX, answer_ms=PAGE_MS)
         # Short ones, which no pull may hold up.
         self._urgent_conversations = Conversations(runner, CONVERSATIONS_MAX, urgent=True)
+        # The transfers that found no free conversation in this tick. They get the next that ends.
+        self._backlogs = {self._conversations: deque[Transfer](), self._urgent_conversations: deque[Transfer]()}
+        self._refilling = False
+        self._progress = Progress()
         self._checking: set[bytes] = set()  # peers that are asked for roots
         self._asking: set[bytes] = set()  # peers that are asked for seats
         self._next_ns = 0
@@ -135,7 +143,10 @@ class Take(BackgroundTask):
         for partition in self.cluster.given:  # few, and mostly none
             if partition not in self._transfers and self._given_back(partition) is not None:
                 self._transfers[partition] = Transfer(partition)
+        for backlog in self._backlogs.values():
+            backlog.clear()
         if not self._transfers:
+            self._progress = Progress()
             return
         due = [self._transfers[partition] for partition in sorted(self._transfers)]
         for transfer in [
@@ -150,6 +161,26 @@ class Take(BackgroundTask):
             ready = [transfer for transfer in due if transfer.phase is phase]
             if ready:
                 step(ready)
+
+    def _is_free(self, conversations: Conversations, transfer: Transfer) -> bool:
+        """Whether another of these conversations may start. If not, *transfer* waits for one."""
+        if conversations.full:
+            self._backlogs[conversations].append(transfer)
+        return not conversations.full
+
+    def _refill(self, conversations: Conversations) -> None:
+        """Advance transfers that wait for one of these conversations, without waiting for the next tick."""
+        if self._refilling:  # a conversation has ended at its first step
+            return
+        self._refilling = True
+        backlog = self._backlogs[conversations]
+        try:
+            while backlog and not conversations.full:
+                transfer = backlog.popleft()
+                if self._transfers.get(transfer.partition) is transfer and self._wanted(transfer.partition, transfer):
+                    self._move_on([transfer])
+        finally:
+            self._refilling = False
 
     def remind(self, giver: bytes, gifts: list[Seat]) -> None:
         """Take seats that *giver* has given to this node: the answer to GIVE was lost, or forgotten in a crash."""
@@ -182,7 +213,9 @@ class Take(BackgroundTask):
                     "waiting": transfer.reason or (None if transfer.busy else transfer.phase.value),
                 }
             )
-        return {"transfers": rows, "moving": len(self._transfers)}
+        left = sum(1 - transfer.passed.share for transfer in self._transfers.values() if transfer.whole)
+        streaming = self._progress.figures(left, self.runner.now_ns) if self._transfers else None
+        return {"transfers": rows, "moving": len(self._transfers), "streaming": streaming}
 
     # ---- what is wanted
 
@@ -389,7 +422,7 @@ class Take(BackgroundTask):
         for transfer in transfers:
             given = transfer.giver is not None and not transfer.whole
             conversations = self._urgent_conversations if given else self._conversations
-            if conversations.full:
+            if not self._is_free(conversations, transfer):
                 transfer.reason = "other transfers go first"
                 continue
             source = transfer.source if transfer.gift is not None or not transfer.whole else self._spread(transfer)
@@ -407,23 +440,31 @@ class Take(BackgroundTask):
         usable = [peer.id for peer in peers if peer.link is not None and not peer.suspected]
         return min(usable, key=pulls.count, default=transfer.source)
 
+    def _copy(self, peer: Peer, transfer: Transfer) -> Conversation:
+        """Make the first copy of a partition, or continue it from its cursor."""
+        cluster, partition, passed = self.cluster, transfer.partition, transfer.passed
+        cursor = cluster.replica.cursor(partition) if cluster.replica.mode(partition) == MODE_PULLED else b""
+        passed.share = share_below(cursor, cluster.facts.partitions)
+        counted = (0, passed.share)
+
+        def save(after: bytes) -> None:
+            nonlocal counted
+            if cluster.replica.mode(partition) == MODE_PULLED:
+                cluster.change_modes(Batch(), {partition: (MODE_PULLED, after)})
+            self._progress.add(passed.size - counted[0], passed.share - counted[1], self.runner.now_ns)
+            counted = (passed.size, passed.share)
+
+        yield from (stream if cluster.knows(peer, Op.STREAM) else pull)(self, peer, partition, cursor, passed, save)
+        passed.share = 1.0
+        save(PULLED_ALL)
+        transfer.whole = False
+        self._go_on(transfer, Phase.CHECK)
+
     def _pull_one(self, peer: Peer, transfer: Transfer) -> Conversation:
-        cluster = self.cluster
-        partition = transfer.partition
-        whole = transfer.whole
-        if whole:
-            cursor = cluster.replica.cursor(partition) if cluster.replica.mode(partition) == MODE_PULLED else b""
-
-            def save(after: bytes) -> None:
-                if cluster.replica.mode(partition) == MODE_PULLED:
-                    cluster.change_modes(Batch(), {partition: (MODE_PULLED, after)})
-
-            yield from pull(self, peer, partition, cursor, transfer.passed, save)
-            save(PULLED_ALL)
-            transfer.whole = False
-            self._go_on(transfer, Phase.CHECK)
+        if transfer.whole:
+            yield from self._copy(peer, transfer)
             return
-        yield from catch_up(self, peer, partition, transfer.passed)
+        yield from catch_up(self, peer, transfer.partition, transfer.passed)
         if transfer.gift is None and transfer.passed.merged > SMALL:
             self._go_on(transfer, Phase.CHECK)
         else:
@@ -448,7 +489,7 @@ class Take(BackgroundTask):
                 transfer.claimed = None
             giver = self._giver(transfer.partition)
             if lost is not None:
-                if not self._urgent_conversations.full:
+                if self._is_free(self._urgent_conversations, transfer):
                     self._converse(self._urgent_conversations, [transfer], self._claim(transfer, lost))
             elif giver is None:
                 self._wait(transfer, "no seat is free")
@@ -456,9 +497,8 @@ class Take(BackgroundTask):
                 self._wait(transfer, f"{cluster.peers[giver].name} must give a seat, and cannot be reached")
             else:
                 by_giver.setdefault(giver, []).append(transfer)
-        if self.runner.now_ns < self._ask_ns and any(
-            transfer.phase is Phase.PULL for transfer in self._transfers.values()
-        ):
+        pulling = (transfer.phase is Phase.PULL for transfer in self._transfers.values())
+        if not by_giver or (self.runner.now_ns < self._ask_ns and any(pulling)):
             return
         self._ask_ns = self.runner.now_ns + GATHER_NS
         for id, together in sorted(by_giver.items()):
@@ -489,7 +529,7 @@ class Take(BackgroundTask):
     def _confirm(self, transfers: list[Transfer]) -> None:
         """Ask for consents once more before a claimed seat is taken: they may have lapsed during a long comparison."""
         for transfer in transfers:
-            if transfer.gift is not None and not self._urgent_conversations.full:
+            if transfer.gift is not None and self._is_free(self._urgent_conversations, transfer):
                 self._converse(self._urgent_conversations, [transfer], self._consent(transfer, transfer.gift))
 
     def _consent(self, transfer: Transfer, seat: Seat) -> Conversation:
@@ -567,6 +607,7 @@ class Take(BackgroundTask):
             # Nobody serves a seat between its gift and its taking: such a transfer goes on now, not at the next tick.
             given = [transfer for transfer in transfers if transfer.giver is not None]
             self._move_on([transfer for transfer in given if self._transfers.get(transfer.partition) is transfer])
+            self._refill(conversations)
 
         conversations.start(conversation, done)
 

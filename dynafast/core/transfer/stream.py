@@ -1,0 +1,140 @@
+"""Streams the first copy of a partition: its stored records in key order, in large pages, without listing or lookups.
+
+The receiver asks for one page after the other, and streams several partitions at once. Both sides work on a page in
+short pieces that `Admission` throttles. A stream need not be complete: Merkle trees are compared before a seat moves.
+
+Rules that this file owns:
+
+* A page carries the GC epoch in which the donor began to read it. The receiver checks that before every slice, since
+  a later epoch may have collected the tombstones of the page's values.
+* Neither side works on a partition that it has stopped keeping.
+* A page leaves the donor after a sync that covers it.
+* The cursor is written after the records below it.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from dynafast._ext.data.pages import PageMerger, PageReader
+from dynafast._ext.data.replica import MODE_NONE
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.conversation import Ask, Conversation, Rest, Sleep
+from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.repair.sync import TRIES_MAX, Passed
+from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
+from dynafast.protocol import Op, is_uint
+from dynafast.storage.interface import partition_range
+
+PAGE_BYTES = 256 * 1024  # a page ends with the read that reaches this size,
+PAGE_READS = 4  # or after so many reads of `BackgroundRunner.build_count` records
+MERGE_COST = 4  # merging a record takes about as long as reading so many
+THROTTLED_NS = 250_000_000  # between two slices while compaction is behind
+
+
+class StreamServer(BackgroundTask):
+    """The donor's side: answers STREAM."""
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.STREAM: (3, self._stream)}
+
+    def _stream(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """STREAM [partition, after, round] -> [round, page, last key read, done, keys of corrupt records].
+
+        If *round* is higher than this node's own, this node first raises its own to it, as for READ.
+        """
+        cluster = self.cluster
+        match fields:
+            case [partition, bytes(after), epoch] if (
+                is_uint(partition) and partition < cluster.facts.partitions and is_uint(epoch)
+            ):
+                start, end = partition_range(partition, cluster.facts.partitions)
+            case _:
+                raise PeerProtocolError("STREAM must be [partition, after, round]")
+        if after and not start <= after < end:
+            raise PeerProtocolError("the cursor of STREAM must be empty, or a key of the partition")
+        reader = PageReader(cluster.replica, partition, after + b"\0" if after else start, end)
+
+        def begin() -> None:
+            read = partial(self._read, connection, id, partition, reader, cluster.replica.round)
+            self.runner.answer_later(connection, id, read)
+
+        if epoch > cluster.replica.round:
+            cluster.follow_round(epoch)
+            self.runner.after_flush(begin)
+        else:
+            begin()
+
+    def _read(self, connection: Connection, id: int, partition: int, reader: PageReader, epoch: int) -> None:
+        runner = self.runner
+        if self.cluster.replica.mode(partition) == MODE_NONE:
+            raise RefusedError("this node keeps nothing of the partition", code="no-seat")
+        reader.read(runner.build_count)
+        if not reader.over and reader.size < PAGE_BYTES and reader.count < PAGE_READS * runner.build_count:
+            runner.answer_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
+            return
+        runner.streamed.add(reader.size, runner.now_ns)
+        reply = partial(connection.reply, id, [epoch, reader.take(), reader.last, reader.over, reader.corrupt])
+        if self.cluster.store.unsynced_bytes:
+            runner.after_flush(reply)
+        else:
+            reply()
+
+
+def stream(
+    task: BackgroundTask, peer: Peer, partition: int, after: bytes, passed: Passed, save: Callable[[bytes], None]
+) -> Conversation:
+    """Merge all records of a partition above the key *after* from *peer*; call ``save(cursor)`` after each page.
+
+    Raises:
+        DynafastError: the peer did not answer or refused, or this node's store did.
+    """
+    cluster, runner = task.cluster, task.runner
+    replica = cluster.replica
+    stale = 0
+    while stale < TRIES_MAX:
+        answer = yield Ask(peer, Op.STREAM, [partition, after, replica.round])
+        epoch, page, last, over, corrupt = _page_of(task, answer, partition, after)
+        runner.streamed.add(len(page), runner.now_ns)
+        link, merger = peer.link, PageMerger(replica, partition, after, page)
+        while not merger.over:
+            yield Sleep(THROTTLED_NS) if cluster.store.throttled else Rest()
+            if peer.link is not link:  # what an earlier start of a node has sent counts for nothing
+                raise NotReachedError(f"the connection to {peer.name} has ended")
+            if replica.mode(partition) == MODE_NONE:
+                raise RefusedError("the partition is not wanted any more", code="no-seat")
+            if epoch < replica.round and "stream-late-page" not in runner.broken_rules:
+                break
+            merger.merge(max(1, runner.build_count // MERGE_COST))
+        for key in (*corrupt, *merger.corrupt):  # comparing replicas repairs them
+            runner.trace("transfer.skipped", key=key[:72], source=peer.name)
+        passed.merged += merger.merged
+        passed.size += len(page) if merger.over else 0
+        stale = 0 if merger.over or merger.merged else stale + 1
+        if merger.over and over:
+            return
+        after = last if merger.over else merger.after
+        if after:
+            passed.share = share_below(after, cluster.facts.partitions)
+            save(after)
+    raise RefusedError(f"{peer.name} streams records of an earlier GC epoch", code="stale-round")
+
+
+def share_below(cursor: bytes, partitions: int) -> float:
+    """Return the part of its partition's key space that lies below *cursor*, 0 to 1."""
+    return int.from_bytes(cursor[:8], "big") * partitions % 2**64 / 2**64
+
+
+def _page_of(
+    task: BackgroundTask, answer: object, partition: int, after: bytes
+) -> tuple[int, bytes, bytes, bool, list[bytes]]:
+    match answer:
+        case [epoch, bytes(page), bytes(last), bool(over), [*corrupt]] if (
+            is_uint(epoch)
+            and (over or (last > after and task.cluster.partition_of(last) == partition))
+            and all(isinstance(key, bytes) for key in corrupt)
+        ):
+            return epoch, page, last, over, cast("list[bytes]", corrupt)
+    raise PeerProtocolError("an answer to STREAM must be [round, page, a key above the cursor, done, keys]")

@@ -1,0 +1,37 @@
+"""Sizes, durations and progress as text, for the command line and the dashboard."""
+
+from collections.abc import Mapping
+from typing import Any
+
+
+def size_text(size: int) -> str:
+    """Return a number of bytes as text with a unit, for example "1.6 MB"."""
+    number = float(size)
+    for unit in ("B", "kB", "MB", "GB"):
+        if number < 999.5:  # a larger number would be rounded to 1000
+            return f"{number:.0f} {unit}" if unit == "B" or number >= 99.5 else f"{number:.1f} {unit}"
+        number /= 1000
+    return f"{number:.1f} TB"
+
+
+def duration_text(seconds: int) -> str:
+    """Return an estimated duration as text, for example "12 min"."""
+    if seconds < 100:
+        return f"{seconds} s"
+    return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
+
+
+def streaming_text(status: Mapping[str, Any]) -> str | None:
+    """Return the bytes, rate and time left of the streams to a node, from its status; None if nothing has arrived."""
+    progress = status.get("streaming")
+    if not progress or not progress["bytes"]:
+        return None
+    received = size_text(progress["bytes"])
+    if progress["bytes_left"] == 0:
+        return f"{received} received, handing over"
+    if progress["bytes_left"] is not None:
+        received += f" of about {size_text(progress['bytes'] + progress['bytes_left'])}"
+    if progress["seconds_left"] is None:
+        return f"{received} received, stalled"
+    rate, left = size_text(progress["bytes_per_second"]), duration_text(progress["seconds_left"])
+    return f"{received} received, {rate}/s, {left} left"
