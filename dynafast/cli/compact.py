@@ -6,8 +6,8 @@ import click
 
 from dynafast import Client, DynafastError, NotReachedError
 from dynafast.cli.options import node_options, open_client
-from dynafast.cli.output import size_text
 from dynafast.protocol import GONE
+from dynafast.wording import size_text
 
 POLL_S = 0.2
 TELL_S = 5.0
