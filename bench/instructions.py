@@ -1,8 +1,8 @@
 """``python -m bench instructions``: user-space instructions of all nodes for one put and one get. Needs valgrind.
 
 The nodes run under callgrind, whose counts do not depend on the load of the machine. One client sends windows of
-requests to each node in turn; the puts overwrite values of 100 bytes. What the nodes execute while idle for the
-same time is subtracted. RocksDB's threads are counted, the kernel is not.
+requests to each node in turn; the puts overwrite values of 100 bytes. The count covers the reactor's turns: all
+work for requests, RocksDB's included. It leaves out the kernel, compaction and the timers of background tasks.
 """
 
 import argparse
@@ -12,8 +12,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -27,6 +25,7 @@ from dynafast.testing import Cluster
 KEYS = 2000
 WINDOW = 50
 WINDOWS = 120
+CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=__pyx_pw_*Reactor_*turn")
 
 
 def _ask(stream: BinaryIO, messages: list[list[object]], expected: int) -> None:
@@ -47,26 +46,23 @@ def _load(streams: list[BinaryIO], op: int, rng: random.Random) -> None:
         _ask(streams[window % len(streams)], messages, Op.WRITTEN if op == Op.PUT else Op.FOUND)
 
 
-def _count(pids: list[int | None], dumps_in: Path, work: Callable[[], object]) -> tuple[int, float]:
-    """Return the instructions of all processes during *work*, and the seconds for which they were counted."""
+def _control(pids: list[int | None], option: str) -> None:
+    for pid in pids:
+        subprocess.run(["callgrind_control", option, str(pid)], check=True, capture_output=True)
 
-    def control(option: str) -> float:
-        for pid in pids:
-            subprocess.run(["callgrind_control", option, str(pid)], check=True, capture_output=True)
-        return time.monotonic()
 
-    earlier = set(dumps_in.iterdir())
-    began = control("--zero")
-    work()
-    seconds = control("--dump") - began
-    texts = [path.read_text(errors="replace") for path in set(dumps_in.iterdir()) - earlier]
-    return sum(int(total) for text in texts for total in re.findall(r"^totals: (\d+)", text, re.MULTILINE)), seconds
+def _dump(pids: list[int | None], profiles: Path) -> int:
+    """Return the instructions of all processes since the last call."""
+    earlier = set(profiles.iterdir())
+    _control(pids, "--dump")
+    texts = [path.read_text(errors="replace") for path in set(profiles.iterdir()) - earlier]
+    return sum(int(total) for text in texts for total in re.findall(r"^totals: (\d+)", text, re.MULTILINE))
 
 
 def measure(python: str, nodes: int, profiles: Path) -> dict[str, int]:
     """Return the instructions for a put and for a get, with nodes that the interpreter *python* runs."""
     cluster = Cluster(nodes, replicas=nodes, durability="interval", start_timeout_s=300)
-    callgrind = ("valgrind", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={profiles}/%p")
+    callgrind = (*CALLGRIND, f"--callgrind-out-file={profiles}/%p")
     cluster.command = (*callgrind, python, "-P", *cluster.command[1:])
     rng, found = random.Random(0), {}
     with cluster, ExitStack() as stack:
@@ -78,13 +74,10 @@ def measure(python: str, nodes: int, profiles: Path) -> dict[str, int]:
             _ask(streams[-1], [[Op.HELLO, 0, {"version": 1, "role": "client"}]], Op.HELLO)
         pids = [node.pid for node in cluster.nodes]
         _load(streams, Op.PUT, rng)
-        for pid in pids:
-            subprocess.run(["callgrind_control", "--instr=on", str(pid)], check=True, capture_output=True)
-        time.sleep(5)  # callgrind translates all code again
-        counts = {op: _count(pids, profiles, lambda op=op: _load(streams, op, rng)) for op in (Op.PUT, Op.GET)}
-        idle, idle_seconds = _count(pids, profiles, lambda: time.sleep(5))
-    for op, (total, seconds) in counts.items():
-        found[op.name.lower()] = round((total - idle * seconds / idle_seconds) / (WINDOW * WINDOWS))
+        _control(pids, "--instr=on")
+        for op in (Op.PUT, Op.GET):
+            _load(streams, op, rng)
+            found[op.name.lower()] = round(_dump(pids, profiles) / (WINDOW * WINDOWS))
     return found
 
 
