@@ -32,7 +32,8 @@ def put_sealed(put not None, dict staged not None):
     """Call ``put(key, sealed)`` for each entry of *staged*; return the bytes of keys and values, without checksums."""
     cdef Py_ssize_t size = 0
     cdef bytes key, sealed
-    for key, sealed in staged.items():
+    for key in sorted(staged):              # neighbors share their path through the memtable, and its cache lines
+        sealed = staged[key]
         put(key, sealed)
         size += PyBytes_GET_SIZE(key) + PyBytes_GET_SIZE(sealed) - SEAL_BYTES
     return size
