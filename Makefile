@@ -117,6 +117,7 @@ bench: build
 	-$(BENCH) sustained $(QUICK) --json $(RESULTS)/sustained.json
 	-$(BENCH) failover --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(QUICK) --json $(RESULTS)/maintenance.json
+	-$(BENCH) instructions --json $(RESULTS)/instructions.json
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
 	-$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
 	-$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json

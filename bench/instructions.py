@@ -2,7 +2,7 @@
 
 The nodes run under callgrind, whose counts do not depend on the load of the machine. One client sends windows of
 requests to each node in turn; the puts overwrite values of 100 bytes. The count covers the reactor's turns: all
-work for requests, RocksDB's included. It leaves out the kernel, compaction and the timers of background tasks.
+work for requests, RocksDB's included. It leaves out the kernel, compaction and background tasks.
 """
 
 import argparse
@@ -25,7 +25,9 @@ from dynafast.testing import Cluster
 KEYS = 2000
 WINDOW = 50
 WINDOWS = 120
-CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=__pyx_pw_*Reactor_*turn")
+# Counting is on inside the first of these functions, and off again inside the others, which do background work.
+TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "__pyx_pw_*go_on")
+CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", *(f"--toggle-collect={name}" for name in TOGGLES))
 
 
 def _ask(stream: BinaryIO, messages: list[list[object]], expected: int) -> None:

@@ -75,6 +75,7 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "maintenance": lambda found: str(found["text"]),
     "sla": _sla,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
+    "instructions": lambda found: table(["request", "instructions, all nodes"], list(found["found"].items())),
     "cold": lambda found: cold.tables(found["found"]),
     "paper": _paper,
 }
