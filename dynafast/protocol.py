@@ -133,6 +133,8 @@ ERRORS: dict[str, Meaning] = {
     "fenced": Meaning(),
     "not-a-number": Meaning(word="ERR"),
     "late": Meaning(),
+    "future-time": Meaning(),
+    "clock-ahead": Meaning(Next.WAIT),
     "unauthenticated": Meaning(Next.ASK_ANOTHER, word="NOAUTH"),  # its keys may be old
     "forbidden": Meaning(word="NOPERM"),
     "unknown-op": Meaning(Next.ASK_ANOTHER),  # while a cluster is upgraded, another node may know the operation

@@ -14,7 +14,7 @@ PURE = ["access", "address", "errors", "limits", "protocol", "wording"]
 REPLICA = ["records", "hints", "trees", "gc", "replica", "pages"]  # the compiled modules that use a store
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["xxh3", "codec", "checksum"],
+    "": ["xxh3", "codec", "checksum", "clock"],
     "client": ["arguments", "messages", "ring", "link", "core", "probe", "exchange", "caller", "limiter"],
     "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
@@ -247,7 +247,7 @@ ROOMS = {
 
 def room(module: str) -> str:
     parts = module.split(".")[1:]
-    if not parts or parts[0] in PURE:
+    if not parts or parts[0] in (*PURE, "monotonic"):
         return "base"
     if parts[0] == "_ext":
         return "native.sim" if parts[1:2] == ["sim"] else "native"

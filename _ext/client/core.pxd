@@ -32,6 +32,7 @@ cdef class Core:
     cdef readonly dict _health      # address -> Health
     cdef uint64_t heard             # the latest hybrid time that a node has sent
     cdef double heard_at            # when it came, on this client's clock
+    cdef dict far                   # address -> since when that node alone has told times from the far future
     cdef dict turns                 # key -> its updates in order; the first one is under way
     cdef dict links                 # address -> Link
     cdef readonly list pending      # effects for the shell
@@ -62,7 +63,8 @@ cdef class Core:
     cdef int write(self, Link link) except -1
     cdef int drop(self, Link link, failure) except -1
     cdef int settle(self, list settled, woken) except -1
-    cpdef int hear(self, uint64_t time) except -1
+    cpdef int hear(self, uint64_t time, str address) except -1
+    cpdef int set_time(self, uint64_t time) except -1
     cdef int learn(self, result) except -1
     cdef bint is_up(self, str address, double now) except -1
     cdef int try_back(self, str address, double now) except -1

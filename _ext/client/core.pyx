@@ -21,10 +21,11 @@ from dynafast.errors import (
     RequestError,
 )
 from dynafast.limits import TIMEOUT_MAX_MS
-from dynafast.protocol import Next, Op, meaning
+from dynafast.protocol import Next, Op, is_uint, meaning
 
 from dynafast._ext.client.link cimport CLOSED, GREETING, OPEN
-from dynafast._ext.client.messages cimport Done, Receipted
+from dynafast._ext.client.messages cimport CHANGE, Done, Receipted
+from dynafast._ext.clock cimport MAX_OFFSET, ms_to_time
 
 RING_AGE_MAX_S = 10.0
 RING_PAUSE_S = 0.2  # between two requests for the ring, however often nodes say that the ring map is out of date
@@ -32,6 +33,7 @@ RING_TIMEOUT_S = 2.0
 BACKOFF_MIN_S = 0.1  # a node that has failed is not asked for so long, and longer after each further failure
 BACKOFF_MAX_S = 1.5
 OPENING_MAX_S = 10.0  # after that, a connection on which no hello has come is opened anew
+FAR_S = 10.0  # how long a node must insist on a time from the far future, while no other node contradicts it
 cdef double PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
 cdef double PATIENCE_MIN_S = 0.25
 cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
@@ -101,7 +103,7 @@ cdef class Core:
     Args:
         addresses: "HOST:PORT" or a sequence of such; asked in this order while the ring is unknown.
         timeout_s: seconds for one call, retries included; in (0, 60].
-        clock: returns monotonic seconds.
+        clock: returns monotonic seconds, which count suspend.
         random: the source of write ids, and of random parts of pauses.
         token: what gives the client its rights, or a function that returns it, called for each new connection; None: the
             client has none.
@@ -128,6 +130,7 @@ cdef class Core:
         self.link_watchers = []
         self.down = {}
         self._health = {}
+        self.far = {}
         self.turns = {}
         self.links = {}
         self.pending = []
@@ -231,7 +234,7 @@ cdef class Core:
     cdef uint64_t present(self, double now) noexcept:
         if not self.heard:
             return 0
-        return self.heard + (<uint64_t>((now - self.heard_at) * 1000) << 16)
+        return self.heard + ms_to_time(<uint64_t>((now - self.heard_at) * 1000))
 
     cdef double now(self) except? -1:
         return self.clock()
@@ -303,7 +306,7 @@ cdef class Core:
         """Adopt the cluster of an open link."""
         self.cluster = link.cluster
         self.agreed = True
-        return self.hear(link.time)
+        return self.hear(link.time, link.address)
 
     cpdef str first(self, bytes key):
         """Return the address of the first node that serves *key* and is up, even if it is busy; None: there is none."""
@@ -373,6 +376,8 @@ cdef class Core:
     cpdef refused(self, str address, error):
         """Learn from an error answer: avoid the node if it needs a pause, read the ring anew if the map is old."""
         said = meaning(error.code)
+        if error.code == "future-time" and is_uint(error.details.get("time")):
+            self.set_time(error.details["time"])
         if said.then is Next.WAIT:
             retry_after_ms = error.details.get("retry_after_ms")
             pause_s = retry_after_ms / 1000 if isinstance(retry_after_ms, int) else 0.0
@@ -471,9 +476,13 @@ cdef class Core:
         cdef Ticket ticket
         for ticket in settled:
             if isinstance(ticket.answer, Receipted):
-                self.hear((<Receipted>ticket.answer).told)
+                self.hear((<Receipted>ticket.answer).told, ticket.link.address)
                 if (<Receipted>ticket.answer).is_forwarded():
                     self.ring_stale = True
+            elif ticket.request.op == CHANGE and isinstance(ticket.answer, Done):
+                result = (<Done>ticket.answer).result
+                if isinstance(result, list) and len(result) == 4 and is_uint(result[3]):
+                    self.hear(result[3], ticket.link.address)
             if ticket is self.ring_ticket:
                 self.ring_ticket = None
                 if isinstance(ticket.answer, Done):
@@ -483,12 +492,29 @@ cdef class Core:
                 self.pending.append(Wake(woken))
         return 0
 
-    cpdef int hear(self, uint64_t time) except -1:
-        """Take in the hybrid time that a node has told."""
+    cpdef int hear(self, uint64_t time, str address) except -1:
+        """Take in the timestamp that a node has sent.
+
+        One from the far future is followed only if most nodes send such times, or no node has sent another for a while.
+        """
         cdef double now = self.now()
-        if time > self.present(now):
+        cdef uint64_t present = self.present(now)
+        if present and time > present + ms_to_time(MAX_OFFSET):
+            since = self.far.setdefault(address, now)
+            nodes = self.seeds if self.ring is None else self.ring.addresses
+            return self.set_time(time) if 2 * len(self.far) > len(nodes) or now - since >= FAR_S else 0
+        if self.far:
+            self.far = {other: now for other in self.far if other != address}
+        if time > present:
             self.heard = time
             self.heard_at = now
+        return 0
+
+    cpdef int set_time(self, uint64_t time) except -1:
+        """Take over the timestamp of a node, even if it is earlier than the time of this client."""
+        self.heard = time
+        self.heard_at = self.now()
+        self.far = {}
         return 0
 
     cdef int learn(self, result) except -1:

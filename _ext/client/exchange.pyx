@@ -244,7 +244,7 @@ cdef class Exchange(Steps):
         self.failure = error
         if self.effect and said.unknown:
             self.lose_track()
-        elif error.code == "late" and self.unknown is None and self.send_anew(error):
+        elif error.code in ("late", "future-time") and self.unknown is None and self.send_anew(error):
             self.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):
             self.tried.remove(self.address)
@@ -262,12 +262,14 @@ cdef class Exchange(Steps):
         return 0
 
     cdef bint send_anew(self, error) except -1:
-        """Give a write that was refused as too late the time that the node names, as if it were first sent now.
+        """Give a write that was refused for its time the one that the node names, as if it were first sent now.
 
-        Return False if the node names no later time.
+        Return False if the node names no better time.
         """
         cdef object time = error.details.get("time")
-        if not self.request.once() or not is_uint(time) or time <= self.request.first_sent:
+        if not self.request.once() or not is_uint(time) or time == self.request.first_sent:
+            return False
+        if (time > self.request.first_sent) != (error.code == "late"):
             return False
         self.request.first_sent = time
         return True

@@ -29,12 +29,13 @@ cdef class Register:
     cdef readonly uint64_t fence    # the highest one that came with a change
     cdef bytes listed               # `changes`, 24 bytes each
     cpdef bint is_over(self, uint64_t now) noexcept
-    cdef Register with_value(self, bytes value, uint64_t end, uint64_t now)
-    cdef Register ended(self, uint64_t now)
+    cdef Register with_value(self, bytes value, uint64_t end, uint64_t stamp)
+    cdef Register ended(self, uint64_t now, uint64_t stamp)
+    cdef uint64_t newest(self) noexcept
     cdef Register noted(self, Change change, uint64_t time, int64_t result)
     cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor, bint tried)
-    cdef Outcome _done(self, Register held, Change change, uint64_t now)
-    cdef Outcome _run(self, Register held, Change change, uint64_t now)
+    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp)
+    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp)
     cpdef bytes encode(self)
 
 
@@ -43,5 +44,5 @@ cdef uint64_t promised(Record record) noexcept
 cdef uint64_t accepted(Record record) noexcept
 cdef uint64_t promise_of(uint64_t ballot) noexcept
 cdef Record with_promise(Record record, uint64_t ballot)
-cdef Record with_register(Register register, uint64_t ballot)
+cdef Record with_register(Register register, uint64_t ballot, uint64_t now)
 cpdef Register register_of(Record record)

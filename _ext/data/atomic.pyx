@@ -22,6 +22,7 @@ from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
+from dynafast._ext.clock cimport ms_to_time, time_to_ms
 from dynafast._ext.codec cimport load_be, store_be
 from dynafast._ext.data.change cimport ADD, DELETE, RUN, SET, Change
 from dynafast._ext.data.record cimport Version
@@ -119,19 +120,23 @@ cdef class Register:
         """Whether the state has a value that has ended by the hybrid time *now*."""
         return self.value is not None and self.end != 0 and self.end <= now
 
-    cdef Register with_value(self, bytes value, uint64_t end, uint64_t now):
+    cdef Register with_value(self, bytes value, uint64_t end, uint64_t stamp):
         cdef Register after = Register.__new__(Register)
         after.value = value
         after.end = end
-        after.version = max(now, self.version + 1)
+        after.version = max(stamp, self.version + 1)
         after.forgotten = self.forgotten
         after.fence = self.fence
         after.listed = self.listed
         return after
 
-    cdef Register ended(self, uint64_t now):
+    cdef Register ended(self, uint64_t now, uint64_t stamp):
         """Return the state without the value, if that has ended by *now*. Once accepted, the end holds for everybody."""
-        return self.with_value(None, 0, now) if self.is_over(now) else self
+        return self.with_value(None, 0, stamp) if self.is_over(now) else self
+
+    cdef uint64_t newest(self) noexcept:
+        """Return a time at which a change can be sent without being late for this state."""
+        return max(self.version, self.forgotten)
 
     cdef Register noted(self, Change change, uint64_t time, int64_t result):
         """Add a change to the list of a new state, and drop the oldest ones."""
@@ -142,7 +147,7 @@ cdef class Register:
         cdef uint8_t *to
         while size >= KEPT_MIN * CHANGE_SIZE:
             oldest = load_be(first + 8, 8) & ~REFUSED
-            if size < KEPT_MAX * CHANGE_SIZE and oldest + (<uint64_t>KEPT_MS << 16) >= self.version:
+            if size < KEPT_MAX * CHANGE_SIZE and oldest + ms_to_time(KEPT_MS) >= self.version:
                 break
             self.forgotten = max(self.forgotten, oldest)
             first += CHANGE_SIZE
@@ -166,26 +171,33 @@ cdef class Register:
 
         Args:
             change: the change.
-            now: a new hybrid time, later than `Change.sent`.
-            floor: the round number under which the nodes have promised. What was sent before it may be forgotten.
+            now: a new timestamp. Only this decides what has expired, and when a new value expires.
+            floor: at least the GC epoch under which the nodes have promised. What was sent before it may be forgotten.
             tried: whether an earlier copy of the change may have been done.
 
         Error codes: ``conflict`` (another version), ``fenced``, ``not-a-number``; ``late``: nothing was done, but the
-        change must be sent anew; ``uncertain``: nobody can tell any more whether it was done.
+        change must be sent anew; ``uncertain``: nobody can tell any more whether it was done; ``future-time``.
+
+        After a clock was set back, *floor* and the versions stay ahead of *now*. Then `Change.sent` is the time that
+        came with ``late``, and only orders the change among them.
         """
-        cdef Register held = self.ended(now)
+        cdef uint64_t stamp = max(now, floor + 1)           # for versions: later than all that GC has taken away
+        cdef Register held = self.ended(now, stamp)
         cdef bint known = change.sent >= held.forgotten and change.sent >= floor     # `changes` has it if it was done
         cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(held.listed)
         cdef const uint8_t *end = at + PyBytes_GET_SIZE(held.listed)
         cdef bint fits
         cdef str code = None
         if change.name == 0:
-            return self._run(held, change, now) if change.action == RUN else _outcome(held, None, None)
+            return self._run(held, change, now, stamp) if change.action == RUN else _outcome(held, None, None)
         while at < end:
             if load_be(at, 8) == change.name:
                 return _outcome_again(held, change, load_be(at + 8, 8), <int64_t>load_be(at + 16, 8))
             at += CHANGE_SIZE
         tried = tried or change.repeat
+        if change.sent > max(now, floor, held.newest()):
+            return _outcome(held, None, "uncertain" if tried else "future-time")
+        stamp = max(stamp, change.sent + 1)
         fits = not change.bound or (held.version == change.version if change.version else held.value is None)
         if not fits or (change.bound and change.version and held.value is None):
             code = "conflict"
@@ -194,42 +206,42 @@ cdef class Register:
         if code is not None and tried and not known:
             return _outcome(held, None, "uncertain")
         if code is not None:
-            return _unchanged(held, change, now, None, code)
-        if not known and not (change.bound and change.version):     # a version comes only once
+            return _unchanged(held, change, stamp, None, code)
+        if not known and (change.ttl_ms or not (change.bound and change.version)):     # a version comes only once
             return _outcome(held, None, "uncertain" if tried else "late")
-        return self._done(held, change, now)
+        return self._done(held, change, now, stamp)
 
-    cdef Outcome _run(self, Register held, Change change, uint64_t now):
+    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
         cdef Register after
-        value, end, replies = change.function(held.value, held.end >> 16, now >> 16, change.argument)
-        if change.name == 0 or (value is held.value and end == held.end >> 16):
+        value, end, replies = change.function(held.value, time_to_ms(held.end), time_to_ms(now), change.argument)
+        if change.name == 0 or (value is held.value and end == time_to_ms(held.end)):
             return _outcome(held, replies, None)
-        after = _noted(held.with_value(value, <uint64_t>end << 16, now), change, 0)
+        after = _noted(held.with_value(value, ms_to_time(end), stamp), change, 0)
         if change.replies is None:
             change.replies = {}
         change.replies[after.version] = replies
         return _outcome(after, replies, None)
 
-    cdef Outcome _done(self, Register held, Change change, uint64_t now):
-        cdef uint64_t end = change.sent + (change.ttl_ms << 16) if change.ttl_ms else 0
+    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
+        cdef uint64_t end = min(change.sent, now) + ms_to_time(change.ttl_ms) if change.ttl_ms else 0
         cdef Register after
         cdef int64_t number
         if change.action == RUN:
-            return self._run(held, change, now)
+            return self._run(held, change, now, stamp)
         if change.action == SET:
-            after = _noted(held.with_value(change.argument, end, now), change, 0)
+            after = _noted(held.with_value(change.argument, end, stamp), change, 0)
             return _outcome(after, after.version, None)
         if change.action == ADD:
             try:
                 sum = _number(held.value) + change.argument
                 number = sum                # may not fit
             except (ValueError, OverflowError):
-                return _unchanged(held, change, now, None, code="not-a-number")
-            after = held.with_value(b"%d" % sum, end or held.end, now)
+                return _unchanged(held, change, stamp, None, code="not-a-number")
+            after = held.with_value(b"%d" % sum, end or held.end, stamp)
             return _outcome(_noted(after, change, number), sum, None)
         if held.value is None:
-            return _unchanged(held, change, now, 0, None)
-        after = held.with_value(None, 0, now) if change.action == DELETE else held.with_value(held.value, end, now)
+            return _unchanged(held, change, stamp, 0, None)
+        after = held.with_value(None, 0, stamp) if change.action == DELETE else held.with_value(held.value, end, stamp)
         return _outcome(_noted(after, change, 1), 1, None)
 
     cpdef bytes encode(self):
@@ -330,7 +342,7 @@ cdef Record with_promise(Record record, uint64_t ballot):
     return _record(ballot, before, record.dots[0].time if before else 0, &record.dots[0] if before else NULL)
 
 
-cdef Record with_register(Register register, uint64_t ballot):
+cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     """Return the record of a node that has accepted *register* under *ballot*."""
     cdef Version version
     cdef bytes data = register.encode()
@@ -339,7 +351,7 @@ cdef Record with_register(Register register, uint64_t ballot):
     version.counter = ballot
     version.time = max(ballot, register.version)    # a round that takes the record away gets at least this number
     # Without a value, the record is due for collection at once.
-    version.end = max(register.version, <uint64_t>1) if register.value is None else register.end
+    version.end = (min(register.version, now) or 1) if register.value is None else register.end
     version.value = <const uint8_t *>PyBytes_AS_STRING(data)
     version.size = PyBytes_GET_SIZE(data)
     version.owner = <PyObject *>data
@@ -348,7 +360,7 @@ cdef Record with_register(Register register, uint64_t ballot):
 
 def accepted_record(Register register not None, uint64_t ballot):
     """Return the record of a node that has accepted *register* under *ballot*."""
-    return with_register(register, ballot)
+    return with_register(register, ballot, UINT64_MAX)
 
 
 cpdef Register register_of(Record record):

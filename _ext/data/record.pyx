@@ -22,6 +22,7 @@ from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
+from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport (
     ARRAY,
     BYTES,
@@ -85,10 +86,10 @@ cdef uint64_t last_of(const Version *version) noexcept:
     The coordinator refuses copies that come later (`DotIssuer.is_late`). For a value that never ends this is NEVER.
     """
     if version.size < 0:
-        return version.time + (<uint64_t>REPEAT_MS << 16)
+        return version.time + ms_to_time(REPEAT_MS)
     if version.end == 0:
         return UINT64_MAX
-    return max(version.end, version.time + (<uint64_t>REPEAT_ENDING_MS << 16))
+    return max(version.end, version.time + ms_to_time(REPEAT_ENDING_MS))
 
 
 cdef inline bint _lives(const Version *version, uint64_t now) noexcept:
@@ -101,7 +102,7 @@ cdef uint64_t gone_at(uint64_t last) noexcept:
 
     If each node deleted a record at a time of its own, anti-entropy would find the replicas different all the time.
     """
-    return last | ((<uint64_t>1 << 16 + GROUP_BITS) - 1)
+    return last | (ms_to_time(1 << GROUP_BITS) - 1)
 
 
 @cython.final
@@ -415,7 +416,7 @@ cdef class Record:
             return 0
         if self.entry_count == 0 or end == UINT64_MAX:
             return UINT64_MAX
-        return gone_at(self.last) if self.last < end + (<uint64_t>SOON_MS << 16) else end
+        return gone_at(self.last) if self.last < end + ms_to_time(SOON_MS) else end
 
     cdef uint64_t newest(self) noexcept:
         """Return the largest time of any version; 0 without versions."""

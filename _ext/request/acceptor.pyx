@@ -85,7 +85,7 @@ cdef int on_ballot(
         answer.object_key = object_key
         if not is_atomic(object_key) or ballot == 0 or ballot >> 63:
             raise ValueError("the key is not atomic, or there is no ballot")
-        table.observe(ballot)
+        table.clock.observe(ballot)
         if not cast_vote(table, answer, partition, ballot, round, state):
             deferred = DeferredChange.__new__(DeferredChange)
             deferred.round, deferred.ballot, deferred.proposal = round, ballot, proposal

@@ -16,7 +16,7 @@ from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.operation cimport STALE_WAIT_NS
 from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport ASKED
-from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.table cimport RequestTable, breaks, max_age
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
@@ -145,7 +145,7 @@ cdef class Agreement(Ballot):
             pass                            # a record that cannot be read has no vote; the other seats may be enough
         self.round = table.replica.round
         try:
-            self.ballot = promise_of(max(table.tick_clock(), self.high, self.round)) + STEPS
+            self.ballot = promise_of(max(table.clock.tick(), self.high, self.round)) + STEPS
         except StoreError as error:
             return self.refuse_all(error)
         return self.ask_all(None)
@@ -159,13 +159,15 @@ cdef class Agreement(Ballot):
         cdef ChangeRequest request
         cdef uint64_t now
         try:
-            now = max(table.tick_clock(), self.round + 1)       # later than all that rounds have taken away
+            now = table.clock.tick()
         except StoreError as error:
             return self.refuse_all(error)
+        if register.is_over(now) and not table.clock.verified and not breaks(table, "expire-unverified"):
+            return self.abandon("unavailable", f"{table.me.name} cannot tell whether the value has expired")
         self.batch, self.line = [request for request in self.line if not request.over], []
         if len(self.batch) > BATCH_MAX:
             self.batch, self.line = self.batch[:BATCH_MAX], self.batch[BATCH_MAX:]
-        register = register.ended(now)
+        register = register.ended(now, max(now, self.round + 1))
         for request in self.batch:
             if breaks(table, "nameless-change"):
                 request.change.name = table.random64()
@@ -173,7 +175,9 @@ cdef class Agreement(Ballot):
                 request.change.sent = now
             if breaks(table, "forget-refusal"):
                 request.tried, request.change.repeat = request.tried or request.change.repeat, False
-            request.outcome = register.apply(request.change, now, self.round, request.tried)
+            if request.only_copy and not request.tried:
+                request.change.sent = max(now, self.round, register.newest())
+            request.outcome = register.apply(request.change, now, self.floor(request.change, now), request.tried)
             request.tried = request.change.name != 0
             register = request.outcome.register
         self.register = register
@@ -183,7 +187,12 @@ cdef class Agreement(Ballot):
             self.open(AGREE_MS)
         except RequestError as error:
             return self.abandon(error.code, str(error))
-        return self.ask_all(with_register(register, ballot))
+        return self.ask_all(with_register(register, ballot, now))
+
+    cdef uint64_t floor(self, Change change, uint64_t now) noexcept:
+        """Return the time before which a change is late: GC may have taken its traces, or its TTL is used up."""
+        cdef uint64_t age = max_age(change.ttl_ms)
+        return self.round if now < age or breaks(self.table, "ttl-from-past") else max(self.round, now - age)
 
     cdef int ask_all(self, Record proposal) except -1:
         """Vote, and send PREPARE, or ACCEPT with *proposal*."""
@@ -196,7 +205,9 @@ cdef class Agreement(Ballot):
         except (RequestError, StoreError) as error:
             if isinstance(error, RequestError):
                 self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))
-        self.ask_others()                   # the record here has a higher promise, or cannot be read
+                if not breaks(table, "drop-own-epoch"):
+                    self.told_round = max(self.told_round, error.details.get("round", 0))
+        self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
         return self.fail(self.place(table.me))
 
     cdef int ask_others(self) except -1:
@@ -235,6 +246,8 @@ cdef class Agreement(Ballot):
                 for request in batch:
                     request.answer(request.outcome.register)
                 return self.advance()
+            if self.round != self.table.replica.round and not breaks(self.table, "drop-own-epoch"):
+                return self.again()         # GC has begun since the promise: the seats would refuse the state
             for record in self.records:
                 if record is not None and (best is None or accepted(record) > accepted(best)):
                     best = record

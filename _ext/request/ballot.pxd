@@ -38,6 +38,7 @@ cdef class ChangeRequest(Request):
     cdef uint64_t client_id
     cdef Change change
     cdef bint tried                 # a state with the change was sent to other nodes
+    cdef bint only_copy             # it came without a time, so no other copy of it exists
     cdef bint over                  # it was answered
     cdef ChangeOutcome outcome
     cdef Register register          # whose version and end the answer tells

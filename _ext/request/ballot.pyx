@@ -181,7 +181,7 @@ cdef class ChangeRequest(Request):
             self.register = register
             if self.change.action == RUN:   # the connection of a redis client takes the replies as they are
                 self.client.reply(
-                    self.client_id, [self.outcome.result, register.version, register.end, self.table.clock]
+                    self.client_id, [self.outcome.result, register.version, register.end, self.table.clock.now()]
                 )
             else:
                 size = 0 if register.value is None else PyBytes_GET_SIZE(register.value)
@@ -193,7 +193,7 @@ cdef class ChangeRequest(Request):
         encode_item(out, self.register.value if self.change.action == READ else self.outcome.result, 0)
         put_uint(out, self.register.version)
         put_uint(out, self.register.end)
-        return put_uint(out, self.table.clock)
+        return put_uint(out, self.table.clock.now())
 
     cdef bint end(self) except -1:
         """End the request; return whether somebody waits for an answer."""
@@ -203,10 +203,12 @@ cdef class ChangeRequest(Request):
         return first and self.client is not None
 
     cdef int refuse(self, str code, str message) except -1:
+        """Respond with an error, and with the time under which the client may send the change again."""
+        cdef uint64_t time = self.table.clock.now()
+        if code == "late":                  # the epoch and the versions of the key may be ahead of the clock
+            time = max(time, self.table.replica.round, self.outcome.register.newest())
         if self.end():
-            self.client.fail(
-                self.client_id, code, message, {"time": max(self.table.hybrid_now(), self.table.replica.round)}
-            )
+            self.client.fail(self.client_id, code, message, {"time": time})
         return 0
 
     cdef int give_up(self, str code, str message) except -1:
@@ -223,6 +225,7 @@ _PROBLEMS = {
     "conflict": "the key has another version: read it again",
     "fenced": "a change with a higher fencing number was done before",
     "not-a-number": "the value is no integer of 64 bits, or would not be any more",
+    "future-time": "the time of the change is from the far future: nothing was done",
     "late": "the change was first sent so long ago that nobody could recognise a copy: nothing was done",
     "uncertain": "the key was changed so often since that nobody can tell whether the change was done",
 }

@@ -20,6 +20,7 @@ from dynafast.protocol import ATOMIC_PREFIX, error_for
 from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Record, context_seal
@@ -39,7 +40,7 @@ from dynafast._ext.request.register cimport coordinate_change
 from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
 from dynafast._ext.request.stats cimport SCANNING, Stats
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport Request, RequestTable, breaks
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport ERROR, OK, Connection, Options
 from dynafast._ext.xxh3 cimport hash_bytes
@@ -56,9 +57,9 @@ cdef class Coordinator(RequestTable):
     """All requests of one node, as a coordinator and as a replica.
 
     Args:
-        node: has ``peers``, which maps node ids to `Peer` objects, and three methods. ``save_clock(time)`` is called
-            before a hybrid time above the last saved one is used; ``amnesia(key)`` when a client knows a dot of this
-            node that the node does not know; ``follow_round(number)`` to take over the round number of a peer.
+        node: has ``peers``, which maps node ids to `Peer` objects, and two methods. ``amnesia(key)`` is called
+            when a client knows a dot of this node that the node does not know; ``follow_round(number)`` to take over
+            the round number of a peer.
         store: a `dynafast.storage.interface.Store`.
         replica: what this node keeps in *store*.
         view: which nodes serve each partition.
@@ -69,13 +70,13 @@ cdef class Coordinator(RequestTable):
         read_quorum, write_quorum: R and W for requests that do not give them.
         group: whether to acknowledge writes only after a flush (durability ``group``).
         commands: runs the commands of redis clients on an atomic key (`dynafast.core.requests.strings.run`).
-        clock: all hybrid times that this node gives out are later than this one.
+        clock: the clock of this node.
         broken_rules: names of safeguards to leave out, for the simulator's injected bugs.
     """
 
     def __init__(
         self, *, node, store, Replica replica not None, View view not None, Peer me not None, bytes cluster not None,
-        uint64_t boot, random64, int read_quorum, int write_quorum, bint group, uint64_t clock, commands=None,
+        uint64_t boot, random64, int read_quorum, int write_quorum, bint group, Clock clock not None, commands=None,
         broken_rules=frozenset(),
     ):
         self.commands = commands
@@ -88,7 +89,7 @@ cdef class Coordinator(RequestTable):
         self.read_quorum = read_quorum
         self.write_quorum = write_quorum
         self.group = group
-        self.clock = self.clock_saved = clock
+        self.clock = clock
         self.broken_rules = broken_rules
         self.any_broken = bool(broken_rules)
         self.pending = Pending()
@@ -107,7 +108,7 @@ cdef class Coordinator(RequestTable):
     # ---- requests, from connections
 
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
-        self.observe(options.time)
+        self.clock.observe(options.time)
         return self.begin_get(conn, id, key, options) if self._takes(conn, id) and _is_plain(conn, id, key) else 0
 
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
@@ -121,9 +122,13 @@ cdef class Coordinator(RequestTable):
         self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
         const Options *options,
     ) except -1:
-        self.observe(options.time)
+        self.clock.observe(options.time)
         if not self._takes(conn, id) or not _is_plain(conn, id, key):
             return 0
+        if self.clock.is_future(options.sent) and (options.ttl_ms or options.repeat):    # the record would store it
+            if not breaks(self, "ttl-from-future"):
+                conn.fail(id, "future-time", "the time of the put is from the far future", {"time": self.clock.now()})
+                return 0
         return self.begin_put(conn, id, key, value, context, write_id, options)
 
     cdef int begin_put(
@@ -168,6 +173,9 @@ cdef class Coordinator(RequestTable):
             conn.fail(id, "stopping", "this node is shutting down: ask another")
             return False
         if self.refuses_early(conn, id):
+            return False
+        if self.clock.ahead and not breaks(self, "serve-ahead"):
+            conn.fail(id, "clock-ahead", f"the saved time of {self.me.name} is in the future: see dynafast status")
             return False
         if self.pending.count >= PENDING_MAX:
             conn.fail(id, "overloaded", f"{self.pending.count} requests are in flight at this node",

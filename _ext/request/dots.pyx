@@ -8,8 +8,9 @@ from dynafast.limits import RECORD_MAX, VERSIONS_MAX_COUNT
 
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.data.record cimport REPEAT_ENDING_MS, REPEAT_MS, Local, Record, Version, last_of, write_name
-from dynafast._ext.request.table cimport CLOCK_FOLLOW_MS, RequestTable, breaks
+from dynafast._ext.clock cimport ms_to_time
+from dynafast._ext.data.record cimport Local, Record, Version, last_of, write_name
+from dynafast._ext.request.table cimport RequestTable, breaks, max_age
 from dynafast._ext.wire.connection cimport Options
 
 cdef Py_ssize_t _RECORD_MAX = RECORD_MAX
@@ -20,7 +21,7 @@ cdef inline uint64_t _end_of(const Version *version, const Options *options) noe
     """Return when the value of a put ends. It counts from when the put was first sent, so all its copies end as one."""
     if options.ttl_ms == 0 or version.size < 0:
         return 0
-    return (options.sent or version.time) + (options.ttl_ms << 16)
+    return (options.sent or version.time) + ms_to_time(options.ttl_ms)
 
 
 cdef class DotIssuer:
@@ -35,14 +36,11 @@ cdef class DotIssuer:
 
         That is so if it was first sent before the last agreed round, or longer ago than `last_of` allows.
         """
-        cdef uint64_t most_ms = REPEAT_MS
-        cdef bint too_old
-        if options.ttl_ms and not breaks(self.table, "ended-put"):
-            most_ms = min(most_ms, max(options.ttl_ms, <uint64_t>REPEAT_ENDING_MS))
-        too_old = options.sent + (most_ms << 16) < self.table.hybrid_now()    # `clock` stands still while nobody writes
+        cdef uint64_t age = max_age(0 if breaks(self.table, "ended-put") else options.ttl_ms)
+        cdef bint too_old = options.sent + age < self.table.clock.now()
         if too_old and not breaks(self.table, "old-put"):
             return True
-        return options.sent < self.table.replica.round and not breaks(self.table, "late-put")
+        return options.sent < self.table.clock.floor(self.table.replica.round) and not breaks(self.table, "late-put")
 
     cdef Record settled(self, Version *version, Record known, const Options *options):
         """Return the record that shows that a write took effect before, and fill in its dot; None if it did not.
@@ -51,16 +49,13 @@ cdef class DotIssuer:
             WriteUncertainError: the key was written so often since the write was first sent that nobody can tell.
         """
         cdef const Version *earlier = known.find_write(version.id)
-        cdef uint64_t since = options.sent
         if earlier != NULL:
             version[0] = earlier[0]
             return known
         if not known.outlived(version.id):
-            if since > self.table.clock + (<uint64_t>CLOCK_FOLLOW_MS << 16):
-                since = 0                   # from a clock too far ahead to be followed: nobody knows what is later
-            if not options.repeat or not known.forgets(since) or breaks(self.table, "forget-nothing"):
+            if not options.repeat or not known.forgets(options.sent) or breaks(self.table, "forget-nothing"):
                 return None
-            if not options.overwrite or since == 0:
+            if not options.overwrite or options.sent == 0:
                 raise WriteUncertainError(
                     "the key was written so often since that nobody can tell what became of the write"
                 )
@@ -90,7 +85,7 @@ cdef class DotIssuer:
             local.counter = version.counter
         version.end = _end_of(version, options)
         if version.end and breaks(self.table, "ends-apart"):
-            version.end = self.table.clock + (options.ttl_ms << 16)
+            version.end = self.table.clock.now() + ms_to_time(options.ttl_ms)
         return held.with_put(version, seen)
 
     cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1:
@@ -113,7 +108,7 @@ cdef class DotIssuer:
         if breaks(self.table, "counter-from-context"):
             version.actor = self.table.me.number
             version.counter = max(held.counter_of(self.table.me.number), seen.counter_of(self.table.me.number)) + 1
-            version.time = self.table.tick_clock()
+            version.time = self.table.clock.tick()
             return 0
         if ours and seen.counter_of(actor) > local.counter:
             ours = False
@@ -122,14 +117,14 @@ cdef class DotIssuer:
             actor = self.table.random64()
         version.actor = actor
         version.counter = local.counter + 1 if ours else 1
-        version.time = self.table.tick_clock()
+        version.time = self.table.clock.tick()
         return 0
 
     cdef int _check_limits(self, Py_ssize_t size, Record held, Record seen) except -1:
         """Check the limits on the versions of a key. They hold for client writes, not for repair or replication."""
         cdef Py_ssize_t i, live = 0, total = 0
         for i in range(held.dot_count):
-            if held.shown(i, self.table.clock) and not seen.supersedes(&held.dots[i]):
+            if held.shown(i, self.table.clock.now()) and not seen.supersedes(&held.dots[i]):
                 live += 1
                 total += held.dots[i].size
         if live >= _VERSIONS_MAX:

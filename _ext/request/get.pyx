@@ -54,7 +54,7 @@ cdef class Reader(Outcome):
                 pass                        # the get meets the error again, and asks other replicas
         if own is None or own.value_bytes() >= LARGE:   # a large record is never lent
             return coordinate_get(table, conn, id, key, position, options, own)
-        table.observe(own.newest())
+        table.clock.observe(own.newest())
         table.stats.sample(0)
         if not conn.lost:
             self.found, self.key, self.newest, self.forwarded = own, key, options.newest, conn.role_code == PEER
@@ -69,10 +69,10 @@ cdef class Reader(Outcome):
         return close_context(self.found, self.key, self.table.seal) if self.found.entry_count else None
 
     cdef int fields(self, Buffer out) except -1:
-        put_live(out, self.found, self.table.hybrid_now(), self.newest)
+        put_live(out, self.found, self.table.clock.now(), self.newest)
         put_context(out, self.found, self.key, self.table.seal)
         put_receipt(out, 1, 1, 0, 0, self.forwarded)
-        return put_uint(out, self.table.clock)
+        return put_uint(out, self.table.clock.now())
 
 
 cdef int coordinate_get(
@@ -320,7 +320,7 @@ cdef class Get(Quorum):
         return self.ask_all()
 
     cdef int conclude(self) except -1:
-        self.table.observe(self.found.newest())
+        self.table.clock.observe(self.found.newest())
         Quorum.conclude(self)
         if self.table.pending.has(self):
             self.table.pending.remind(self, self.table.now_ns + LINGER_NS)
@@ -337,10 +337,10 @@ cdef class Get(Quorum):
         return close_context(self.found, self.key, self.table.seal) if self.found.entry_count else None
 
     cdef int fields(self, Buffer out) except -1:
-        put_live(out, self.found, self.table.hybrid_now(), self.newest)
+        put_live(out, self.found, self.table.clock.now(), self.newest)
         put_context(out, self.found, self.key, self.table.seal)
         self.receipt(out)
-        return put_uint(out, self.table.clock)
+        return put_uint(out, self.table.clock.now())
 
     cdef int settle(self) except -1:
         self.finish()

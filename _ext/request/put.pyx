@@ -55,7 +55,7 @@ cdef class Writer:
             return table.begin_put(conn, id, key, value, context, write_id, options)
         if options.sent and self.dots.is_late(options):
             conn.fail(id, "late", "the write was first sent so long ago that it could bring back deleted data",
-                      {"time": max(table.hybrid_now(), table.replica.round)})
+                      {"time": max(table.clock.now(), table.clock.floor(table.replica.round))})
             return 0
         if options.repeat and asked is None and not breaks(table, "ask-nobody"):
             return inquire(table, conn, id, key, position, value, context, write_id, options)
@@ -399,10 +399,10 @@ cdef class Put(Quorum):
 
     cdef int fields(self, Buffer out) except -1:
         cdef bint give = self.options.give or breaks(self.table, "put-context")
-        cdef uint64_t now = self.table.hybrid_now()
+        cdef uint64_t now = self.table.clock.now()
         put_written(out, self.record, &self.version, self.key, give, self.table.seal, now)
         self.receipt(out)
-        put_uint(out, self.table.clock)
+        put_uint(out, self.table.clock.now())
         return put_given(out, self.record, self.options.give, now)
 
     cdef int again(self) except -1:
@@ -417,7 +417,7 @@ cdef class Put(Quorum):
         cdef Record held, seen = self.told.merged(self.record)
         cdef int64_t left_ms = (self.deadline_ns - table.now_ns) // 1_000_000
         self.rounds += 1
-        table.observe(self.told.newest())
+        table.clock.observe(self.told.newest())
         self.told = None
         self.finish()
         try:

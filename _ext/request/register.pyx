@@ -9,7 +9,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
 from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
-from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.change cimport RUN, Change
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
@@ -45,11 +45,9 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     if PyBytes_GET_SIZE(key) > _ATOMIC_KEY_MAX:
         conn.fail(id, "too-large", f"the key of an atomic value must have 1 to {_ATOMIC_KEY_MAX} bytes")
         return 0
-    table.observe(change.sent)
-    if change.sent > table.hybrid_now():
-        conn.fail(id, "bad-request", "the option time is more than 60 s ahead of this node's clock")
-        return 0
-    change.sent = change.sent or table.hybrid_now()
+    table.clock.observe(change.sent)
+    if change.action == RUN:                # a Redis client never retries: its time only says what it has seen
+        change.sent = 0
     key = _ATOMIC + key
     position = hash_bytes(key, 0)
     object_key = object_key_of(position, key)
@@ -63,6 +61,8 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     request.client = conn
     request.client_id = id
     request.change = change
+    request.only_copy = change.sent == 0 and not change.repeat
+    change.sent = change.sent or table.clock.now()
     request.started_ns = table.arrival()
     request.room = room
     if change.name:
@@ -219,7 +219,7 @@ cdef class AtomicRead(Ballot):
     cdef int settled(self, Record record) except -1:
         """Answer with the record that a majority has, unless it is only half agreed on, or its value has ended."""
         cdef RequestTable table = self.table
-        cdef uint64_t now = table.hybrid_now()
+        cdef uint64_t now = table.clock.now()
         cdef Register register
         if record is None:
             register = Register()

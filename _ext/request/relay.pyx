@@ -174,7 +174,7 @@ cdef class Relay(Request):
             return 0
         self.asked.append(peer)
         if self.op == PUT and self.options.sent == 0:
-            time = max(time, self.table.hybrid_now())    # the put is sent for the first time
+            time = self.table.clock.now()   # the put is sent for the first time
         out.size = 0
         put_head(out, ARRAY, 4 if self.op == GET else 7)
         put_uint(out, self.op)

@@ -105,7 +105,7 @@ cdef int on_store(
     answer = Acknowledgement.__new__(Acknowledgement)
     try:
         incoming = decode_record(record)
-        table.observe(incoming.newest())
+        table.clock.observe(incoming.newest())
         if flags & REPAIR and table.replica.was_reaped(object_key, incoming):
             conn.fail(id, "reaped", "an agreed round has taken this record away")
             return 0

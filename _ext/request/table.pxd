@@ -2,9 +2,10 @@
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer
 from dynafast._ext.data.change cimport Change
-from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.data.record cimport REPEAT_ENDING_MS, REPEAT_MS, Local, Record
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.request.backlog cimport Backlog
 from dynafast._ext.request.commit cimport GroupCommit
@@ -13,10 +14,6 @@ from dynafast._ext.request.pending cimport Pending
 from dynafast._ext.request.stats cimport Stats
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options
-
-
-cdef enum:
-    CLOCK_FOLLOW_MS = 60_000        # a clock further ahead than this is not followed
 
 
 cdef class RequestTable
@@ -50,11 +47,7 @@ cdef class RequestTable(Handler):
     cdef list dirty                 # connections with new output
     cdef Buffer scratch
     cdef readonly int64_t now_ns
-    cdef readonly int64_t wall_ms
-    cdef uint64_t clock             # hybrid logical time
-    cdef uint64_t clock_saved       # before `tick_clock` returns a time above it, a larger one is saved
-    cdef uint64_t tick_clock(self) except? 0
-    cdef int observe(self, uint64_t time) noexcept
+    cdef Clock clock
     cdef int64_t arrival(self) noexcept
     cdef int enlist(self, Request request, int64_t timeout_ms) except -1
     cdef Record peek(self, bytes object_key, Local *local)
@@ -80,3 +73,8 @@ cdef class RequestTable(Handler):
 cdef inline bint breaks(RequestTable table, str rule) noexcept:
     """Whether the simulator has injected this bug."""
     return table.any_broken and rule in table.broken_rules
+
+
+cdef inline uint64_t max_age(uint64_t ttl_ms) noexcept:
+    """Return how long after it was first sent a write may take effect, as a difference of timestamps."""
+    return ms_to_time(min(<uint64_t>REPEAT_MS, max(ttl_ms, <uint64_t>REPEAT_ENDING_MS)) if ttl_ms else REPEAT_MS)

@@ -9,9 +9,6 @@ from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, deadline_of
 from dynafast._ext.wire.connection cimport Connection, Handler, Options
 
-cdef enum:
-    CLOCK_AHEAD_MS = 1000           # hybrid time is saved this far ahead
-
 
 cdef class Request(Operation):
     """An operation that knows its node."""
@@ -83,41 +80,20 @@ cdef class RequestTable(Handler):
     # ---- time
 
     def at(self, int64_t now_ns, int64_t wall_ms):
-        """Set the time: monotonic nanoseconds, and the wall clock in milliseconds for hybrid times."""
+        """Set the time: see `Clock.turn`."""
         self.turn(now_ns, wall_ms)
 
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1:
         self.now_ns = now_ns
-        self.wall_ms = wall_ms
-        return 0
+        return self.clock.turn(now_ns, wall_ms)
 
     @property
     def time(self):
-        """The hybrid time now."""
+        """The current timestamp."""
         return self.hybrid_now()
 
-    def follow_clock(self, uint64_t time):
-        """Take in the hybrid time of a peer, so that what has ended there has ended here too."""
-        self.observe(time)
-
     cdef uint64_t hybrid_now(self) noexcept:
-        return max(self.clock, <uint64_t>self.wall_ms << 16)
-
-    cdef uint64_t tick_clock(self) except? 0:
-        """Return a hybrid time above all that this node has given out or observed."""
-        cdef uint64_t wall = <uint64_t>self.wall_ms << 16
-        cdef uint64_t ahead
-        self.clock = wall if wall > self.clock else self.clock + 1
-        if self.clock > self.clock_saved:
-            ahead = self.clock + (<uint64_t>CLOCK_AHEAD_MS << 16)
-            self.node.save_clock(ahead)     # if this raises, the time is not given out, and the next call tries again
-            self.clock_saved = ahead
-        return self.clock
-
-    cdef int observe(self, uint64_t time) noexcept:
-        if time > self.clock and (time >> 16) <= <uint64_t>(self.wall_ms + CLOCK_FOLLOW_MS):
-            self.clock = time
-        return 0
+        return self.clock.now()
 
     # ---- where requests start
 

@@ -78,7 +78,7 @@ cdef extern from "<time.h>" nogil:
         long tv_nsec
 
     enum:
-        CLOCK_MONOTONIC
+        CLOCK_BOOTTIME              # monotonic, and counts suspend
         CLOCK_REALTIME
 
     int clock_gettime(int clock, timespec *to)
@@ -378,7 +378,7 @@ cdef class Reactor:
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on))   # fails if this is not TCP, where it is not needed
         channel.fd = fd
         channel.connection = connection
-        channel.read_ns = channel.sent_ns = _time_ns(CLOCK_MONOTONIC)
+        channel.read_ns = channel.sent_ns = _time_ns(CLOCK_BOOTTIME)
         self.watch(channel, EPOLLIN)
         self.channels[connection] = channel
 
@@ -393,7 +393,7 @@ cdef class Reactor:
         cdef epoll_event *event
         cdef Py_ssize_t held
         cdef int count, i, wait_ms = 0
-        cdef int64_t begun = _time_ns(CLOCK_MONOTONIC)
+        cdef int64_t begun = _time_ns(CLOCK_BOOTTIME)
         cdef Watched what
         while True:
             with nogil:
@@ -440,7 +440,7 @@ cdef class Reactor:
     def pump(self):
         """Send what the core has produced outside of `turn`, and begin a flush if something waits for one."""
         if self.delayed:
-            self.end_delays(_time_ns(CLOCK_MONOTONIC))
+            self.end_delays(_time_ns(CLOCK_BOOTTIME))
         self.end_gap()
         self.send_all()
         self.flush_awaited()
@@ -498,7 +498,7 @@ cdef class Reactor:
         return 0
 
     cdef int tell_time(self) except -1:
-        self.now_ns = _time_ns(CLOCK_MONOTONIC)
+        self.now_ns = _time_ns(CLOCK_BOOTTIME)
         return self.handler.turn(self.now_ns, _time_ns(CLOCK_REALTIME) // 1_000_000)
 
     cdef int send_all(self) except -1:
@@ -514,7 +514,7 @@ cdef class Reactor:
                     if channel is not None:
                         channel.push()
                 continue
-            now_ns = _time_ns(CLOCK_MONOTONIC)
+            now_ns = _time_ns(CLOCK_BOOTTIME)
             self.handler.sent(now_ns)
             break
         if self.handler.wants_reads():
@@ -537,7 +537,7 @@ cdef class Reactor:
 
     cdef int end_gap(self) except -1:
         """Let long work go on if requests have had their time."""
-        if self.gap_ns and (self.eager or _time_ns(CLOCK_MONOTONIC) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000):
+        if self.gap_ns and (self.eager or _time_ns(CLOCK_BOOTTIME) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000):
             self.send_all()                 # responses that are ready do not wait for it
             self.gap_ns = 0
             self.eager = self.go_on()

@@ -69,6 +69,7 @@ _COMMANDS = {
     "plan": "members",
     "check": "members",
     "compact": "compact",
+    "reset-clock": "clock",
     "certs": "keys",
     "web": "web",
     "demo": "dynafast.demo.command",
@@ -130,7 +131,8 @@ class _LazyGroup(CommandGroup):
             return None
         name = _COMMANDS[cmd_name]
         module = importlib.import_module(name if "." in name else f"dynafast.cli.{name}")
-        return cast(click.Command, getattr(module, f"{cmd_name}_" if iskeyword(cmd_name) else cmd_name))
+        function = f"{cmd_name}_" if iskeyword(cmd_name) else cmd_name.replace("-", "_")
+        return cast(click.Command, getattr(module, function))
 
 
 @click.group(cls=_LazyGroup)

@@ -1,6 +1,5 @@
 """The asynchronous client: its public methods. The module `streams` has its connections and tasks."""
 
-import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -16,6 +15,7 @@ from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Ve
 from dynafast.client.secure import Token, read_addresses
 from dynafast.client.streams import Streams
 from dynafast.errors import DynafastError
+from dynafast.monotonic import monotonic_s
 
 
 class AsyncClient:
@@ -55,7 +55,7 @@ class AsyncClient:
         token: Token = None,
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token, probe=True)
+        self._core = Core(plain, timeout_s=timeout, clock=monotonic_s, random=Entropy(), token=token, probe=True)
         self._streams = Streams(self._core, resolver, encrypt)
         self._run = self._streams.run
         self.atomic = AsyncAtomic(self._streams)

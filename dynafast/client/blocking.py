@@ -1,6 +1,5 @@
 """The blocking client: its public methods. The module `sockets` lets threads share the connections."""
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -16,6 +15,7 @@ from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Ve
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.sockets import Sockets
 from dynafast.errors import DynafastError
+from dynafast.monotonic import monotonic_s
 
 
 class Client:
@@ -59,7 +59,7 @@ class Client:
         token: Token = None,
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=time.monotonic, random=Entropy(), token=token, probe=True)
+        self._core = Core(plain, timeout_s=timeout, clock=monotonic_s, random=Entropy(), token=token, probe=True)
         self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._sockets = Sockets(self._core, resolver, encrypt)
         self._run = self._sockets.run

@@ -356,7 +356,6 @@ class Call(Caller):
     def _changed_to(self, answer: Done) -> list[Any]:
         match answer.result:
             case [_, version, end, time] if is_uint(version) and is_uint(end) and is_uint(time):
-                self._core.hear(time)
                 return list(answer.result)
         raise PeerProtocolError("an answer to CHANGE must be [result, version, end, time]")
 

@@ -25,8 +25,11 @@ May not: touch a socket, a clock, a file or a random source.
 """
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
+from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES, Replica
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.wire.connection import Connection
@@ -34,7 +37,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.admission import Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.core.cluster.identity import Identity, kept_boot, load_clock
+from dynafast.core.cluster.identity import Identity, kept_boot, load_clock, save_clock
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
@@ -103,11 +106,14 @@ class Node:
         broken_rules: Collection[str] = frozenset(),
     ) -> None:
         facts, broken_rules = identity.facts, frozenset(broken_rules)
+        saved, steady_ms = load_clock(store)
+        clock = Clock(saved=saved, steady_ms=steady_ms, store=partial(save_clock, store), broken_rules=broken_rules)
         self.cluster = ClusterState(
             facts=facts,
             own=own,
             store=store,
             replica=Replica(store, partitions=facts.partitions, cache_bytes=cache_bytes, broken_rules=broken_rules),
+            clock=clock,
             placing=placing,
             after_flush=lambda done: self.coordinator.after_flush(done),
             trace=trace,
@@ -125,7 +131,7 @@ class Node:
             read_quorum=facts.read_quorum,
             write_quorum=facts.write_quorum,
             group=group,
-            clock=load_clock(store),
+            clock=clock,
             commands=run,
             broken_rules=broken_rules,
         )
@@ -197,13 +203,13 @@ class Node:
         return self.cluster.store.unsynced_bytes
 
     def at(self, now_ns: int, wall_ms: int) -> None:
-        """Tell the core the time: monotonic nanoseconds, and wall-clock milliseconds since 1970."""
+        """Tell the core the time: monotonic nanoseconds that count suspend, and the system clock in Unix ms."""
         self.coordinator.at(now_ns, wall_ms)
 
     def tick(self) -> None:
         """End the requests whose deadline has passed, and let the background tasks do what is due."""
         self.coordinator.sweep()
-        self._access.tick(self.coordinator.wall_ms)
+        self._access.tick(self.cluster.clock.system_ms)
         self.runner.tick(self.coordinator.now_ns)
 
     def flushed(self, sequence: int) -> None:
@@ -276,6 +282,8 @@ class Node:
         for connection in self._redis.connections:
             connection.finish()  # redis clients go to another node when a connection ends, but not after an error
         if self.ended is None:
+            with suppress(StoreError):  # the next start continues from an earlier time, until it hears its peers
+                self.cluster.clock.save()
             self._starts.seal()
 
     def dismiss(self) -> None:

@@ -11,6 +11,7 @@ from dynafast.core.members.plan import Plan
 from dynafast.core.members.starts import Starts
 from dynafast.core.members.status import StatusAnswers
 from dynafast.core.members.storage import StorageAnswers
+from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.check import Checks
 from dynafast.core.repair.corruption import CorruptionRepair
@@ -30,6 +31,7 @@ from dynafast.core.transfer.take import Take
 
 TASKS: tuple[type[BackgroundTask], ...] = (
     Starts,
+    Timekeeper,
     TreeBuilding,
     FailureDetector,
     Alarms,

@@ -25,6 +25,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, DynafastError, RefusedError, StoreError
 from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
 from dynafast.net.dialling import connect
 from dynafast.net.logs import configure_logging
@@ -61,7 +62,17 @@ _ENDS = {
 _OLD = frozenset({"stale", "copy"})
 
 # Events of the core that somebody should look into.
-_WARNINGS = frozenset({"file.corrupt", "store.unwritable", "store.full", "store.refused", "actor.amnesia"})
+_WARNINGS = frozenset(
+    {
+        "file.corrupt",
+        "store.unwritable",
+        "store.full",
+        "store.refused",
+        "actor.amnesia",
+        "clock.wrong",
+        "cluster.foreign-caller",
+    }
+)
 
 log = structlog.get_logger("dynafast")
 
@@ -305,7 +316,7 @@ class _Server:
             store=self._store,
             group=self._settings.node.durability == "group",
             cache_bytes=budget.record_cache,
-            stopwatch=lambda: (time.monotonic_ns(), time.thread_time_ns()),
+            stopwatch=lambda: (monotonic_ns(), time.thread_time_ns()),
             background_limit=self._settings.node.background_limit,
             rest_ms=TIMEOUT_MAX_MS,
             seeds=[str(seed) for seed in self._settings.node.join],
@@ -315,11 +326,11 @@ class _Server:
             script_runner=self._scripts,
             keys=self._keys,
         )
-        node.at(time.monotonic_ns(), time.time_ns() // 1_000_000)
+        node.at(monotonic_ns(), time.time_ns() // 1_000_000)
         return node
 
     def _turn(self) -> None:
-        self._node.at(time.monotonic_ns(), time.time_ns() // 1_000_000)
+        self._node.at(monotonic_ns(), time.time_ns() // 1_000_000)
 
     async def _tick(self) -> None:
         """Perform the regular duties of the process until the node has stopped."""

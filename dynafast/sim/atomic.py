@@ -7,6 +7,7 @@ users soon go on from one key to the next, which keeps each history short.
 
 from dataclasses import dataclass, field
 
+from dynafast.sim.clocks import ClockWatch
 from dynafast.sim.history import ViolationError
 from dynafast.sim.world import MS
 
@@ -25,6 +26,7 @@ class Operation:
         expected: for a change that depends on a version: the value with that version. Empty: it does not.
         outcome: ``ok``, ``conflict`` or ``unknown``.
         result: what the user was told of a delete or an add.
+        offset_ns: how far the clock from which the TTL counts was ahead, at least.
     """
 
     kind: str
@@ -35,6 +37,7 @@ class Operation:
     ended_ns: int = FOREVER
     outcome: str = "unknown"
     result: int | None = None
+    offset_ns: int = 0
 
     def after(self, value: bytes | None) -> tuple[bytes | None, ...]:
         """Return the value after this operation, as a tuple of one; empty if it cannot have had its outcome now."""
@@ -60,12 +63,14 @@ class AtomicHistory:
     """The operations on one atomic key."""
 
     key: bytes
-    skew_ns: int
+    clocks: ClockWatch
     counts: bool  # whether its users only add to it
     operations: list[Operation] = field(default_factory=list)
 
     def begin(self, operation: Operation) -> Operation:
         """Note that a user begins an operation."""
+        if operation.ttl_ns:
+            operation.offset_ns = self.clocks.lowest(operation.started_ns)
         self.operations.append(operation)
         return operation
 
@@ -75,12 +80,13 @@ class AtomicHistory:
 
     def check(self, now_ns: int) -> None:
         """Raise ViolationError unless the history is linearizable."""
+        self.clocks.refresh()
         for operation in self.operations:
             self._check_end(operation)
         ends = [
-            Operation("end", operation.started_ns + operation.ttl_ns - 2 * self.skew_ns, operation.value)
-            for operation in self.operations
-            if operation.ttl_ns
+            Operation("end", self.clocks.first_reached(one.started_ns + one.offset_ns + one.ttl_ns), one.value)
+            for one in self.operations
+            if one.ttl_ns
         ]
         if not linearizable([*self.operations, *ends]):
             told = "; ".join(_told(operation) for operation in self.operations)
@@ -90,8 +96,10 @@ class AtomicHistory:
         if read.kind != "get" or read.value is None:
             return
         for write in self.operations:
-            last_ns = write.ended_ns + write.ttl_ns + 2 * self.skew_ns
-            if write.ttl_ns and write.value == read.value and write.outcome == "ok" and read.started_ns > last_ns:
+            if not write.ttl_ns or write.value != read.value or write.outcome != "ok":
+                continue
+            expiry_ns = write.ended_ns + self.clocks.highest(write.ended_ns) + write.ttl_ns
+            if read.started_ns + self.clocks.lowest(read.started_ns, read.ended_ns) > expiry_ns:
                 raise ViolationError("ended-is-gone", f"{read.value!r} of {self.key!r} is shown after its end")
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
 from dynafast.errors import RequestError
@@ -110,10 +111,9 @@ def healed_voter(stage: Stage) -> None:
 def value_that_ended_for_one(stage: Stage) -> None:
     """For a node whose clock is ahead, a value has ended. Once that node has said so, no other may show the value."""
     other, ahead, _ = stage.holders(KEY)  # the first one looks for values that have ended
-    options = {"ttl": 80_000}
+    options = {"ttl": 40_000}
     stage.ask(other, Op.CHANGE, NAME, "set", b"value", bytes(16), options)
-    ahead.skew_ms = 90_000  # too far ahead to be followed
-    stage.wait(0.1)
+    ahead.node.cluster.clock.observe(_ballot(stage, 50))  # as from a client, and before its peers hear of it
     shown = _get(stage, ahead)
     stage.expect(shown is None or _get(stage, other) == shown, "all see the value")
     stage.expect(_get(stage, other) == shown, "what has ended for one has ended for all")
@@ -190,7 +190,7 @@ STORIES = (
 
 def _ballot(stage: Stage, number: int) -> int:
     """Return a ballot some milliseconds from now."""
-    return (EPOCH_MS + stage.world.now // MS + number * 1000) << 16
+    return from_ms(EPOCH_MS + stage.world.now // MS + number * 1000)
 
 
 def _send(stage: Stage, host: Host, op: Op, *fields: Any) -> str:

@@ -1,8 +1,8 @@
 """Broken rules: safeguards that are left out on purpose, to show that the simulator notices when one is missing.
 
 ``dynafast sim --break NAME`` leaves a safeguard out: the core asks for its name where the safeguard is
-(``runner.broken_rules``). ``unmarked-repeat`` and ``forget-origin`` concern the client library; the simulator breaks
-these rules around it.
+(``runner.broken_rules``). ``unmarked-repeat``, ``forget-origin`` and ``client-follows-far`` concern the client library;
+the simulator breaks these rules around it.
 
 A missing safeguard also changes the course of a run, which may then meet another bug. So each rule lists the violations
 that can follow from it, and no other violation counts.
@@ -102,6 +102,23 @@ BROKEN_RULES = {
     "stream-overwrites": BrokenRule(("story: the page", *LOST, "merkle-tells"), "page-merged-after-a-write"),
     "stream-over-corrupt": BrokenRule(("story: the page",), "page-merged-over-a-corrupt-record"),
     "stream-late-page": BrokenRule(("story: the page", *BACK), "page-merged-after-garbage-collection"),
+    # The next rules concern wrong clocks.
+    "system-clock": BrokenRule(("time-advances", "clocks-recover"), "all-clocks-step-back"),
+    "follow-own-clock": BrokenRule(("time-is-agreed",), "one-clock-a-year-ahead"),
+    "hasty-step": BrokenRule(("story: no node has stepped",), "clocks-ahead-in-turn"),
+    "start-at-system-time": BrokenRule(("time-is-agreed",), "started-alone-a-year-ahead"),
+    "sweep-unverified": BrokenRule(("story: deletes nothing",), "saved-time-a-year-ahead"),
+    "expire-unverified": BrokenRule(("story: the lock is not released",), "minority-with-a-wrong-time"),
+    "trust-saved-time": BrokenRule(("story: refuses requests",), "saved-time-a-year-ahead"),
+    "serve-ahead": BrokenRule(("story: refuses requests",), "saved-time-a-year-ahead"),
+    "trust-suspend": BrokenRule(("story: no peer follows",), "monotonic-clock-jumps"),
+    "follow-far-time": BrokenRule(("story: the node does not follow",), "client-a-year-ahead"),
+    "ttl-from-future": BrokenRule(("story: the writes are refused",), "client-a-year-ahead"),
+    "follow-far-epoch": BrokenRule(("story: no peer follows its epoch",), "saved-time-a-year-ahead"),
+    "client-follows-far": BrokenRule(("story: the client does not follow",), "monotonic-clock-jumps"),
+    "ttl-from-past": BrokenRule(("story: the lock is held",), "most-clocks-step-forward"),
+    "epoch-as-time": BrokenRule(("story: a put is on time",), "whole-cluster-reset"),
+    "drop-own-epoch": BrokenRule(("story: the change is done",), "epoch-rises-at-a-single-node"),
     # A record whose hint was forgotten is neither delivered nor deleted.
     "drop-hint": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own"), 3),
     "skip-repair": BrokenRule(("comes-to-rest: differ", *LOST), 9),

@@ -20,6 +20,7 @@ from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.atomic import AtomicHistory, Operation
+from dynafast.sim.clocks import ClockWatch, offset_of
 from dynafast.sim.history import NOTHING, KeyHistory, Kind, Shown
 from dynafast.sim.history import Write as Written
 from dynafast.sim.network import Network
@@ -50,6 +51,7 @@ class Cluster(Protocol):
 
     world: World
     network: Network
+    clocks: ClockWatch
 
     def addresses(self) -> Sequence[str]:
         """Return the addresses at which nodes may be."""
@@ -115,11 +117,19 @@ class _WatchedCore(Core):
 
     broken_rules: frozenset[str] = frozenset()
     asked: Callable[[Ticket], None]
+    sending: Callable[[], None]
+
+    def hear(self, time: int, address: str) -> int:
+        """See `Core`."""
+        if "client-follows-far" in self.broken_rules and time > self.time:
+            return self.set_time(time)
+        return super().hear(time, address)
 
     def send(self, address: str, request: Request, deadline: float, owner: Any) -> Ticket:
         """See `Core`."""
         if "unmarked-repeat" in self.broken_rules:
             request.repeat = False
+        self.sending()
         ticket = super().send(address, request, deadline, owner)
         if request.op in (Op.GET, Op.PUT):  # nodes are told the deadlines of these requests alone
             self.asked(ticket)
@@ -274,6 +284,8 @@ class Client:
         self._tour = tour
         self._library = Library(cluster, name, timeout_ms=habits.timeout_ms, made=self._begin_write, wake=self._woken)
         self._library.core.broken_rules = broken_rules
+        self._library.core.sending = self._note_clock
+        self._expiring: Written | Operation | None = None  # the write under way, if it has a TTL
         self._step: Wait | None = None
         self._turn = 0
         self._stale: dict[bytes, Shown] = {}
@@ -484,6 +496,7 @@ class Client:
             elif kind == "set" and rng.random() < 0.2:
                 operation.ttl_ns = rng.choice((1, 3)) * SECOND
         history.begin(operation)
+        self._expiring = operation if operation.ttl_ns else None
         call = Call(self._library.core, self, _union)
         options: dict[str, object] = {"ttl": operation.ttl_ns // MS} if operation.ttl_ns else {}
         if operation.expected and known is not None:
@@ -502,6 +515,7 @@ class Client:
             yield Sleep(self._rng.randrange(1, FAILED_PAUSE_NS))
             return
         self._cluster.finished(f"atomic {operation.kind}", "ok")
+        self._expiring = None
         operation.ended_ns, operation.outcome = self.now, "ok"
         if operation.kind == "get":
             operation.value = result
@@ -562,16 +576,24 @@ class Client:
                 self.now, id, value, basis, overwrite=overwrite, client=self.name, ttl_ns=ttl_ns
             )
             self.writing = None
+            self._expiring = self._write if ttl_ns else None
+
+    def _note_clock(self) -> None:
+        """Report the time of the library, from which a TTL counts. Before its first HELLO, any node may set it."""
+        if self._expiring is not None:
+            time = self._library.core.time
+            offset_ns = offset_of(time, self.now) if time else self._cluster.clocks.lowest(0)
+            self._expiring.offset_ns = min(self._expiring.offset_ns, offset_ns)
 
     def end_write(self, history: KeyHistory, error: DynafastError) -> None:
         """Report a write that was not answered with ok."""
-        write, self._write, self.writing = self._write, None, None
+        write, self._write, self.writing, self._expiring = self._write, None, None, None
         if write is not None:
             history.end_write(self.now, write, _named(error), unsure=isinstance(error, WriteUncertainError))
 
     def acknowledge(self, history: KeyHistory, options: dict[str, Any], result: PutResult) -> None:
         """Report a write that was answered with ok."""
-        write, self._write = self._write, None
+        write, self._write, self._expiring = self._write, None, None
         if write is None:
             raise AssertionError("a write that never began was acknowledged")
         receipt = _listed(result.receipt)

@@ -9,11 +9,12 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.sim.atomic import AtomicHistory
+from dynafast.sim.clocks import ClockWatch
 from dynafast.sim.history import KeyHistory, Kind
 from dynafast.sim.host import Host, HostOptions
 from dynafast.sim.network import Network
 from dynafast.sim.options import Options
-from dynafast.sim.world import MS, US, World
+from dynafast.sim.world import US, World
 
 BLINDLY = [Kind.BLIND, Kind.NEWEST]
 
@@ -24,6 +25,7 @@ class SimulatedCluster:
     Attributes:
         hosts: the machines that belong to the cluster, or should.
         every_host: all machines of the run, those that have gone too.
+        clocks: how far the time of the nodes has been off.
         histories: what the clients of each key asked and were told.
     """
 
@@ -32,7 +34,9 @@ class SimulatedCluster:
         self.world = world
         self.network = Network(world, latency_us=options.latency_us, jitter_us=options.jitter_us, pieces=options.pieces)
         self.broken_rules = broken_rules
+        self.clocks = ClockWatch(world)
         self.plan = HostOptions(
+            clocks=self.clocks,
             group=options.group,
             flush_ns=options.flush_us * US,
             interval_bytes=options.interval_bytes,
@@ -60,7 +64,7 @@ class SimulatedCluster:
                 Kind.CART if options.tour else kinds.choice(BLINDLY if options.blind else list(Kind)),
                 self.facts.cluster,
                 ordered=2 * options.w > options.replicas,
-                skew_ns=options.skew_ms * MS,
+                clocks=self.clocks,
             )
             for number in range(options.keys)
         ]

@@ -17,17 +17,19 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.shell.flushing import INTERVAL_BYTES
+from dynafast.sim import clock_faults as _clock_faults
 from dynafast.sim import faults as _faults
 from dynafast.sim import operators as _operators
 from dynafast.sim.clients import Habits
-from dynafast.sim.history import SKEW_MAX_NS
 from dynafast.sim.options import Options
 from dynafast.sim.registry import FAULTS, GROUPS
-from dynafast.sim.world import MS, World
+from dynafast.sim.world import World
 
 TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with their weights
 SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
-ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most"})  # only in rare kinds, or when named
+# Faults that strike only in rare kinds of runs, or when they are named.
+ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many"})
+SKEW_MAX_MS = 10_000_000
 # A kind of run: its faults with their weights, its options, and the habits of its clients; the rest is drawn.
 Kind = tuple[dict[str, int], dict[str, Any], dict[str, Any]]
 RARE: tuple[Kind, ...] = (
@@ -176,6 +178,17 @@ APART: dict[str, Kind] = {
         {"replicas": 3, "r": 2, "w": 2, "clients": 6, "keys": 120, "tour": 3, "fault_ms": 1000, "most_faults": 2},
         {"think_ms": 150, "timeout_ms": 2000, "importing": 0.05},
     ),
+    "few-clocks": (  # large steps of clocks, which most hosts never take forward: nothing may expire early
+        {"step_few": 6, "kill": 1, "stop": 1, "partition": 1, "one_way": 1, "pause": 1, "replace": 1},
+        {"replicas": 3, "r": 2, "w": 2, "clients": 10, "keys": 40, "fault_ms": 1000, "most_faults": 4},
+        {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
+    ),
+    "many-clocks": (  # large steps of any clocks
+        {"step_many": 5, "kill": 1, "stop": 1, "partition": 1, "one_way": 1, "pause": 1, "join": 1},
+        {"replicas": 3, "r": 2, "w": 2, "clients": 10, "keys": 40, "fault_ms": 1000, "most_faults": 4},
+        {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
+    ),
+    "healthy": ({}, {"keys": 120}, {"think_ms": 60, "timeout_ms": 5000}),  # no faults, so no request may fail
 }
 ONE_IN = {
     "swap": RARELY + len(RARE),
@@ -186,8 +199,11 @@ ONE_IN = {
     "listing": 15,
     "atomic": 10,
     "importing": 20,
+    "few-clocks": 8,
+    "many-clocks": 8,
+    "healthy": 20,
 }  # one run in so many
-SOURCES = (_faults, _operators)  # importing these modules registers their faults
+SOURCES = (_faults, _operators, _clock_faults)  # importing these modules registers their faults
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -290,7 +306,7 @@ def draw(world: World, *, nodes: int, ops: int, faults: Iterable[str] | None) ->
         cache_bytes=cache_bytes,
         cold=cold,
         read_us=read_us,
-        skew_ms=SKEW_MAX_NS // MS,
+        skew_ms=SKEW_MAX_MS,
         tour=tour,
         weights=on,
     )

@@ -257,12 +257,12 @@ def slow(sim: SimulatedCluster, rng: Random) -> str | None:
 
 @fault("nodes")
 def skew(sim: SimulatedCluster, rng: Random) -> str | None:
-    """Let the wall clock of a machine jump."""
+    """Let the system clock of a machine jump. It stays wrong until all faults end."""
     host = a_host(sim, rng)
     if host is None:
         return None
     most_ms = min(sim.options.skew_ms, rng.choice([0, 100, 5_000, 50_000, 10_000_000]))
-    host.skew_ms = int(most_ms * rng.uniform(-1, 1))
+    host.set_clock(int(most_ms * rng.uniform(-1, 1)))
     return f"{host.name} {host.skew_ms} ms"
 
 

@@ -16,10 +16,10 @@ from functools import partial
 from itertools import zip_longest
 
 from dynafast._ext.data.record import REPLACED_MAX_COUNT, Record, name_of, open_context
-from dynafast.sim.world import EPOCH_MS, MS, SECOND
+from dynafast.sim.clocks import ClockWatch
+from dynafast.sim.world import MS
 
 Dot = tuple[int, int]
-SKEW_MAX_NS = 10_000 * SECOND  # of any clock
 ALL = -1  # the set of all writes
 
 
@@ -64,6 +64,7 @@ class Write:
     unsure: bool = False  # its outcome is unknown: it may have dots that no client was told of
     refused: bool = False  # its client was told that nothing was done
     ttl_ns: int = 0  # the time to live that its client gave it; 0: none
+    offset_ns: int = 0  # how far the clock from which that counts was ahead, at least
     end: int = 0  # the hybrid time at which its value ends, once a version has shown it
     bit: int = field(init=False)  # the set that holds this write alone
 
@@ -142,10 +143,10 @@ NOTHING = Shown(None, {}, 0, ())
 class KeyHistory:
     """Everything that clients asked and were told about one key. Methods raise `ViolationError`."""
 
-    def __init__(self, key: bytes, kind: Kind, cluster: bytes, *, ordered: bool, skew_ns: int = SKEW_MAX_NS) -> None:
+    def __init__(self, key: bytes, kind: Kind, cluster: bytes, *, ordered: bool, clocks: ClockWatch) -> None:
         self.key = key
         self.kind = kind
-        self._skew_ns = skew_ns  # how far the clock of a node may be ahead or behind
+        self._clocks = clocks
         self._ordered = ordered  # whether any two write quorums meet, so that overwrites have an order
         self._cluster = cluster
         self.writes: list[Write] = []
@@ -172,7 +173,8 @@ class KeyHistory:
 
     def __getstate__(self) -> dict[str, object]:
         """Return the state for another process, with the lines of the story as text: functions cannot be pickled."""
-        return {**self.__dict__, "_story": [(now_ns, partial(str, line())) for now_ns, line in self._story]}
+        story = [(now_ns, partial(str, line())) for now_ns, line in self._story]
+        return {**self.__dict__, "_story": story, "_clocks": None}
 
     @property
     def lines(self) -> list[str]:
@@ -194,6 +196,8 @@ class KeyHistory:
     ) -> Write:
         """Note that a client is about to send a write."""
         write = Write(len(self.writes), id, value, basis.covers, basis.seen, now_ns, overwrite, ttl_ns=ttl_ns)
+        if ttl_ns:
+            write.offset_ns = self._clocks.lowest(now_ns)
         self.writes.append(write)
         self.by_id[id] = write
         self.note(now_ns, lambda: _told(write, client))
@@ -268,9 +272,10 @@ class KeyHistory:
 
     def _over(self, now_ns: int) -> int:
         """Return the set of writes that may have ended for some node, and of the writes that these have seen."""
-        result = 0
+        self._clocks.refresh()
+        result, latest_ns = 0, now_ns + self._clocks.highest()
         for write in self.writes:
-            if write.ttl_ns and write.started_ns + write.ttl_ns < now_ns + 2 * self._skew_ns:
+            if write.ttl_ns and write.started_ns + write.offset_ns + write.ttl_ns < latest_ns:
                 result |= write.bit | write.seen
         return result
 
@@ -373,7 +378,7 @@ class KeyHistory:
         shown = self.shown(now_ns, found, context)
         began = reading.started_ns
         for _, write in found:
-            if write.end and write.end >> 16 < EPOCH_MS + (began - self._skew_ns) // MS:
+            if write.end and self._clocks.had_passed(write.end, began):
                 raise ViolationError("ended-is-gone", f"w{write.index} is shown after its end", self)
         self.note(
             now_ns,

@@ -1,7 +1,7 @@
 """A machine of the simulator, and the process on it, which does the duties of a shell in virtual time.
 
 A machine keeps its disk, its address and its clock through crashes. A process is one life of a node. This module may
-not decide anything about data or members, nor look into the core.
+not decide anything about data or members.
 """
 
 from collections.abc import Callable
@@ -23,7 +23,9 @@ from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import INTERVAL_BYTES, FlushInterval
 from dynafast.shell.stalling import CHECK_NS, stalled
+from dynafast.sim.clocks import ClockWatch, offset_of
 from dynafast.sim.disk import Disk
+from dynafast.sim.history import ViolationError
 from dynafast.sim.joining import Joiner
 from dynafast.sim.network import Network
 from dynafast.sim.world import EPOCH_MS, MS, SECOND, World
@@ -39,6 +41,7 @@ class HostOptions:
 
     group: bool
     flush_ns: int
+    clocks: ClockWatch
     interval_bytes: int = INTERVAL_BYTES  # see `FlushInterval`
     build_count: int = BUILD_COUNT
     cache_bytes: int = DEFAULT_CACHE_BYTES
@@ -71,7 +74,7 @@ class Host:
         self.disk = Disk()
         self.process: Process | None = None
         self.id = b""  # the id of the node that runs here, or ran here last
-        self.skew_ms = 0  # how far the wall clock is ahead
+        self.skew_ms = 0  # how far the system clock is ahead; see `set_clock`
         self.starved = False  # whether background work that waits for a slice gets none
         self.slow = 1  # how many times longer flushes and reads take
         self.flush_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
@@ -100,6 +103,11 @@ class Host:
         if self.process is None:
             raise PeerProtocolError(f"{self.name} is down")
         return self.process.node
+
+    def set_clock(self, skew_ms: int) -> None:
+        """Step the system clock, so that it is *skew_ms* ahead of the true time."""
+        self.skew_ms = skew_ms
+        self.plan.clocks.system_clock_set(self.name, skew_ms * MS)
 
     def flush_ns(self) -> int:
         """Draw how long a flush takes."""
@@ -286,6 +294,8 @@ class Process:
         self.disk.sync()
         self.ready = True
         self.at()
+        self._time = 0  # the node's timestamp at the last tick
+        host.plan.clocks.see(self)
         self._after(self._rng.randrange(TICK_NS), self._tick)
 
     def _trace(self, event: str, /, **fields: object) -> None:
@@ -294,8 +304,27 @@ class Process:
 
     def at(self) -> None:
         """Tell the core the time."""
-        now = self.world.now
+        now = self._read_ns = self.world.now
         self._at(now + self._offset_ns, EPOCH_MS + now // MS + self.host.skew_ms)
+
+    def offset_ns(self) -> int:
+        """See `Timed`."""
+        return offset_of(self._core.time, self._read_ns)
+
+    def jump(self, by_ns: int) -> None:
+        """Let the monotonic clock jump, as a faulty hypervisor does."""
+        self._offset_ns += by_ns
+
+    def _check_time(self) -> None:
+        clocks, cluster = self.host.plan.clocks, self.node.cluster
+        clocks.see(self)
+        before, self._time = self._time, self._core.time
+        if self._time < before:
+            raise ViolationError("time-advances", f"the time of {self.host.name} went back")
+        ahead_ns = (cluster.clock.steady_ms - EPOCH_MS) * MS - self._read_ns
+        if ahead_ns > SECOND and clocks.is_too_far_ahead(ahead_ns, len(cluster.members())):
+            detail = f"{self.host.name} is {ahead_ns // SECOND} s ahead, which most clocks never were"
+            raise ViolationError("time-is-agreed", detail)
 
     # ---- the owner of ends
 
@@ -382,6 +411,7 @@ class Process:
     def _tick(self) -> None:
         self._after(TICK_NS, self._tick)
         self.at()
+        self._check_time()
         if self.world.now >= self._next_check_ns:
             self._next_check_ns = self.world.now + CHECK_NS
             for connection in stalled(self._heard, self.world.now):
@@ -503,6 +533,7 @@ class Process:
     def end(self, *, silent: bool) -> list[End]:
         """End this life and its wires; return the ends of wires whose far ends were not told (*silent*)."""
         self.alive = False
+        self.host.plan.clocks.ended(self)
         self._backlog.clear()
         ends = list(self._ends.values())
         for end in ends:

@@ -5,6 +5,7 @@ Each check raises `ViolationError` with the name of the invariant. docs/simulati
 
 from typing import Any
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, register_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE, MODE_SEATED
@@ -137,7 +138,7 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
         if None in roots:
             return f"{holders[roots.index(None)].name} has no tree of partition {partition}"
         for host, content in zip(holders, contents, strict=True):
-            now = host.node.coordinator.time - (ENDED_MS << 16)
+            now = host.node.coordinator.time - from_ms(ENDED_MS)
             if any(data != DAMAGED and Record.decode(data).last < now for data in content.values()):
                 return f"{host.name} holds a record of partition {partition} that has ended"
         if any(content != contents[0] and _plain(content) != _plain(contents[0]) for content in contents):

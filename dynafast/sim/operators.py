@@ -15,7 +15,7 @@ from dynafast.sim.cluster import SimulatedCluster
 from dynafast.sim.faults import a_host, a_while
 from dynafast.sim.host import Host
 from dynafast.sim.registry import fault
-from dynafast.sim.world import SECOND
+from dynafast.sim.world import MS, SECOND
 
 ANSWER_NS = 10 * SECOND
 AGAIN_NS = SECOND
@@ -65,6 +65,16 @@ class OperatorRequest:
     def ended(self, end: End) -> None:  # noqa: ARG002 - the protocol has it
         """See `Owner`."""
         self._end(None)
+
+
+def ask(sim: SimulatedCluster, host: Host, op: Op, *fields: Any) -> list[Any] | None:
+    """Send a request to a node and wait for the response; return None if none came."""
+    answers: list[list[Any] | None] = []
+    OperatorRequest(sim, host, op, list(fields), answers.append)
+    until = sim.world.now + 2 * ANSWER_NS
+    while not answers and sim.world.now < until:
+        sim.world.run(sim.world.now + MS)
+    return answers[0] if answers else None
 
 
 def told(answer: list[Any] | None) -> str:

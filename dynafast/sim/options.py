@@ -34,7 +34,7 @@ class Options:
     cache_bytes: int  # of the records that a node keeps in memory
     cold: float  # share of the other records that only a read of the disk finds
     read_us: int  # how long a half of a read of the disk takes, about
-    skew_ms: int  # how far the clock of a machine may be ahead or behind
+    skew_ms: int  # how far the fault `skew` may put a clock ahead or behind
     tour: int  # on a tour: how many keys clients use at a time before they move on; 0: no tour
     weights: dict[str, int] = field(default_factory=dict)  # fault -> how often it strikes, relative to the others
 

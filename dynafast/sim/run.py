@@ -13,7 +13,7 @@ from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
-from dynafast.sim import invariants
+from dynafast.sim import clock_faults, invariants
 from dynafast.sim.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.clients import Client
 from dynafast.sim.cluster import SimulatedCluster
@@ -23,7 +23,7 @@ from dynafast.sim.history import KeyHistory, ViolationError, Write
 from dynafast.sim.host import Host, Process
 from dynafast.sim.operators import OperatorRequest, start_over, tidy
 from dynafast.sim.options import Options
-from dynafast.sim.registry import FAULTS
+from dynafast.sim.registry import FAULTS, GROUPS
 from dynafast.sim.world import MS, SECOND, Sink, World
 from dynafast.storage.interface import object_key
 
@@ -33,6 +33,7 @@ LIVENESS_NS = 120 * SECOND  # after the faults have ended, everything must come 
 LOOK_NS = 100 * MS
 QUIET_NS = 3 * SECOND  # at rest, nodes send nothing for repair or transfer for so long
 COLLECTED_COUNT = 50_000  # the garbage collector runs after so many new objects that were not freed
+HEALTHY = frozenset({"ok", "conflict", "too-many-versions"})  # the outcomes that clients themselves can cause
 REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE})
 
 
@@ -84,7 +85,7 @@ class Simulation(SimulatedCluster):
         """See `clients.Cluster`."""
         if not self.atomics or len(self.atomics[-1].operations) >= OPERATIONS_MAX:
             number = len(self.atomics)
-            self.atomics.append(AtomicHistory(b"atomic-%d" % number, self.options.skew_ms * MS, counts=number % 3 == 2))
+            self.atomics.append(AtomicHistory(b"atomic-%d" % number, self.clocks, counts=number % 3 == 2))
         return self.atomics[-1]
 
     def finished(self, verb: str, outcome: str) -> None:
@@ -95,6 +96,8 @@ class Simulation(SimulatedCluster):
         name = f"{verb} {outcome}"
         self.outcomes[name] = self.outcomes.get(name, 0) + 1
         self.world.trace(name)
+        if not self.options.weights and outcome not in HEALTHY:
+            raise ViolationError("healthy-serves", f"without any fault, a call has ended as {name!r}")
 
     def overdue(self, end: End, asked_ns: int, text: str) -> None:
         """See `clients.Cluster`."""
@@ -203,6 +206,15 @@ class Simulation(SimulatedCluster):
             self.world.after(self._next_fault(rng.expovariate(1.0)), self._strike, rng)
         self.world.run(self.world.now + SAFETY_NS)
         self._over = True
+        if not self.options.weights:
+            self.check_no_errors()
+
+    def check_no_errors(self) -> None:
+        """Check that no node has sent an error to a client: the library hides most of them by retrying."""
+        for host in self.hosts:
+            errors = {code: count for code, count in host.node.coordinator.shown_figures()["errors"].items() if count}
+            if not errors.keys() <= HEALTHY:
+                raise ViolationError("healthy-serves", f"without any fault, {host.name} has responded with {errors}")
 
     def _next_fault(self, draw: float) -> int:
         return int(draw * self.options.fault_ms * MS) + 1
@@ -224,9 +236,12 @@ class Simulation(SimulatedCluster):
         self.world.trace("faults end")
         self.network.calm()
         self.heal_all()
+        for host in self.every_host:
+            host.set_clock(0)
         for host in self.hosts:
             self.restart(host)
         tidy(self)
+        clock_faults.reset_nodes_ahead(self)
 
     def read_damaged(self) -> None:
         """Read every record that was damaged: a node cannot know of the damage before it reads the record."""
@@ -267,6 +282,8 @@ class Simulation(SimulatedCluster):
         self.wait(self._traffic, LIVENESS_NS, "traffic-ends")
         invariants.check_histories(self)
         invariants.check_atomic(self, self.atomics)
+        if self.faults.keys() & set(GROUPS["clocks"]):
+            clock_faults.check_recovered(self)
 
     def result(self, violation: ViolationError | None) -> Result:
         """Return how the run went."""

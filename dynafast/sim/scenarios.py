@@ -7,7 +7,7 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from dynafast.protocol import Op
-from dynafast.sim import ballots, corrupt_files, folders, streams
+from dynafast.sim import ballots, clock_scenarios, corrupt_files, folders, streams
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
@@ -17,7 +17,7 @@ from dynafast.storage.interface import object_key
 
 Story = Callable[[Stage], None]
 SCENARIOS: dict[str, Story] = {}
-FROM_NOTHING = frozenset({"three-first"})  # stories that create the cluster themselves
+FROM_NOTHING = frozenset({"three-first", "epoch-rises-at-a-single-node"})  # these create the cluster themselves
 REAPED_S = 60.0  # within this time the tombstone of a deleted key is collected on every disk
 
 
@@ -42,7 +42,7 @@ def play(
     return None, stage.world.digest()
 
 
-for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES, *streams.STORIES):
+for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES, *streams.STORIES, *clock_scenarios.SCENARIOS):
     story(told)
 
 

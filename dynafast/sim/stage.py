@@ -16,11 +16,9 @@ from dynafast.sim.draw import draw
 from dynafast.sim.film import Film
 from dynafast.sim.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.host import Host
-from dynafast.sim.operators import OperatorRequest, enter, told
+from dynafast.sim.operators import ask, enter, told
 from dynafast.sim.run import LIVENESS_NS, SETUP_NS, Simulation
 from dynafast.sim.world import MS, SECOND, World
-
-ANSWER_NS = 20 * SECOND
 
 
 class Stage:
@@ -106,7 +104,7 @@ class Stage:
     def history(self, key: bytes) -> KeyHistory:
         """Return the history of a key, a new one for a new key."""
         if key not in self._histories:
-            history = KeyHistory(key, Kind.REGISTER, self.sim.facts.cluster, ordered=True)
+            history = KeyHistory(key, Kind.REGISTER, self.sim.facts.cluster, ordered=True, clocks=self.sim.clocks)
             self._histories[key] = history
             self.sim.histories.append(history)
             self.sim.place(key)
@@ -116,12 +114,7 @@ class Stage:
 
     def ask(self, host: Host, op: Op, *fields: Any) -> list[Any] | None:
         """Send a request to a node and wait for the answer; return None if none came."""
-        answers: list[list[Any] | None] = []
-        OperatorRequest(self.sim, host, op, list(fields), answers.append)
-        until = self.world.now + ANSWER_NS
-        while not answers and self.world.now < until:
-            self.world.run(self.world.now + MS)
-        return answers[0] if answers else None
+        return ask(self.sim, host, op, *fields)
 
     def get(self, host: Host, key: bytes, **options: object) -> Shown:
         """Read a key; return what was shown. Raises ViolationError if the answer is not ok."""

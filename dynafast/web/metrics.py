@@ -59,6 +59,16 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
         lambda told: (told.get("streaming") or {}).get("bytes_left"),
     ),
     (
+        "dynafast_clock_offset_seconds",
+        "How far the node's system clock is ahead of the time that it keeps with the cluster.",
+        lambda told: told["clock"]["offset_ms"] / 1000 if "clock" in told else None,
+    ),
+    (
+        "dynafast_clock_wrong",
+        "Whether the node warns of its system clock or its saved time.",
+        lambda told: told.get("clock", {}).get("wrong"),
+    ),
+    (
         "dynafast_warnings",
         "Things that an operator must repair.",
         lambda told: sum(len(row["warnings"]) for row in told["members"] if row["name"] == told["node"]),

@@ -129,7 +129,7 @@ def test_a_repeated_overwrite_from_a_clock_far_ahead_is_not_taken_for_one_that_w
     overwritten(cluster, first, 5)
     ahead = first.node.coordinator.time + (3_600_000 << 16)
     options = {"time": ahead, "overwrite": True, "repeat": True}
-    assert pipe(first).ask(Op.PUT, b"k", b"v", None, W1, options)[CODE] == "uncertain"
+    assert pipe(first).ask(Op.PUT, b"k", b"v", None, W1, options)[CODE] == "future-time"
     assert found(first) == [b"4"]
 
 

@@ -603,9 +603,9 @@ def test_concurrent_overwrites_at_all_replicas_are_all_acknowledged() -> None:
 def test_time_follows_the_client_but_not_a_clock_far_ahead() -> None:
     cluster = Cluster(1)
     client = cluster.client(0)
-    ahead = (cluster.members[0].node.coordinator.wall_ms + 30_000) << 16
+    ahead = (cluster.members[0].node.cluster.clock.system_ms + 30_000) << 16
     assert client.ask(Op.PUT, b"k", b"a", None, W1, {"time": ahead})[2][2] > ahead
-    far = (cluster.members[0].node.coordinator.wall_ms + 200_000) << 16
+    far = (cluster.members[0].node.cluster.clock.system_ms + 200_000) << 16
     assert client.ask(Op.PUT, b"l", b"a", None, W2, {"time": far})[2][2] < far
 
 
@@ -613,7 +613,7 @@ def test_time_never_goes_back_over_a_crash() -> None:
     cluster = Cluster(1)
     member = cluster.members[0]
     cluster.step()  # or the node would not know the time yet
-    ahead = (member.node.coordinator.wall_ms + 30_000) << 16
+    ahead = (member.node.cluster.clock.system_ms + 30_000) << 16
     before = cluster.client(0).ask(Op.PUT, b"k", b"a", None, W1, {"time": ahead})[2][2]
     cluster.crash(member)
     cluster.restart(member)
@@ -624,7 +624,7 @@ def test_time_never_goes_back_over_a_crash_when_its_saving_was_refused_once(monk
     cluster = Cluster(1)
     member = cluster.members[0]
     cluster.step()  # or the node would not know the time yet
-    ahead = (member.node.coordinator.wall_ms + 30_000) << 16
+    ahead = (member.node.cluster.clock.system_ms + 30_000) << 16
 
     def refuse(batch: Batch) -> int:
         raise StoreBusyError("stall")

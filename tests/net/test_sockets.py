@@ -18,6 +18,7 @@ import trio
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.members.join import hello
 from dynafast.errors import StoreError
+from dynafast.monotonic import monotonic_ns
 from dynafast.net import sockets
 from dynafast.net.choice import Kind, make_sockets
 from dynafast.net.sockets import Sockets
@@ -58,7 +59,7 @@ class Server:
         self.sockets.listen(self.listener, self.node.accept)
 
     def _turn(self) -> None:
-        self.node.at(time.monotonic_ns(), time.time_ns() // 1_000_000)
+        self.node.at(monotonic_ns(), time.time_ns() // 1_000_000)
 
     def _sync(self) -> int:
         self.before_sync()

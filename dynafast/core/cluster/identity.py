@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Self
 
+from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.codec import dumps, loads
 from dynafast.core.cluster.membership import Entry
 from dynafast.errors import PeerProtocolError, StoreFormatError
@@ -15,6 +16,7 @@ from dynafast.storage.interface import Batch, Family, Store, entries, walk
 
 _IDENTITY = b"identity"
 _CLOCK = b"clock"
+_STEADY = b"clock.steady"
 _ENTRY = b"entry/"
 _GIVEN = b"given/"
 _ROUND = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
@@ -22,6 +24,7 @@ _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
 _BOOT = b"boot"  # only for a broken rule
+_LEAD_MS = 2_000  # timestamps are saved a second ahead
 
 Given = dict[int, dict[int, tuple[bytes, int]]]  # partition -> seat -> (node that it was given to, k)
 
@@ -194,10 +197,10 @@ def load_permit(store: Store) -> bytes | None:
     return store.read(Family.META, _PERMIT)
 
 
-def load_clock(store: Store) -> int:
-    """Return the time of the last `save_clock`; 0 for a new folder."""
-    data = store.read(Family.META, _CLOCK)
-    return 0 if data is None else int.from_bytes(data, "big")
+def load_clock(store: Store) -> tuple[int, int]:
+    """Return what `save_clock` was last given; zeros for a new data directory."""
+    time, steady_ms = (int.from_bytes(store.read(Family.META, key) or b"", "big") for key in (_CLOCK, _STEADY))
+    return time, steady_ms
 
 
 def load_round(store: Store) -> int:
@@ -206,11 +209,25 @@ def load_round(store: Store) -> int:
     return 0 if data is None else int.from_bytes(data, "big")
 
 
-def save_clock(store: Store, time: int) -> None:
-    """Store that this node may have given out hybrid times up to *time*."""
+def save_clock(store: Store, time: int, steady_ms: int) -> None:
+    """Store that this node may have issued timestamps up to *time*, and its steady time (`dynafast._ext.clock`)."""
     batch = Batch()
     batch.put(Family.META, _CLOCK, time.to_bytes(8, "big"))
+    batch.put(Family.META, _STEADY, steady_ms.to_bytes(8, "big"))
     store.write(batch)
+
+
+def reset_clock(store: Store, now_ms: int) -> int:
+    """Set the saved time of a stopped node back to *now_ms*, and sync. Return by how many milliseconds; 0: no change.
+
+    The GC epoch, ballots and versions stay as they are. A lead that running nodes can have is left alone.
+    """
+    lead_ms = to_ms(load_clock(store)[0]) - now_ms
+    if lead_ms <= _LEAD_MS:
+        return 0
+    save_clock(store, from_ms(now_ms), now_ms)
+    store.sync()
+    return lead_ms
 
 
 def kept_boot(store: Store, fresh: int) -> int:

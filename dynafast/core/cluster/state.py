@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple, Protocol
 
+from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.request.view import Peer, View
 from dynafast.core.cluster import identity
@@ -72,6 +73,7 @@ class ClusterState:
         own: the entry that this start of the node begins with.
         store: where entries, seats and records are kept.
         replica: the records that this node holds.
+        clock: the clock of this node.
         placing: `dynafast.core.cluster.placement.place`, or a version of it that remembers results.
         after_flush: calls a function once everything written so far is durable.
         trace: receives events.
@@ -99,6 +101,7 @@ class ClusterState:
         own: Entry,
         store: Store,
         replica: Replica,
+        clock: Clock,
         placing: Callable[..., Placement],
         after_flush: Callable[[Callable[[], None]], None],
         trace: Trace,
@@ -108,6 +111,7 @@ class ClusterState:
         self.own = own
         self.store = store
         self.replica = replica
+        self.clock = clock
         self.trace = trace
         self.ended: str | None = None
         self._placing = placing
@@ -281,17 +285,13 @@ class ClusterState:
 
     # ---- what the request path asks for
 
-    def save_clock(self, time: int) -> None:
-        """Store that this node may give out hybrid times up to *time* from now on."""
-        identity.save_clock(self.store, time)
-
     def amnesia(self, key: bytes) -> None:
         """A client knows a dot of this node that the node itself does not know: its folder has lost writes."""
         self.trace("actor.amnesia", key=key[:64])
 
     def follow_round(self, number: int) -> None:
         """Raise the round number of this node to that of a peer. The new number counts once it is on the disk."""
-        if number <= max(self._following, self.replica.round):
+        if number <= max(self._following, self.replica.round) or not self.clock.accepts_epoch(number):
             return
         try:
             self.replica.write_round(number)

@@ -82,7 +82,7 @@ class Access:
 
         Nodes and redis clients are cut off: these could go on to get what they have asked for before, such as messages.
         """
-        if now_ms < self._next_ms:
+        if self._next_ms - CHECK_MS <= now_ms < self._next_ms:  # the system clock may have stepped back
             return
         self._next_ms = now_ms + CHECK_MS
         for connection, given in list(self._given.items()):

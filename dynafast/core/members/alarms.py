@@ -9,17 +9,23 @@ Answers to heartbeats carry these alarms, so that ``status`` shows them at any n
 * A file is corrupt (`dynafast.core.repair.files`).
 * This node has refused another node that was started on an old copy of its folder. The process of that node has ended,
   and only its own log and the nodes that refused it know why.
+* Members of another cluster call this node. It was probably one of them, and has founded a cluster of its own because
+  its data directory was empty.
+* A clock is wrong (`Timekeeper`).
 """
 
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import RefusedError, StoreError
+from dynafast.protocol import is_label
 from dynafast.storage.interface import Batch
 
 TRY_NS = 1_000_000_000
 STALL_NS = 5_000_000_000  # shorter write stalls are not reported
 REMEMBER_NS = 3_600_000_000_000  # an old copy is reported this long after it was refused last
+STRANGER_NS = 60_000_000_000  # another cluster is reported this long after its last call
 TOLD_MAX = 8  # sentences of one node
 TOLD_SIZE = 300  # characters of one sentence
 
@@ -44,6 +50,7 @@ class Alarms(BackgroundTask):
         self._stalled = False
         self._try_ns = 0
         self._copies: dict[bytes, int] = {}  # node that ran on an old copy -> when this node last refused it
+        self._stranger: tuple[str, int] | None = None  # the warning about another cluster, and until when it is shown
 
     def sentences(self) -> list[str]:
         """Return the alarms, a sentence each."""
@@ -54,6 +61,9 @@ class Alarms(BackgroundTask):
         told = [FULL] if self._full else []
         told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
         told += [STALLED] * self._stalled + self.disk
+        told += self.runner.task(Timekeeper).warnings()
+        if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
+            told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its folder" for name in copies]
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
@@ -61,6 +71,19 @@ class Alarms(BackgroundTask):
         """This node has refused the HELLO of node *id*. Remember that if the reason is a copy of its folder."""
         if refusal.code in ("stale-generation", "alive") and id in self.cluster.membership.entries:
             self._copies[id] = self.runner.now_ns
+
+    def called_by_stranger(self, cluster: object, name: object) -> None:
+        """Node *name*, a member of another cluster, has called this node."""
+        if not isinstance(cluster, bytes) or len(cluster) != len(self.cluster.facts.cluster) or not is_label(name):
+            return
+        now_ns = self.runner.now_ns
+        warning = (
+            f"{name} of another cluster ({cluster.hex()}) expects a member at this address. If this node is that "
+            "member, stop it: its data directory was empty or not mounted, so it has founded a second cluster"
+        )
+        if self._stranger is None or now_ns >= self._stranger[1]:
+            self.runner.trace("cluster.foreign-caller", problem=warning)
+        self._stranger = warning, now_ns + STRANGER_NS
 
     def accepted(self, id: bytes) -> None:
         """This node has accepted the HELLO of node *id*: the node runs on the right folder again."""

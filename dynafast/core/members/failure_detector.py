@@ -19,6 +19,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
+from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint
 
@@ -154,6 +155,7 @@ class FailureDetector(BackgroundTask):
 
     def _send(self, watch: Watch, now_ns: int) -> None:
         watch.waits, watch.sent_ns = True, now_ns
+        requested_ns = now_ns  # `sent_ns` moves if this node is paused
 
         def done(result: Any, error: DynafastError | None) -> None:
             watch.waits = False
@@ -167,8 +169,7 @@ class FailureDetector(BackgroundTask):
             )
             self.cluster.reports[watch.peer.id] = Report(keys, size, sequence, told_sentences(result.get("warnings")))
             watch.peer.full = result.get("full") is True
-            if is_uint(time := result.get("time")):
-                self.runner.requests.follow_clock(time)
+            self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
         self.runner.call(watch.peer, Op.PING, [], ANSWER_MS, done)
@@ -187,7 +188,7 @@ class FailureDetector(BackgroundTask):
                 "stalled_ms": stalled_ns // 1_000_000,
                 "warnings": self.runner.task(Alarms).sentences(),
                 "full": self.cluster.store.full,
-                "time": self.runner.requests.time,
+                **self.runner.task(Timekeeper).report(to_peer=True),
             }
         connection.reply(id, answer)
 

@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from dataclasses import replace as changed
 from typing import Any
 
+from dynafast._ext.clock import to_ms
 from dynafast._ext.codec import frame
-from dynafast.core.cluster.identity import ClusterFacts, Identity, save
+from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.errors import PeerProtocolError, RefusedError
@@ -87,6 +88,8 @@ def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
     if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries) or not is_uint(number):
         raise PeerProtocolError("the answer to a JOIN must have member entries and the number of the last round")
     members = [*(Entry.from_wire(fields) for fields in entries), entry]
+    if is_uint(time := answer.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
+        save_clock(store, time, to_ms(time))
     return _remember(store, Identity(node=entry.id, facts=facts), members, number=number)
 
 

@@ -6,6 +6,7 @@ If the joining node replaces a dead member, that member is removed first.
 from functools import partial
 from typing import Any
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.membership import Entry, is_node_id
@@ -72,6 +73,8 @@ class JoinServer(BackgroundTask):
         if replaced is not None and not is_label(replaced):
             raise PeerProtocolError("a JOIN must name the node that it replaces, or null")
         self._check_facts(request)
+        if self.cluster.clock.ahead:
+            raise RefusedError(f"the time of {self.cluster.own.name} is wrong: join another node", code="clock-ahead")
         if replaced is None:
             self._check_name(name, asker)
             self._admit(connection, id, name, asker)
@@ -123,7 +126,7 @@ class JoinServer(BackgroundTask):
         self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
         entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
         answer = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.round, "entries": entries}
-        connection.reply(id, answer)
+        connection.reply(id, {**answer, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 
     def _member(self, name: str, asker: bytes) -> Entry | None:

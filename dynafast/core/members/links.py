@@ -15,10 +15,11 @@ from dynafast.core.cluster.membership import NODE_ID_SIZE, Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.access import Access
 from dynafast.core.members.alarms import Alarms
-from dynafast.core.members.failure_detector import FailureDetector
+from dynafast.core.members.failure_detector import HELLO_NS, FailureDetector
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.join import hello
 from dynafast.core.members.starts import Starts
+from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import AccessDeniedError, BadRequestError, OverloadedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.protocol import Op, Status, is_uint
@@ -99,7 +100,7 @@ class Links:
         cluster, runner = self._cluster, self._runner
         peer: Peer = connection.peer
         try:
-            self._access.admit_peer(connection, runner.requests.wall_ms)
+            self._access.admit_peer(connection, cluster.clock.system_ms)
         except AccessDeniedError:
             self._denied[peer.id] = runner.now_ns + DENIED_NS
             raise
@@ -122,8 +123,7 @@ class Links:
         peer.link = connection
         peer.heard_ns = runner.now_ns
         peer.suspected = False
-        if is_uint(time := fields.get("time")):
-            runner.requests.follow_clock(time)
+        runner.task(Timekeeper).hear(peer, fields, runner.now_ns - HELLO_NS)
         runner.task(Gossip).hurry()
         runner.linked(peer)
         runner.trace("peer.linked", peer=peer.name)
@@ -166,11 +166,13 @@ class Links:
         if fields["role"] == "client" and connection in self._only_peers:
             raise OverloadedError("this node has as many connections as its limit of open files allows")
         if fields["role"] == "client":
-            self._access.admit_client(connection, fields.get("token"), self._runner.requests.wall_ms)
+            self._access.admit_client(connection, fields.get("token"), self._cluster.clock.system_ms)
         else:
-            self._access.admit_peer(connection, self._runner.requests.wall_ms)
+            self._access.admit_peer(connection, self._cluster.clock.system_ms)
         cluster, to = fields.get("cluster"), fields.get("to")
         if cluster is not None and cluster != facts.cluster:
+            if fields["role"] == "peer":
+                self._runner.task(Alarms).called_by_stranger(cluster, fields.get("name"))
             raise RefusedError(f"this node belongs to cluster {facts.cluster.hex()}", code="wrong-cluster")
         if to is not None and to != own.id and "wrong-id" not in self._runner.broken_rules:
             raise RefusedError(
@@ -196,8 +198,8 @@ class Links:
             "node": own.id,
             "name": own.name,
             **own.start.to_wire(),
-            "time": self._runner.requests.time,
             **({"ops": [op.value for op in Op]} if fields["role"] == "peer" else {}),
+            **self._runner.task(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
 
     def _check_peer(self, fields: dict[Any, Any]) -> None:

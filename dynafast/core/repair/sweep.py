@@ -13,6 +13,7 @@ May not: delete anything that a client could still see anywhere. The simulator h
 
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError
 
@@ -35,7 +36,9 @@ class Sweep(BackgroundTask):
     def tick(self, _now_ns: int) -> None:
         """Read some more records."""
         replica, gone, left = self.cluster.replica, 0, self._pace
-        now = max(0, self.runner.requests.time - (MARGIN_MS << 16))
+        now = self.runner.task(Timekeeper).expired_by(MARGIN_MS)
+        if now is None:
+            return
         while left > 0:
             if not self._after:
                 due = replica.gc.due_partition(self._partition, now)

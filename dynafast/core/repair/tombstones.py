@@ -34,6 +34,7 @@ from typing import Any
 
 from xxhash import xxh3_64_intdigest
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.atomic import holds_value, is_atomic_key
 from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
@@ -42,12 +43,11 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
-from dynafast.limits import KEY_MAX
+from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
 from dynafast.protocol import Op, is_uint
 
 REST_NS = 2_000_000_000  # how long a record is left alone after it was found, and after it changed
-CLOCK_MS = 60_000  # a clock that is further ahead is wrong, and how old its times are is unknown
-AHEAD_MAX_MS = 86_400_000
+BALLOTS_MS = 1_000  # how far above an epoch of the far future the ballots under it can be
 ROUND_KEYS_MAX = 1024  # in one round
 ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one round, about
 WAITING_MAX = 8192  # records waiting for a round; others are found again later
@@ -184,25 +184,30 @@ class TombstoneCollection(BackgroundTask):
             return
         if not self._led[partition] or key in self._waiting or plan(record, replica.gc.over) == ():
             return
-        ripe = self._ripe(record)
+        ripe = self._ripe(key, record)
         if ripe > replica.gc.over or len(self._waiting) >= WAITING_MAX:
             replica.gc.look_again(partition, ripe)
         else:
             self._waiting[key] = _Waiting(record.digest(), self.runner.now_ns + REST_NS)
 
-    def _ripe(self, record: Record) -> int:
-        """Return the hybrid time from which on a round may be about *record*.
+    def _ripe(self, key: bytes, record: Record) -> int:
+        """Return the timestamp from which on a round may be about *record*.
 
-        Puts that were first sent before the newest time in it are then refused as late. So no client may wait for one
-        any more. And a time from a clock that is days ahead, or from a forged context, would refuse all puts for days.
+        The epoch rises to the newest time in it, and puts that were first sent before that are refused as late. So no
+        client may wait for one any more, and a time from the far future must wait until it has come.
+
+        If the epoch itself is from the far future, only their age makes puts late, and the ballots of all atomic keys
+        lie just above the epoch.
         """
-        now = self.runner.requests.time
+        clock, epoch, rest_ms = self.cluster.clock, self.cluster.replica.round, self.runner.rest_ms
         newest = max(time for _, _, time in record.context)
-        if newest > now + (AHEAD_MAX_MS << 16):
-            return NEVER
-        if self.runner.rest_ms == 0 or newest > now + (CLOCK_MS << 16):
+        if clock.is_future(epoch):
+            if is_atomic_key(key) and clock.is_future(newest) and newest <= epoch + from_ms(BALLOTS_MS):
+                return 0
+            rest_ms = max(rest_ms, TIMEOUT_MAX_MS)
+        if rest_ms == 0 and not clock.is_future(newest):
             return 0
-        return newest + (self.runner.rest_ms << 16)
+        return min(NEVER, newest + from_ms(rest_ms))
 
     def _leads(self, partition: int) -> bool:
         """Whether this node leads the rounds about *partition*: each has one leader, so that rounds seldom clash."""
@@ -243,6 +248,8 @@ class TombstoneCollection(BackgroundTask):
         cluster = self.cluster
         if self.runner.requests.draining:
             return "this node is stopping"
+        if not cluster.clock.verified and "sweep-unverified" not in self.runner.broken_rules:
+            return "the clock of this node is not verified"
         for entry in cluster.membership.members():
             if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
                 return f"{entry.name} cannot be reached"
@@ -429,6 +436,8 @@ class TombstoneCollection(BackgroundTask):
                 {"round": cluster.replica.round},
                 code="stale-round",
             )
+        if not cluster.clock.accepts_epoch(number):
+            raise RefusedError(f"for {cluster.own.name} the GC epoch is from the far future", code="future-time")
         cluster.replica.raise_round(number)
         busy = runner.requests.busy_keys()
         answer = bytes(self._judge(key, digest, busy) for key, digest in keys)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Protocol
 
+from dynafast._ext.clock import to_ms
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.access import Level
@@ -227,7 +228,7 @@ class Redis:
 
         if self._script_runner is None:
             raise BadRequestError("this node runs no scripts")
-        self._script_runner.run(script, self._runner.requests.time >> 16, done)
+        self._script_runner.run(script, to_ms(self._runner.requests.time), done)
 
     def _page(self, connection: RespConnection, id: int, page: database.Page) -> None:
         """List the next keys of a database."""
@@ -313,7 +314,7 @@ class Redis:
 
     def _auth(self, connection: RespConnection, words: list[bytes]) -> str:
         """Take a token as the password. The name of the user may be left out, or that for which the token was made."""
-        self._access.admit_client(connection, _text(words[-1]), self._runner.requests.wall_ms)
+        self._access.admit_client(connection, _text(words[-1]), self._cluster.clock.system_ms)
         return "OK"
 
     def _hello(self, connection: RespConnection, words: list[bytes]) -> Any:

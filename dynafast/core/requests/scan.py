@@ -124,6 +124,8 @@ class Scans(BackgroundTask):
 
     def _scan(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """SCAN [options] -> {"keys": [...], "cursor": bytes or null, "replicas": R}."""
+        if self.cluster.clock.ahead:  # it would leave out every value with a TTL
+            raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
         options = fields[0] if isinstance(fields[0], dict) else {}
         prefix, cursor = options.get("prefix", b""), options.get("cursor")
         values, need = options.get("values", False), options.get("r", self.cluster.facts.read_quorum)

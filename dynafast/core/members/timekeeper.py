@@ -1,0 +1,241 @@
+"""Keeps the steady time of this node (`dynafast._ext.clock`) in step with the cluster, whatever one clock says.
+
+Nodes report their steady time and their system clock in HELLO and in heartbeats. The *vote* of a host is the later of
+the two. These are the rules:
+
+1. The steady time steps forward to the latest time that most hosts vote for. A large step must be voted for twice.
+2. A node starts unverified. It is verified when the votes of most hosts agree, or when it hears a verified peer.
+   Until then it serves, but deletes nothing as expired and leads no garbage collection.
+3. Every node follows the verified peer that is furthest ahead. So what has expired for one has soon expired for all.
+4. An unverified node whose saved time is far ahead of the cluster's is *ahead*: nobody follows it, and it coordinates
+   no requests until ``dynafast reset-clock`` has been run on its data directory.
+
+Reports are late by their trip, so they can only understate a clock, and following them does not speed time up.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+from dynafast._ext.clock import MAX_OFFSET_MS, from_ms, to_ms
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.state import ClusterState
+from dynafast.protocol import is_uint
+
+MS = 1_000_000
+VOTE_NS = 250 * MS  # between two counts of the votes
+FRESH_NS = 5_000 * MS  # how long a report counts
+LARGE_MS = 1_000  # a step beyond this must be confirmed by new reports,
+CONFIRM_NS = 500 * MS  # which were requested at least this much later
+SAVE_NS = 60_000 * MS  # an idle node saves its time this often
+WARN_MS = 2_000  # a system clock that is further off is reported
+PATIENCE_NS = 10_000 * MS  # so is a time that stays unverified for longer
+TIME_MAX_MS = 1 << 47  # timestamps stay below 2**63
+
+_UNITS = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("seconds", 1_000))
+_WARNINGS = {
+    "ahead": "the saved time is {gap} ahead of the cluster's, so this node refuses requests: "
+    "stop it and run dynafast reset-clock on its data directory",
+    "unverified": "the clock is not verified, since most hosts are down or their clocks disagree: "
+    "this node may misjudge TTLs, and deletes no expired values",
+    "fast": "the system clock is {gap} ahead of the cluster's time: correct it",
+    "slow": "the system clock is {gap} behind the cluster's time: correct it, "
+    "or if it is right, stop all nodes and run dynafast reset-clock on each",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Report:
+    """The clocks of a peer, as offsets from this node's monotonic clock."""
+
+    requested_ns: int
+    steady_ns: int
+    vote_ns: int
+    verified: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Majority:
+    """The result of a vote."""
+
+    low_ms: int  # most hosts vote for this time, or a later one
+    is_decisive: bool  # whether the votes that are missing could not raise it by much
+
+
+class Timekeeper(BackgroundTask):
+    """Steps the clock of this node, verifies it, and warns of wrong clocks."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._clock = cluster.clock
+        self._reports: dict[bytes, _Report] = {}
+        self._hosts = 0
+        self._started_ns = self._counted_ns = self._saved_ns = 0
+        self._proposed_ns: int | None = None  # when most hosts first voted for a large step
+        self._settled_ms: int | None = None  # steady time minus monotonic time, without the latest steps
+        self._lead_ms = 0  # how far this node is ahead, under rule 4
+        self._problem: str | None = None  # the key in `_WARNINGS` that was logged last
+        self._clock.known_epoch = cluster.replica.round
+        self.changed(set())
+
+    def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
+        """See `BackgroundTask`."""
+        self._hosts = len({entry.host for entry in self.cluster.members()})
+        self._clock.alone = self._hosts == 1
+        if self._clock.alone:
+            self._clock.verified, self._clock.ahead = True, False
+
+    # ---- what peers exchange
+
+    def report(self, *, to_peer: bool) -> dict[str, object]:
+        """Return the fields about time in this node's HELLO, and in its responses to heartbeats."""
+        self._check_gap()
+        clock = self._clock
+        own = [clock.steady_ms, clock.system_ms, clock.verified, self.cluster.replica.round]
+        return {"time": 0 if clock.ahead else clock.now(), **({"clock": own} if to_peer else {})}
+
+    def hear(self, peer: Peer, fields: dict[Any, Any], requested_ns: int) -> None:
+        """Take in the `report` of a peer, which it has made at *requested_ns* or later."""
+        time = fields.get("time")
+        if not is_uint(time):
+            return
+        match fields.get("clock"):
+            case [steady_ms, system_ms, bool(verified), epoch, *_] if all(map(is_uint, (steady_ms, system_ms, epoch))):
+                pass
+            case _:  # an earlier release, whose time follows its system clock
+                steady_ms, system_ms, verified, epoch = to_ms(time), 0, False, 0
+        if max(steady_ms, system_ms) >= TIME_MAX_MS:
+            return
+        clock, now_ns = self._clock, self.runner.now_ns
+        vote_ns = max(steady_ms, system_ms) * MS - now_ns
+        self._reports[peer.id] = _Report(requested_ns, steady_ms * MS - now_ns, vote_ns, verified)
+        self._check_gap()
+        if not clock.verified:
+            self._count()
+        elif verified:
+            clock.step(steady_ms)
+        if verified and epoch < 2**63:
+            clock.known_epoch = max(clock.known_epoch, epoch)
+        clock.observe(time)
+
+    # ---- the vote
+
+    def tick(self, now_ns: int) -> None:
+        """Count the votes, log what has changed, and save the time."""
+        if self._counted_ns and now_ns < self._counted_ns + VOTE_NS:
+            return
+        self._check_gap()
+        self._started_ns, self._counted_ns = self._started_ns or now_ns, now_ns
+        self._count()
+        self._log()
+        clock = self._clock
+        if clock.verified and (now_ns >= self._saved_ns + SAVE_NS or self._saved_ns <= clock.stepped_ns):
+            clock.save()
+            self._saved_ns = now_ns
+
+    def _check_gap(self) -> None:
+        """After a long suspend the time must be verified again: hypervisors can make the monotonic clock jump."""
+        now_ns = self.runner.now_ns
+        if self._counted_ns and now_ns - self._counted_ns > MAX_OFFSET_MS * MS:
+            self._counted_ns = self._started_ns = now_ns
+            self._clock.verified = self._clock.alone or "trust-suspend" in self.runner.broken_rules
+
+    def _count(self) -> None:
+        clock, now_ns = self._clock, self.runner.now_ns
+        self._reports = {id: one for id, one in self._reports.items() if one.requested_ns >= now_ns - FRESH_NS}
+        agreed = self._majority(0)
+        if not clock.verified:
+            self._verify(agreed)
+        elif agreed is None or agreed.low_ms <= clock.steady_ms + LARGE_MS or "hasty-step" in self.runner.broken_rules:
+            self._proposed_ns = None
+            clock.step(0 if agreed is None else agreed.low_ms)
+        elif self._proposed_ns is None:
+            self._proposed_ns = now_ns
+        elif (confirmed := self._majority(self._proposed_ns + CONFIRM_NS)) is not None:
+            self._proposed_ns = None
+            self._step(confirmed.low_ms)
+
+    def _majority(self, since_ns: int) -> _Majority | None:
+        """Count the votes in the reports that were requested since *since_ns*; None if most hosts have not voted."""
+        clock, entries, now_ns = self._clock, self.cluster.membership.entries, self.runner.now_ns
+        votes = {self.cluster.own.host: max(clock.steady_ms, clock.system_ms)}
+        for id, report in self._reports.items():
+            entry = entries.get(id)
+            if entry is not None and entry.member and report.requested_ns >= since_ns:
+                votes[entry.host] = max(votes.get(entry.host, 0), (report.vote_ns + now_ns) // MS)
+        most, ordered = self._hosts // 2 + 1, sorted(votes.values())
+        if len(ordered) < most:
+            return None
+        low_ms, high_ms = ordered[-most], ordered[most - 1]
+        return _Majority(low_ms, is_decisive=len(ordered) == self._hosts or high_ms - low_ms <= MAX_OFFSET_MS)
+
+    def _verify(self, agreed: _Majority | None) -> None:
+        clock, now_ns = self._clock, self.runner.now_ns
+        trusted = [(report.steady_ns + now_ns) // MS for report in self._reports.values() if report.verified]
+        if not trusted and agreed is not None and agreed.is_decisive:
+            trusted = [agreed.low_ms]
+        if trusted:
+            self._lead_ms = clock.steady_ms - max(trusted)
+            clock.ahead = self._lead_ms > MAX_OFFSET_MS and "trust-saved-time" not in self.runner.broken_rules
+            clock.verified = not clock.ahead
+            clock.step(max(trusted))
+        elif agreed is not None:
+            clock.step(agreed.low_ms)
+
+    def _step(self, steady_ms: int) -> None:
+        if steady_ms > self._clock.steady_ms + LARGE_MS:
+            self.runner.trace("clock.stepped", by_ms=steady_ms - self._clock.steady_ms)
+        self._clock.step(steady_ms)
+
+    def expired_by(self, margin_ms: int) -> int | None:
+        """Return the time by which values have expired at every peer that is connected; None if that is not known.
+
+        *margin_ms* is how long it may take until a peer has heard the time of this node. So long a step does not count.
+        """
+        self._check_gap()
+        clock, now_ns = self._clock, self.runner.now_ns
+        offset_ms = clock.steady_ms - now_ns // MS
+        if self._settled_ms is None or clock.alone or now_ns - clock.stepped_ns >= margin_ms * MS:
+            self._settled_ms = offset_ms
+        if not clock.verified and "sweep-unverified" not in self.runner.broken_rules:
+            return None
+        return max(0, clock.now() - from_ms(margin_ms + offset_ms - self._settled_ms))
+
+    # ---- for operators
+
+    def _diagnose(self) -> tuple[str, int] | None:
+        """Return what is wrong, as a key of `_WARNINGS`, and by how many milliseconds; None if all is well."""
+        clock = self._clock
+        if clock.ahead:
+            return "ahead", self._lead_ms
+        if not clock.verified:
+            return ("unverified", 0) if self._counted_ns - self._started_ns > PATIENCE_NS else None
+        offset_ms = clock.system_ms - clock.steady_ms
+        return None if abs(offset_ms) <= WARN_MS else ("fast" if offset_ms > 0 else "slow", abs(offset_ms))
+
+    def warnings(self) -> list[str]:
+        """Return what an operator should be told about the clocks of this node."""
+        found = self._diagnose()
+        return [] if found is None else [_WARNINGS[found[0]].format(gap=_duration(found[1]))]
+
+    def _log(self) -> None:
+        found = self._diagnose()
+        problem = None if found is None else found[0]
+        if problem != self._problem:
+            self._problem = problem
+            if problem is None:
+                self.runner.trace("clock.ok")
+            else:
+                self.runner.trace("clock.wrong", problem=self.warnings()[0])
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        clock = self._clock
+        offset_ms = clock.system_ms - clock.steady_ms
+        return {"clock": {"offset_ms": offset_ms, "verified": clock.verified, "wrong": bool(self.warnings())}}
+
+
+def _duration(ms: int) -> str:
+    """Return a duration in the largest unit of which it has at least two."""
+    unit, size = next((unit for unit in _UNITS if ms >= 2 * unit[1]), _UNITS[-1])
+    return f"{round(ms / size)} {unit}"
