@@ -15,6 +15,7 @@ BENCHMARKS = {
     "instructions": "bench.instructions",
     "listing": "bench.listing",
     "load": "bench.load.command",
+    "maintenance": "bench.maintenance",
     "micro": "bench.micro.run",
     "paper": "bench.paper.command",
     "peers": "bench.peers.command",

@@ -94,6 +94,11 @@ def peak_mb(pid: int) -> float:
     return int((_field(f"/proc/{pid}/status", "VmHWM") or "0 kB").split()[0]) * 1024 / 1e6
 
 
+def io_bytes(pid: int, name: str) -> int:
+    """Return the bytes that a process has read ("rchar") or written ("wchar"), sockets' recv and send aside."""
+    return int(_field(f"/proc/{pid}/io", name) or 0)
+
+
 def settle(pids: Sequence[int], most_s: float) -> None:
     """Return when the processes are idle, or after *most_s* seconds."""
     for _ in range(round(most_s / IDLE_S)):
