@@ -44,10 +44,11 @@ RETRY_MIN_NS = 100_000_000
 RETRY_MAX_NS = 2_000_000_000
 VACANT_NS = 15_000_000_000  # a seat that no entry names for so long counts as lost: gossip would have told of an owner
 CONVERSATIONS_MAX = 8
+URGENT_MAX = 32  # mostly claims, each of which waits for several syncs
 PAGE_MS = 30_000  # for a page: the donor may be throttled, and serve other nodes too
 BEGIN_MAX = 64  # partitions emptied in one turn
 BEGIN_OPS_MAX = 64  # operations after which a turn empties no further partition: hints can make them many
-GATHER_NS = 500_000_000  # while partitions are pulled, seats are asked for only so often, and many at a time
+GATHER_NS = 500_000_000  # while partitions are pulled, seats are asked for and taken only so often, many at once
 TOGETHER_MAX = 256  # partitions in one message
 SMALL = 64  # after a comparison that merged no more records than this, the seat is asked for
 SHOWN_MAX = 100  # transfers in `figures`
@@ -72,6 +73,7 @@ class Transfer:
         self.partition = partition
         self.phase = Phase.BEGIN
         self.busy = False  # whether a conversation or a flush is under way for it
+        self.queued: Conversations | None = None  # the conversations of which it waits for a free one
         self.retry_ns = 0
         self.pause_ns = RETRY_MIN_NS
         self.reason: str | None = None  # why it waits
@@ -93,8 +95,8 @@ class Take(BackgroundTask):
         self._transfers: dict[int, Transfer] = {}
         self._conversations = Conversations(runner, CONVERSATIONS_MAX, answer_ms=PAGE_MS)
         # Short ones, which no pull may hold up.
-        self._urgent_conversations = Conversations(runner, CONVERSATIONS_MAX, urgent=True)
-        # The transfers that found no free conversation in this tick. They get the next that ends.
+        self._urgent_conversations = Conversations(runner, URGENT_MAX, urgent=True)
+        # The transfers that wait for a free conversation. Ticks skip them: there may be thousands.
         self._backlogs = {self._conversations: deque[Transfer](), self._urgent_conversations: deque[Transfer]()}
         self._refilling = False
         self._progress = Progress()
@@ -102,6 +104,7 @@ class Take(BackgroundTask):
         self._asking: set[bytes] = set()  # peers that are asked for seats
         self._next_ns = 0
         self._ask_ns = 0  # when to ask for seats again, while partitions are pulled
+        self._finish_ns = 0  # when to take claimed seats again, likewise
         self._steps = (  # in this order: a transfer may take several in one tick
             (Phase.BEGIN, self._begin),
             (Phase.CHECK, self._check),
@@ -143,17 +146,19 @@ class Take(BackgroundTask):
         for partition in self.cluster.given:  # few, and mostly none
             if partition not in self._transfers and self._given_back(partition) is not None:
                 self._transfers[partition] = Transfer(partition)
-        for backlog in self._backlogs.values():
-            backlog.clear()
+        for conversations in self._backlogs:
+            self._refill(conversations)
         if not self._transfers:
             self._progress = Progress()
             return
-        due = [self._transfers[partition] for partition in sorted(self._transfers)]
-        for transfer in [
-            transfer for transfer in due if not transfer.busy and not self._wanted(transfer.partition, transfer)
-        ]:
+        idle = [partition for partition, one in self._transfers.items() if not one.busy and one.queued is None]
+        self._advance([self._transfers[partition] for partition in sorted(idle)])
+
+    def _advance(self, transfers: list[Transfer]) -> None:
+        """Give up those of these idle transfers that this node does not need any more, and continue the others."""
+        for transfer in [transfer for transfer in transfers if not self._wanted(transfer.partition, transfer)]:
             self._give_up(transfer)
-        self._move_on([transfer for transfer in due if transfer.partition in self._transfers])
+        self._move_on([transfer for transfer in transfers if transfer.partition in self._transfers])
 
     def _move_on(self, transfers: list[Transfer]) -> None:
         due = [transfer for transfer in transfers if not transfer.busy and transfer.retry_ns <= self.runner.now_ns]
@@ -165,7 +170,9 @@ class Take(BackgroundTask):
     def _is_free(self, conversations: Conversations, transfer: Transfer) -> bool:
         """Whether another of these conversations may start. If not, *transfer* waits for one."""
         if conversations.full:
-            self._backlogs[conversations].append(transfer)
+            transfer.queued = conversations
+            backlog = self._backlogs[conversations]
+            backlog.insert(len(backlog) if transfer.giver is None else 0, transfer)  # nobody serves a given seat
         return not conversations.full
 
     def _refill(self, conversations: Conversations) -> None:
@@ -177,8 +184,9 @@ class Take(BackgroundTask):
         try:
             while backlog and not conversations.full:
                 transfer = backlog.popleft()
-                if self._transfers.get(transfer.partition) is transfer and self._wanted(transfer.partition, transfer):
-                    self._move_on([transfer])
+                if transfer.queued is conversations and self._transfers.get(transfer.partition) is transfer:
+                    transfer.queued = None
+                    self._advance([transfer])
         finally:
             self._refilling = False
 
@@ -306,7 +314,7 @@ class Take(BackgroundTask):
                 self.runner.call(cluster.peers[id], Op.UNCLAIM, fields, ANSWER_MS, lambda _result, _error: None)
 
     def _restart(self, transfer: Transfer) -> None:
-        transfer.gift = transfer.giver = transfer.source = None
+        transfer.gift = transfer.giver = transfer.source = transfer.queued = None
         transfer.rest = []
         transfer.phase = Phase.CHECK if transfer.phase is not Phase.BEGIN else Phase.BEGIN
 
@@ -322,7 +330,7 @@ class Take(BackgroundTask):
 
     def _go_on(self, transfer: Transfer, phase: Phase) -> None:
         transfer.phase = phase
-        transfer.reason = None
+        transfer.reason = transfer.queued = None
         transfer.retry_ns = 0
         transfer.pause_ns = RETRY_MIN_NS
 
@@ -379,7 +387,7 @@ class Take(BackgroundTask):
             else:
                 by_source.setdefault(transfer.source, []).append(transfer)
         for id, together in sorted(by_source.items()):
-            if id in self._checking or self._urgent_conversations.full:
+            if id in self._checking:
                 continue
             self._checking.add(id)
             chosen = together[:TOGETHER_MAX]
@@ -502,7 +510,7 @@ class Take(BackgroundTask):
             return
         self._ask_ns = self.runner.now_ns + GATHER_NS
         for id, together in sorted(by_giver.items()):
-            if id not in self._asking and not self._urgent_conversations.full:
+            if id not in self._asking:
                 self._asking.add(id)
                 chosen = together[:TOGETHER_MAX]
                 conversation = self._seats(cluster.peers[id], chosen)
@@ -538,7 +546,14 @@ class Take(BackgroundTask):
         self._go_on(transfer, Phase.DONE)
 
     def _finish(self, transfers: list[Transfer]) -> None:
-        """Take the seats once everything that was pulled is on disk."""
+        """Take the seats once everything that was pulled is on disk.
+
+        Claimed seats are taken in groups while partitions are pulled: every node recomputes its ring after each group.
+        """
+        pulling = (transfer.phase is Phase.PULL for transfer in self._transfers.values())
+        if self.runner.now_ns < self._finish_ns and all(one.giver is None for one in transfers) and any(pulling):
+            return
+        self._finish_ns = self.runner.now_ns + GATHER_NS
         for transfer in transfers:
             transfer.busy = True
         self.runner.after_flush(lambda: self._take(transfers))
@@ -595,7 +610,7 @@ class Take(BackgroundTask):
         """Run *conversation* about *transfers*, which are busy until it ends. Then call *then*."""
         for transfer in transfers:
             transfer.busy = True
-            transfer.reason = None
+            transfer.reason = transfer.queued = None
 
         def done(error: DynafastError | None) -> None:
             for transfer in transfers:
