@@ -247,7 +247,7 @@ ROOMS = {
 
 def room(module: str) -> str:
     parts = module.split(".")[1:]
-    if not parts or parts[0] in (*PURE, "monotonic"):
+    if not parts or parts[0] in (*PURE, "monotonic") or parts[:2] == ["_ext", "clock"]:  # these import nothing of ours
         return "base"
     if parts[0] == "_ext":
         return "native.sim" if parts[1:2] == ["sim"] else "native"

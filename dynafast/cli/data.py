@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from dynafast import AtomicValue, Client, GetResult, PutResult
+from dynafast._ext.clock import to_ms
 from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
 from dynafast.cli.options import (
@@ -268,8 +269,8 @@ def _found_object(found: GetResult) -> dict[str, object]:
                 "value_b64": base64.b64encode(version.value).decode(),
                 "actor": f"{version.actor:016x}",
                 "counter": version.counter,
-                "time": version.time >> 16,  # Unix time in milliseconds; the lower bits of a hybrid time are a counter
-                "expires": version.end >> 16 or None,  # likewise; null: never
+                "time": to_ms(version.time),  # Unix time in milliseconds
+                "expires": to_ms(version.end) or None,  # likewise; null: never
             }
             for version in found.versions
         ],
@@ -294,7 +295,7 @@ def _written_object(written: PutResult) -> dict[str, object]:
     return {
         "actor": f"{actor:016x}",
         "counter": counter,
-        "time": written.time >> 16,
+        "time": to_ms(written.time),
         "live": written.live,
         "context": context_text(written.context),
         "receipt": written.receipt._asdict(),

@@ -15,6 +15,7 @@ from typing import Any, Protocol, TypeVar
 
 from dynafast._ext.client.arguments import check_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
+from dynafast._ext.clock import to_seconds
 from dynafast.client.calls import Call, CallSteps, Step, asked
 from dynafast.client.results import AtomicValue
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, WriteUncertainError
@@ -112,7 +113,7 @@ def release(call: Call, name: bytes, id: bytes) -> Generator[Step, Any, None]:
 
 
 def _value(value: bytes | None, version: int, end: int) -> AtomicValue:
-    return AtomicValue(value, 0 if value is None else version, (end >> 16) / 1000 if end else None)
+    return AtomicValue(value, 0 if value is None else version, to_seconds(end) if end else None)
 
 
 def _integer(name: str, number: object) -> int:

@@ -12,6 +12,7 @@ from functools import total_ordering
 from typing import Any, ClassVar, Literal, NamedTuple, Self, SupportsIndex
 
 from dynafast._ext.client.messages import Found, Written
+from dynafast._ext.clock import to_seconds
 from dynafast.errors import ConflictError
 
 Resolver = Callable[[list[bytes]], bytes]
@@ -207,7 +208,7 @@ class GetResult(_Fields, Found):
     def expires(self) -> float | None:
         """When the key will have no value any more, in seconds of Unix time; None: never, or it has none now."""
         ends = [version.end for version in self.versions]
-        return (max(ends) >> 16) / 1000 if ends and all(ends) else None
+        return to_seconds(max(ends)) if ends and all(ends) else None
 
     @property
     def value(self) -> bytes | None:

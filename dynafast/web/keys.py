@@ -8,6 +8,7 @@ from urllib.parse import unquote_to_bytes
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from dynafast._ext.clock import to_seconds
 from dynafast.client.results import GetResult
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
 from dynafast.limits import VALUE_MAX
@@ -72,8 +73,8 @@ def versions_of(found: GetResult) -> list[dict[str, object]]:
     return [
         {
             "id": version.write_id.hex(),
-            "time": (version.time >> 16) / 1000,
-            "expires": (version.end >> 16) / 1000 if version.end else None,
+            "time": to_seconds(version.time),
+            "expires": to_seconds(version.end) if version.end else None,
             "size": len(version.value),
             "base64": base64.b64encode(version.value).decode(),
         }

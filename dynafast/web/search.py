@@ -3,6 +3,7 @@
 import base64
 from typing import Any
 
+from dynafast._ext.clock import to_seconds
 from dynafast.errors import AccessDeniedError, DynafastError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX
@@ -55,7 +56,7 @@ def _shown(place: dict[str, Any], *, atomic: bool) -> dict[str, Any]:
         else {
             "hints": found["hints"],
             "versions": [
-                {"id": f"{time:016x}" if atomic else id.hex(), "time": (time >> 16) / 1000, "size": size}
+                {"id": f"{time:016x}" if atomic else id.hex(), "time": to_seconds(time), "size": size}
                 for time, id, size, _ in found["versions"]
             ],
         }

@@ -48,7 +48,7 @@ def test_a_node_works_again_and_versions_keep_rising() -> None:
         assert client.atomic.increment(b"count") == 2
         assert client.atomic.get(b"count").version > version > ahead
         client.put(b"session", b"value", ttl=3600)
-        client.atomic.set(b"lease", b"value", ttl=3600)
+        client.atomic.put(b"lease", b"value", ttl=3600)
         for found in (client.get(b"session"), client.atomic.get(b"lease")):
             assert found.expires == pytest.approx(time.time() + 3600, abs=60)
         assert client.status()["members"][0]["warnings"] == []

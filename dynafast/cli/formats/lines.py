@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from dynafast import BadRequestError, GetResult
+from dynafast._ext.clock import from_ms, to_seconds
 from dynafast.cli.formats.objects import Item, read_objects
 from dynafast.cli.formats.rows import Row, excerpt, find_name, name_list, version_of
 from dynafast.cli.formats.source import Source
@@ -31,7 +32,7 @@ def line_of(key: bytes, found: GetResult, cluster: str) -> str:
     for version in found.versions:
         value = _named("value", version.value)
         if version.end:
-            value["expires"] = (version.end >> 16) / 1000
+            value["expires"] = to_seconds(version.end)
         values.append(value)
     return _as_json(_named("key", key) | (values[0] if len(values) == 1 else {"values": values}) | {"cluster": cluster})
 
@@ -103,7 +104,7 @@ def _expiry(expires: object) -> int:
             f"expires must be Unix seconds, at most 100 years ahead, got {excerpt(_as_json(expires))}:"
             " correct it, or leave it out for a value that never expires"
         )
-    return int(expires * 1000) << 16
+    return from_ms(int(expires * 1000))
 
 
 def _named(name: str, data: bytes) -> dict[str, Any]:
