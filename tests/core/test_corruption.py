@@ -276,3 +276,25 @@ def test_a_node_with_two_seats_of_a_partition_takes_both_back() -> None:
     cluster.run_until(lambda: not member.store.corrupt_files, limit_ms=5_000)
     cluster.run_until(lambda: bytes(member.node.cluster.view.own) == before, limit_ms=15_000)
     assert held(member, b"key") == record(1).digest()
+
+
+def test_a_partition_that_is_streamed_while_the_corrupt_file_still_fails_scans_is_served_again() -> None:
+    cluster = Cluster(3)
+    for member in cluster.members:
+        member.node.cluster.replica.merge(okey(b"key"), record(1))
+    member, number = cluster.members[0], partition(cluster, b"key")
+    store, scan, discard = member.store, member.store.scan, member.store.discard
+
+    def scanning(family: Family, first: bytes, end: bytes | None, *, limit: int) -> Any:
+        if store.corrupt_files and family is Family.OBJECTS:
+            raise CorruptRecordError("block checksum mismatch")
+        return scan(family, first, end, limit=limit)
+
+    asked: list[CorruptFile] = []
+    store.scan, store.discard = scanning, asked.append  # type: ignore[method-assign, assignment]
+    store.corrupt_files.append(CorruptFile("000007.sst", Family.OBJECTS, okey(b"key"), okey(b"key")))
+    run_ms(cluster, 3_000)
+    discard(asked[0])
+    cluster.run_until(lambda: bool(member.node.cluster.view.own[number]), limit_ms=15_000)
+    assert held(member, b"key") == record(1).digest()
+    assert not member.node.cluster.replica.broken

@@ -83,7 +83,11 @@ class FileRepair(BackgroundTask):
         return {"corrupt": {"files": len(files), "partitions": sorted(partitions), "giving_up": self._giving_up}}
 
     def _follow(self, files: list[CorruptFile]) -> None:
+        replica = self.cluster.replica
         for file in [file for file in self._left if file not in files]:
+            for partition in sorted(replica.broken.intersection(self._span(file))):
+                replica.broken.discard(partition)  # a scan can meet the corrupt block even beneath a range deletion
+                replica.trees.rebuild(partition)
             del self._left[file]
             self._discarding.discard(file)
             self.runner.trace("file.discarded", file=file.name)
