@@ -42,6 +42,7 @@ cdef enum:
     SHORT_BURST_NS = 2_000_000
     LONG_FACTOR = 200
     LONG_BURST_NS = 1_000_000_000
+    FIRST_WAIT_NS = 10_000_000      # an isolated wait counts as no more than this: a good disk has outliers too
 
 __all__ = ["Lookup"]
 
@@ -137,6 +138,8 @@ cdef class Lookup:
         if begun - since <= SAMPLE_NS and self.sleeps != sleeps and self.preemptions == preemptions and wait > 0:
             self.waited += 1
             self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * SHORT_FACTOR
+            if self.long_until < begun - LONG_BURST_NS:
+                wait = min(wait, FIRST_WAIT_NS)
             if wait > SHORT_NS:
                 self.long_until = max(self.long_until, begun - LONG_BURST_NS) + (wait - SHORT_NS) * LONG_FACTOR
         self.watch_until = max(ended, self.long_until) + WATCH_NS

@@ -37,7 +37,7 @@ from dynafast.net.start import Start, begin
 from dynafast.security.keys import NodeKeys
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
-from dynafast.storage.budget import MIB, cgroup_limit, plan
+from dynafast.storage.budget import MIB, cgroup_limit, plan, share_heap
 from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.reading import Reader
 from dynafast.storage.rocks import RocksStore
@@ -89,6 +89,7 @@ def run(settings: Settings) -> bool:
     configure_logging()
     ignore_early(settings.node.keys)
     raise_limit()
+    share_heap()
     workers = settings.node.workers if isinstance(settings.node.workers, int) else 1
     budget = plan(settings.node.memory, settings.node.cache, limit=cgroup_limit(), workers=workers)
     store = RocksStore(settings.node.data, budget)

@@ -3,6 +3,8 @@
 Each part is a limit: memory is taken only as data needs it.
 """
 
+import ctypes
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,6 +16,8 @@ MIB = 1024 * 1024
 MEMTABLES = 3  # one takes writes, one is being flushed, and one absorbs bursts while writers are throttled
 MEMTABLE_MAX = 64 * MIB  # larger ones slow down inserts and recovery
 PROCESS_BYTES = 100 * MIB  # what a node needs outside the budget: code, connections, requests in flight
+
+_M_ARENA_MAX = -8  # a parameter of glibc's mallopt
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +64,17 @@ def plan(memory_mib: int | None, cache_mib: int | None, *, limit: int | None, wo
         total = max(MEMORY_MIN_MIB, min(total, (limit * 3 // 4 // workers - PROCESS_BYTES) // MIB))
     cache = total // 2 if cache_mib is None else cache_mib
     return Budget((total - total // 2 + cache) * MIB, cache * MIB)
+
+
+def share_heap() -> None:
+    """Make all threads allocate from one heap. Call this before they start.
+
+    glibc gives each thread an arena of its own. The block cache is filled by the event loop at some times and by reader
+    threads at others, so each of their arenas would grow to its full size.
+    """
+    if sys.platform == "linux":
+        with suppress(AttributeError):  # another C library
+            ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
 
 
 def cgroup_limit(root: Path = Path("/")) -> int | None:

@@ -74,11 +74,13 @@ def test_a_slow_disk_does_not_delay_what_rocksdb_has_in_memory(tmp_path: Path, s
     store.close()
     store = RocksStore(tmp_path)
     store.put(b"fresh", b"value")
-    slow_down(store._lookup, 0.2)  # threads read for the next 39 s
+    slow_down(store._lookup, 0.2)
+    wait_until(lambda: store.glance(b"%08d" % 0) is not ON_DISK, "the loop reads again")
+    slow_down(store._lookup, 0.2)  # no outlier this time: threads read for the next 39 s
     assert store.glance(b"fresh") == b"value"
-    assert store.glance(b"%08d" % 50) is ON_DISK
-    assert store.get_many([b"%08d" % 50, b"missing"]) == [b"v" * size, None]
-    assert store.glance(b"%08d" % 50) == (b"v" * size if size < 4096 else ON_DISK)
+    assert store.glance(b"%08d" % 99) is ON_DISK
+    assert store.get_many([b"%08d" % 99, b"missing"]) == [b"v" * size, None]
+    assert store.glance(b"%08d" % 99) == (b"v" * size if size < 4096 else ON_DISK)
     assert_no_leak(lambda i: (store.glance(b"%d" % i), store.glance(b"fresh")), per_turn=2)
     store.close()
 
