@@ -14,7 +14,11 @@ Waits draw on two budgets. While either is exhausted, `glance` consults only Roc
 from dynafast._ext.checksum import unseal
 
 from libc.stdint cimport int64_t, uint64_t
+from libc.stdlib cimport strtoll
+from libc.string cimport strchr
+from posix.fcntl cimport O_CLOEXEC, O_RDONLY, open
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
+from posix.unistd cimport close, pread
 
 
 cdef extern from "<sys/resource.h>" nogil:
@@ -55,6 +59,15 @@ cdef inline int64_t _time_ns(int clock) noexcept:
     return <int64_t>at.tv_sec * 1_000_000_000 + at.tv_nsec
 
 
+cdef int64_t _queued_ns(int schedstat) noexcept:
+    """Return how long the thread has waited for a core so far, as Linux tells in *schedstat*; else 0."""
+    cdef char[80] text
+    cdef Py_ssize_t size = pread(schedstat, text, sizeof(text) - 1, 0)
+    text[max(size, 0)] = 0
+    cdef char *second = strchr(text, ord(" "))
+    return 0 if second == NULL else strtoll(second, NULL, 10)
+
+
 cdef class Lookup:
     """Implements `Store.glance` for RocksDB.
 
@@ -76,8 +89,16 @@ cdef class Lookup:
     cdef object on_disk, failed
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
-    cdef int64_t sampled_ns, sampled_cpu_ns
+    cdef int64_t sampled_ns, sampled_cpu_ns     # the latter includes the time spent waiting for a core
+    cdef int schedstat
     cdef long sleeps, preemptions
+
+    def __cinit__(self):
+        self.schedstat = open("/proc/thread-self/schedstat", O_RDONLY | O_CLOEXEC)
+
+    def __dealloc__(self):
+        if self.schedstat >= 0:
+            close(self.schedstat)
 
     def __init__(self, dict staged not None, on_disk, failed):
         self.staged = staged
@@ -127,7 +148,7 @@ cdef class Lookup:
         cdef rusage usage
         getrusage(RUSAGE_THREAD, &usage)
         self.sleeps, self.preemptions = usage.ru_nvcsw, usage.ru_nivcsw
-        self.sampled_ns, self.sampled_cpu_ns = now, _time_ns(CLOCK_THREAD_CPUTIME_ID)
+        self.sampled_ns, self.sampled_cpu_ns = now, _time_ns(CLOCK_THREAD_CPUTIME_ID) + _queued_ns(self.schedstat)
 
     cdef void charge(self, int64_t begun, int64_t ended) noexcept:
         """Charge a slow lookup to the budgets if the thread has slept and was not preempted since the last sample."""
