@@ -3,6 +3,8 @@
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.data.hints cimport Hints
+from dynafast._ext.data.index cimport ExpiryIndex
+from dynafast._ext.data.journal cimport Journal
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.data.records cimport Records
 from dynafast._ext.data.trees cimport Trees
@@ -12,10 +14,13 @@ cdef class GarbageCollector:
     cdef Records records
     cdef Hints hints
     cdef Trees trees
+    cdef Journal journal
     cdef object disk
+    cdef readonly ExpiryIndex index
     cdef readonly dict reaped       # object key -> (digest, actors or None)
-    cdef uint64_t *due              # per partition when something in it may go; owned, freed in __dealloc__
     cdef readonly uint64_t over     # records that are to go by this hybrid time are deleted, and not merged again
-    cpdef int look_again(self, Py_ssize_t partition, uint64_t time) noexcept
-    cdef int _delete_expired(self, list expired) except -1
-    cdef int _delete(self, bytes object_key) except -1
+    cdef readonly uint64_t expired  # records deleted for that reason
+    cdef int track(self, bytes object_key, Record held, Record record) except -1
+    cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1
+    cdef int _write(self, object batch, list expired, list later, list hints) except -1
+    cdef int _delete(self, bytes object_key, Py_ssize_t mark) except -1

@@ -4,18 +4,18 @@ May not: decide that a tombstone can go. That takes an agreed round (`dynafast.c
 """
 
 from dynafast.errors import CorruptRecordError
-from dynafast.storage.interface import Batch, Family, partition_range
+from dynafast.storage.interface import Batch, Family
 
 cimport cython
 from cpython.bytes cimport PyBytes_GET_SIZE
-from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport UINT64_MAX
 
 from dynafast._ext.data.hints cimport node_id
-from dynafast._ext.data.record cimport SOON_MS, Local, gone_at, load_stored, stored_last
+from dynafast._ext.data.record cimport SOON_MS, Local, gone_at, load_stored
 from dynafast._ext.data.records cimport COST_SIZE, NONE
 
 cdef enum:
+    COST_MAX = 192                  # of one step, in records; a page of large values takes several steps
     REAPED_MAX = 16384              # remembered records of those that agreed rounds took away
 
 HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = 0, 1, 2, 3
@@ -29,6 +29,7 @@ cdef class GarbageCollector:
 
     Attributes:
         over: the hybrid time up to which expired records are deleted.
+        expired: how many records were deleted because they had expired.
         reaped: object key -> (digest, actors) of what agreed rounds took away last. *actors* are those whose context
             entries went; None: the whole record went.
     """
@@ -39,93 +40,108 @@ cdef class GarbageCollector:
         self.trees = trees
         self.disk = records.disk
         self.reaped = {}
-        self.due = <uint64_t *>PyMem_Calloc(records.partitions, sizeof(uint64_t))
-        if self.due == NULL:
-            raise MemoryError
-
-    def __dealloc__(self):
-        PyMem_Free(self.due)
+        self.journal = trees.journal
+        self.index = ExpiryIndex(self.journal)
 
     # ---- expiry
 
-    cpdef int look_again(self, Py_ssize_t partition, uint64_t time) noexcept:
-        """Let a partition be due at the hybrid time *time* at the latest."""
-        if time < self.due[partition]:
-            self.due[partition] = time
-        return 0
+    cdef int track(self, bytes object_key, Record held, Record record) except -1:
+        """Index *record*, which is about to replace *held*, unless it is permanent.
 
-    def due_partition(self, Py_ssize_t first, uint64_t now):
-        """Return the first partition from *first* on, and then from 0 on, where something may go by *now*; else -1."""
-        cdef Py_ssize_t i
-        for i in range(first, self.records.partitions):
-            if self.due[i] <= now:
-                return i
-        for i in range(first):
-            if self.due[i] <= now:
-                return i
-        return -1
-
-    def sweep(self, Py_ssize_t partition, bytes after not None, int limit, uint64_t now):
-        """Delete the records that have ended by the hybrid time *now*, and find what a round may collect.
-
-        Reads up to *limit* records of a partition above the key *after*; b"": from the first one.
-
-        Returns ``(last key, cost, records deleted, found)``. The key is b"" if there are no more records. The cost is
-        the number of records read, or more if they are large. *found* lists ``(object key, Record)`` for each record
-        without a value by now, or with too long a context.
+        An item of *held* that comes early enough serves for both. So renewing a TTL does not grow the index.
         """
+        cdef uint64_t due = record.due()
+        if due == UINT64_MAX or self.over < held.due() <= due:
+            return 0
+        return self.journal.add_due(object_key, due)
+
+    def sweep(self, uint64_t now, offer not None):
+        """Look at the next few records that the index lists for the hybrid time *now*; return whether there were any.
+
+        Deletes those that have expired. Calls ``offer(object key, record)`` for those that a round may collect: they
+        have no value by now, or too long a context. It returns when to offer the record again; 0: with `review`.
+        """
+        self.over = max(self.over, now)
+        self.index.store(now)
+        page = self.index.next_due(now)
+        if page is None:
+            return False
+        self._examine(page[0], page[1], now, offer, True)
+        return True
+
+    def review(self, bytes after not None, uint64_t now, offer not None):
+        """Offer the next few candidates again, as `sweep` does, and forget those that are gone.
+
+        Begin with b"" for *after*, and continue with the result until that is None.
+        """
+        self.over = max(self.over, now)
+        page = self.index.next_candidates(after)
+        if page is None:
+            return None
+        self._examine(page[0], page[1], now, offer, False)
+        return page[0]
+
+    cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1:
+        """Look at the records of one page of the index, and write the outcome in one batch."""
         cdef Record record
         cdef Local local
-        cdef uint64_t last, due
-        cdef Py_ssize_t size = 0
+        cdef uint64_t time, last
+        cdef Py_ssize_t cost = 0
         cdef int i
-        cdef list over = [], found = []
-        self.over = max(self.over, now)
-        if not after:
-            self.due[partition] = UINT64_MAX
-        start, end = partition_range(partition, self.records.partitions)
-        page = self.records.stored(partition, after + b"\0" if after else start, end, limit)
-        for key, value in page:
+        cdef list expired = [], later = [], candidates = [], left = [], hints = []
+        batch = Batch()
+        for key, time in items:
+            if timed and time > now:
+                later.append((key, time))
+                continue
+            if cost >= COST_MAX:
+                left.append((key, time))
+                continue
+            self.records.records_read += 1
             try:
-                if isinstance(value, CorruptRecordError):
-                    raise value
-                size += PyBytes_GET_SIZE(value)
-                last = gone_at(stored_last(value))
-                if now < last < now + (<uint64_t>SOON_MS << 16):
-                    self.look_again(partition, last)
+                data = self.disk.get(key)
+                if data is None:
                     continue
-                record = load_stored(value, &local)
-            except CorruptRecordError:
+                cost += 1 + PyBytes_GET_SIZE(data) // COST_SIZE
+                record = load_stored(data, &local)
+            except CorruptRecordError:      # whatever replaces it is indexed again
                 self.records.damage(key)
                 continue
-            due = record.due()
+            last, time = gone_at(record.last), record.due()
             if "end-of-newest" in self.records.broken_rules:
-                last = due = gone_at(record.end())
-            if last <= now:
-                over.append((key, record, [node_id(local.hints[i]) for i in range(local.hint_count)]))
-            elif due <= now:
-                found.append((key, record))
-            else:
-                self.look_again(partition, due)
-        if over:
-            self._delete_expired(over)
-        return (page[len(page) - 1][0] if page else b""), len(page) + size // COST_SIZE, len(over), found
+                last = time = gone_at(record.end())
+            if last <= now:                 # its hints go too, since their targets no longer need it
+                expired.append((key, record))
+                batch.delete(_OBJECTS, key)
+                hints += self.hints.put_removal(batch, key, [node_id(local.hints[i]) for i in range(local.hint_count)])
+                continue
+            if last < now + (<uint64_t>SOON_MS << 16):
+                time = last
+            elif time <= now:
+                time = offer(key, record)
+            if time == 0:
+                candidates.append((key, 0))
+            if (time or timed) and min(time or last, last) != UINT64_MAX:
+                later.append((key, min(time or last, last)))
+        if not timed and len(candidates) == len(items) > 0:
+            return 0
+        self.index.put_page(batch, page, left if timed else left + candidates)
+        if timed and candidates:
+            self.index.put_candidates(batch, candidates)
+        return self._write(batch, expired, later, hints)
 
-    cdef int _delete_expired(self, list expired) except -1:
-        """Delete records with their hints, since their targets need them no more either.
-
-        *expired* lists ``(object key, Record, ids of the nodes that it is kept for)``.
-        """
-        cdef Record record, nothing = Record.__new__(Record)
-        cdef list hints = []
-        batch = Batch()
-        for key, record, targets in expired:
-            batch.delete(_OBJECTS, key)
-            hints += self.hints.put_removal(batch, key, targets)
-        self.disk.write(batch)
-        for key, record, _ in expired:
-            self.records.hot.forget(key)
+    cdef int _write(self, object batch, list expired, list later, list hints) except -1:
+        """Write what `_examine` has found: *batch* deletes *expired* and their *hints*; *later* are new items."""
+        cdef Record nothing = Record.__new__(Record)
+        cdef Py_ssize_t mark = self.journal.pending.size
+        for key, record in expired:
             self.trees.update(self.records.partition_of(key), key, record, nothing)
+        for key, time in later:
+            self.journal.add_due(key, time)
+        self.journal.write(batch, mark)
+        for key, _ in expired:
+            self.records.hot.forget(key)
+        self.expired += len(expired)
         return self.hints.removed(hints)
 
     # ---- rounds
@@ -152,7 +168,7 @@ cdef class GarbageCollector:
         if local.hint_count:
             return HOLDS_HINT
         if self.records.mode_at(partition) == NONE:
-            self._delete(object_key)
+            self._delete(object_key, self.journal.pending.size)
             return HOLDS_NOTHING
         return HOLDS_SAME if held.hash() == digest else HOLDS_OTHER
 
@@ -169,22 +185,23 @@ cdef class GarbageCollector:
         cdef Record record
         if held.entry_count == 0 or local.hint_count or held.hash() != digest:
             return False
-        if actors is None:
-            record = Record.__new__(Record)
-            self._delete(object_key)
-        else:
-            record = held.without(actors)
-            self.disk.put(object_key, record.stored(&local))
-            self.records.hot.forget(object_key)
+        record = Record.__new__(Record) if actors is None else held.without(actors)
+        mark = self.journal.pending.size
         self.trees.update(self.records.partition_of(object_key), object_key, held, record)
+        self.track(object_key, held, record)
+        if actors is None:
+            self._delete(object_key, mark)
+        else:
+            self.journal.write(Batch([(_OBJECTS, object_key, record.stored(&local))]), mark)
+            self.records.hot.forget(object_key)
         self.reaped.pop(object_key, None)
         if len(self.reaped) >= REAPED_MAX:
             self.reaped.pop(next(iter(self.reaped)))
         self.reaped[object_key] = (digest, actors)
         return True
 
-    cdef int _delete(self, bytes object_key) except -1:
+    cdef int _delete(self, bytes object_key, Py_ssize_t mark) except -1:
         batch = Batch()
         batch.delete(_OBJECTS, object_key)
-        self.disk.write(batch)
+        self.journal.write(batch, mark)
         return self.records.hot.forget(object_key)

@@ -2,12 +2,14 @@
 
 from libc.stdint cimport uint64_t
 
+from dynafast._ext.data.journal cimport Journal
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.data.records cimport Records
 
 
 cdef class Hints:
     cdef Records records
+    cdef Journal journal
     cdef object disk
     cdef readonly dict pending      # target -> [number of hints, bytes]
     cdef readonly uint64_t bytes_max

@@ -1,11 +1,12 @@
 from collections.abc import Iterable
 from typing import final
 
+from dynafast._ext.data.journal import Journal
 from dynafast._ext.data.records import Records
 
 @final
 class Hints:
-    def __init__(self, records: Records, bytes_max: int) -> None: ...
+    def __init__(self, records: Records, journal: Journal, bytes_max: int) -> None: ...
     @property
     def pending(self) -> dict[bytes, list[int]]: ...
     @property

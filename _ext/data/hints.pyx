@@ -30,8 +30,9 @@ cdef class Hints:
         bytes_max: most bytes of records that are kept for one target; further hints are refused.
     """
 
-    def __init__(self, Records records not None, uint64_t bytes_max):
+    def __init__(self, Records records not None, Journal journal not None, uint64_t bytes_max):
         self.records = records
+        self.journal = journal
         self.disk = records.disk
         self.bytes_max = bytes_max
         self.pending = {}
@@ -124,7 +125,7 @@ cdef class Hints:
                 batch.put(_OBJECTS, object_key, data)
                 for other in added:
                     batch.put(_HINTS, other + object_key, len(data).to_bytes(4, "big"))
-        self.disk.write(batch)
+        self.journal.write(batch, self.journal.pending.size)
         self.records.hot.forget(object_key)
         if value is not None:
             self.removed([(target, int.from_bytes(value, "big"))])

@@ -4,25 +4,28 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.data.gc cimport GarbageCollector
 from dynafast._ext.data.hints cimport Hints
+from dynafast._ext.data.journal cimport Journal
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.data.records cimport GIVEN, NONE, PULLED, SEATED, Records
 from dynafast._ext.data.trees cimport Trees
 
 
 cdef class Replica(Records):
+    cdef readonly Journal journal
     cdef readonly Hints hints
     cdef readonly Trees trees
     cdef readonly GarbageCollector gc
+    cdef bint started
     cdef bytearray own              # per partition the seats that this node serves, as bits
     cdef bytearray given            # per partition the mode that it has while this node serves no seat of it
     cdef readonly uint64_t round
     cdef uint64_t round_written     # the number in the store, at least `round`, which follows once this is on disk
     cdef readonly dict unsynced     # object key of an atomic key -> `sequence` of the store that a flush must reach
-    cdef readonly uint64_t outdated # how often a record with a value that was to end has been replaced
+    cdef readonly uint64_t outdated     # how often a record with an expiring value has been replaced
     cdef int keep(
         self, bytes object_key, Record held, Record record, Local *local, uint64_t target, bint stage
     ) except -1
     cdef int undo(self, bytes object_key, Record held, Record record) except -1
-    cdef int replaced(self, bytes object_key, Record held, Record record) except -1
+    cdef int log(self, bytes object_key, Record held, Record record) except -1
     cdef bint is_over(self, Record record) noexcept
     cdef bint was_reaped(self, bytes object_key, Record record) except -1

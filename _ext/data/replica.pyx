@@ -1,7 +1,7 @@
 """What a node keeps: its records, and the hints, Merkle trees and garbage collector that belong to them.
 
 `Replica` adds writes and partition modes to the reads of `Records`. Each write also updates `Hints`, `Trees` and the
-`GarbageCollector`.
+`GarbageCollector`, and takes the `Journal`'s entry about that along.
 
 May not: decide on modes, hints or what is sent to other nodes, or wait for a sync: its callers do.
 """
@@ -52,8 +52,9 @@ cdef class Replica(Records):
         Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, broken_rules=frozenset(),
     ):
         Records.__init__(self, store, partitions, cache_bytes, broken_rules)
-        self.hints = Hints(self, hint_bytes_max)
-        self.trees = Trees(self)
+        self.journal = Journal(store, partitions, broken_rules)
+        self.hints = Hints(self, self.journal, hint_bytes_max)
+        self.trees = Trees(self, self.journal)
         self.gc = GarbageCollector(self, self.hints, self.trees)
         self.own = bytearray(partitions)
         self.given = bytearray(partitions)
@@ -67,7 +68,7 @@ cdef class Replica(Records):
                 self.given[loads(key[len(_MODE):])] = loads(value)[0]
 
     def start(self, seats not None):
-        """Set the seats, and load the Merkle trees.
+        """Set the seats, and recover the Merkle trees and the expiry index.
 
         Args:
             seats: per partition the seats that this node serves, as bits.
@@ -76,11 +77,9 @@ cdef class Replica(Records):
         self.own[:] = seats
         for partition in range(self.partitions):
             self._settle_mode(partition)
+        self.journal.recover(self.gc.index.clearance())
         self.trees.start()
-
-    def save(self):
-        """Save the finished trees for the next start, at a clean shutdown. Nothing may be written afterwards."""
-        self.trees.save()
+        self.started = True
 
     # ---- writes
 
@@ -98,37 +97,44 @@ cdef class Replica(Records):
         Raises:
             HintsFullError: the record has too many hints, or those for *target* too many bytes; nothing was written.
         """
-        cdef bytes data
+        cdef Py_ssize_t mark = self.journal.pending.size
+        cdef bytes data = None
+        cdef bint hinted = target != 0 and find_hint(local, target) < 0
         cdef int i
         for i in range(held.dot_count if held is not record else 0):
             self.outdated += held.dots[i].end != 0
-        if target == 0 or find_hint(local, target) >= 0:
-            if stage:
+        try:
+            self.log(object_key, held, record)
+            if hinted:
+                self.hints.add(object_key, record, local, target)
+            elif stage:
                 data = self.staged[object_key] = self.sealed(object_key, record, local)
-                self.remember(object_key, data, SEAL_BYTES)
             else:
                 data = record.stored(local)
                 self.disk.put(object_key, data)
-                self.remember(object_key, data, 0)
-            if is_atomic(object_key):
-                self.unsynced[object_key] = self.disk.sequence + stage
-            self.replaced(object_key, held, record)
-            return stage
-        self.hints.add(object_key, record, local, target)
-        return self.replaced(object_key, held, record)
-
-    cdef int undo(self, bytes object_key, Record held, Record record) except -1:
-        """Take back a staged write that the store refused: *held* is the record again. Undo the last write first."""
-        self.hot.forget(object_key)
-        return self.replaced(object_key, record, held)
-
-    cdef int replaced(self, bytes object_key, Record held, Record record) except -1:
-        """Tell trees and garbage collector that *record* has replaced *held*; an empty record stands for no record."""
-        cdef Py_ssize_t partition = self.partition_of(object_key)
+        except BaseException:
+            self.journal.rollback(mark)
+            raise
         if self.damaged:
             self.damaged.discard(object_key)
-        self.gc.look_again(partition, record.due())
-        return self.trees.update(partition, object_key, held, record)
+        if hinted:
+            return False
+        if is_atomic(object_key):
+            self.unsynced[object_key] = self.disk.sequence + stage
+        self.remember(object_key, data, SEAL_BYTES if stage else 0)
+        return stage
+
+    cdef int undo(self, bytes object_key, Record held, Record record) except -1:
+        """Forget a staged write that the store refused. The store has told the journal, which restores the tree."""
+        return self.hot.forget(object_key)
+
+    cdef int log(self, bytes object_key, Record held, Record record) except -1:
+        """Update tree and index, since *record* is about to replace *held*. An empty record stands for no record.
+
+        The journal's items go with the next change of the store, which must be that write; see `Journal`.
+        """
+        self.gc.track(object_key, held, record)
+        return self.trees.update(self.partition_of(object_key), object_key, held, record)
 
     def synced(self, uint64_t sequence):
         """Note that everything up to *sequence* is durable."""
@@ -207,7 +213,8 @@ cdef class Replica(Records):
 
     def _settle_mode(self, Py_ssize_t partition):
         self.modes[partition] = SEATED if self.own[partition] else self.given[partition]
-        self.trees.follow_mode(partition)
+        if self.started:
+            self.trees.follow_mode(partition)
 
     # ---- corrupt records
 
@@ -221,24 +228,23 @@ cdef class Replica(Records):
             local.hint_count += 1
         if local.hint_count == 0 and self.mode_at(partition) == NONE:
             raise InvariantViolation("a record that counts for nothing is restored")
-        self.disk.put(object_key, record.stored(&local))
+        mark = self.trees.exclude(partition, object_key)
+        self.log(object_key, Record.__new__(Record), record)
+        self.journal.write(Batch([(_OBJECTS, object_key, record.stored(&local))]), mark)
         if is_atomic(object_key):
             self.unsynced[object_key] = self.disk.sequence
         self.hot.forget(object_key)
         self.damaged.discard(object_key)
-        self.gc.look_again(partition, 0)
-        self.trees.sum_leaf(partition, object_key)
 
     def forget(self, bytes object_key not None):
         """Delete a record that cannot be read, with its hints. Only for a key of which no other node has anything."""
         batch = Batch()
         batch.delete(_OBJECTS, object_key)
         hints = self.hints.put_removal(batch, object_key, sorted(self.hints.pending))
-        self.disk.write(batch)
+        self.journal.write(batch, self.trees.exclude(self.partition_of(object_key), object_key))
         self.hot.forget(object_key)
         self.hints.removed(hints)
         self.damaged.discard(object_key)
-        self.trees.sum_leaf(self.partition_of(object_key), object_key)
 
     # ---- pulls and drops
 
@@ -248,6 +254,7 @@ cdef class Replica(Records):
         Write *batch* in the same turn: it contains the records with hints as they are now.
         """
         self.epochs[partition] += 1         # cached records of the partition are out of date
+        self.journal.invalidate(partition)
         start, end = partition_range(partition, self.partitions)
         try:
             empty = not self.disk.scan(_OBJECTS, start, end, limit=1)

@@ -1,6 +1,9 @@
-"""The Merkle trees of all partitions that a node keeps, and the scans that build them.
+"""The Merkle trees of all partitions that a node keeps, and the scans that build and verify them.
 
-May not: compare trees with those of other nodes, or decide when to build.
+A start recovers the trees from the `Journal`. Only a tree without a valid checkpoint is built from the records. That
+scan also fills the expiry index, so the index is complete for every partition whose tree is.
+
+May not: compare trees with those of other nodes, or decide when to build, checkpoint or scrub.
 """
 
 from collections import deque
@@ -10,20 +13,15 @@ from dynafast.storage.interface import Batch, Family, partition_range, walk
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport UINT64_MAX, uint8_t
 
 from dynafast._ext.codec cimport load_be
-from dynafast._ext.data.merkle cimport MerkleTree
+from dynafast._ext.data.journal cimport LEAVES
 from dynafast._ext.data.record cimport Local, load_stored
 from dynafast._ext.data.records cimport CHUNK, NONE, POSITION_SIZE
 from dynafast._ext.xxh3 cimport hash_bytes
 
-cdef enum:
-    LEAVES = 256                    # of a partition's tree
-    BATCH_SIZE = 256 * 1024
-
 cdef object _OBJECTS = Family.OBJECTS
-cdef object _MERKLE = Family.MERKLE
 
 
 cdef inline uint64_t _leaf_hash(bytes object_key, Record record) except? 0:
@@ -34,94 +32,137 @@ cdef inline uint64_t _leaf_hash(bytes object_key, Record record) except? 0:
     return record.leaf
 
 
-cdef int _set_leaf(MerkleTree tree, Py_ssize_t leaf, uint64_t total) except -1:
-    """Set the hash of a leaf to *total*."""
-    cdef uint64_t before = tree.nodes[tree.inner + leaf]
-    if before != total:
-        tree.update(leaf, before, total)
-    return 0
-
-
 @cython.final
 cdef class Trees:
-    """One Merkle tree for each partition whose mode is not NONE."""
+    """One Merkle tree for each partition whose mode is not NONE.
 
-    def __init__(self, Records records not None):
+    Attributes:
+        corrected: how many leaves were found not to be the sum of their records, and were corrected.
+    """
+
+    def __init__(self, Records records not None, Journal journal not None):
         self.records = records
+        self.journal = journal
         self.disk = records.disk
-        self.trees = [None] * records.partitions
+        self.trees = journal.trees
         self.cursors = [None] * records.partitions
         self.unbuilt = deque()
+        self.scrubbed = -1
 
     cdef int start(self) except -1:
-        """Load the trees that the last clean shutdown saved; `build` builds all others."""
+        """Take the trees that the journal has recovered; `build` builds all others."""
         cdef Py_ssize_t partition
-        cdef bint fresh = not self.disk.scan(_OBJECTS, b"", None, limit=1)
-        saved = {}
-        if self.disk.was_clean and not fresh:
-            for page in walk(self.disk, _MERKLE, b"", None, limit=CHUNK):
-                for key, value in page:
-                    if not isinstance(value, CorruptRecordError):
-                        saved[int.from_bytes(key, "big")] = value
-        for partition in range(self.records.partitions):
-            if self.trees[partition] is not None and (fresh or partition in saved):
-                self.cursors[partition] = None
-                if partition in saved:
-                    self.trees[partition].load(saved[partition])
-        self.unbuilt = deque()
-        if not fresh:
-            self.unbuilt.extend(
-                p for p in range(self.records.partitions) if self.trees[p] is None or self.cursors[p] is not None
-            )
+        cdef bint empty = self.journal.was_reset and not self.disk.scan(_OBJECTS, b"", None, limit=1)
+        self.unbuilt.clear()
         batch = Batch()
-        batch.delete_range(_MERKLE, b"", b"\xff" * 5)   # the next write makes the saved trees wrong
-        self.disk.write(batch)
-
-    def save(self):
-        """Save the finished trees for the next start, at a clean shutdown. Nothing may be written afterwards."""
-        cdef Py_ssize_t partition
-        batch, size = Batch(), 0
         for partition in range(self.records.partitions):
-            if self.trees[partition] is None or self.cursors[partition] is not None:
-                continue
-            batch.put(_MERKLE, (<object>partition).to_bytes(4, "big"), self.trees[partition].dump())
-            size += 8 * LEAVES
-            if size >= BATCH_SIZE:
-                self.disk.write(batch)
-                batch, size = Batch(), 0
-        if size:
-            self.disk.write(batch)
+            tree = self.journal.recovered.pop(partition, None)
+            self.trees[partition] = self.cursors[partition] = None
+            if self.records.modes[partition] == NONE:
+                if tree is not None:
+                    self.journal.invalidate(partition)
+                if not empty:
+                    self.unbuilt.append(partition)
+            elif tree is not None:
+                self.trees[partition] = tree
+            elif empty:
+                self.trees[partition] = MerkleTree(LEAVES)
+                self.journal.put_checkpoint(batch, partition, True)
+            else:
+                self._begin(partition)
+        return self.journal.write(batch, 0)
 
     cdef int follow_mode(self, Py_ssize_t partition) except -1:
         """Drop the tree of a partition whose mode has become NONE, or begin one if it has left that mode."""
-        if self.records.modes[partition] == NONE:
-            self.trees[partition] = self.cursors[partition] = None
-        elif self.trees[partition] is None:
-            self.trees[partition] = MerkleTree(LEAVES)
-            self.cursors[partition] = b""
-            self.unbuilt.append(partition)
+        if self.records.modes[partition] != NONE:
+            if self.trees[partition] is None:
+                self._begin(partition)
+        elif self.trees[partition] is not None:
+            self.journal.replace_tree(partition, None)
+            self.cursors[partition] = None
+        return 0
+
+    cdef int _begin(self, Py_ssize_t partition) except -1:
+        self.journal.replace_tree(partition, MerkleTree(LEAVES))
+        self.cursors[partition] = b""
+        self.unbuilt.append(partition)
+        if partition == self.scrubbed:
+            self.scrubbed = -1
+        return 0
+
+    cdef bint _is_ready(self, Py_ssize_t partition) noexcept:
+        return self.trees[partition] is not None and self.cursors[partition] is None
+
+    cdef uint32_t _leaf_of(self, bytes object_key) noexcept:
+        """Return the leaf of a key in its partition's tree."""
+        return (load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE) << self.records.bits) >> 56
+
+    def _leaf_range(self, Py_ssize_t partition, int leaf):
+        return partition_range(partition * LEAVES + leaf, self.records.partitions * LEAVES)
+
+    # ---- writes: these methods add items to the journal, and the caller writes them with the record
 
     cdef int update(self, Py_ssize_t partition, bytes object_key, Record held, Record record) except -1:
-        """Note that *record* has replaced *held*; an empty record stands for no record."""
-        cdef MerkleTree tree = self.trees[partition]
-        cdef bytes cursor
-        cdef uint64_t position
-        if tree is None:
-            return 0
+        """Note that *record* is about to replace *held*; an empty record stands for no record."""
+        cdef bytes cursor = self.cursors[partition]
+        cdef uint32_t leaf = self._leaf_of(object_key)
+        cdef uint64_t delta = 0
+        if self.trees[partition] is not None and (cursor is None or object_key < cursor):   # else `build` comes to it
+            if record.entry_count:
+                delta = _leaf_hash(object_key, record)
+            if held.entry_count:
+                delta -= _leaf_hash(object_key, held)
+            if partition == self.scrubbed and object_key < self.scrub_cursor:
+                self.scrub_tree.update(leaf, 0, delta)
+        return self.journal.add_delta(partition * LEAVES + leaf, delta)
+
+    cdef int exclude(self, Py_ssize_t partition, bytes object_key) except -1:
+        """Take a corrupt record out of its leaf, by summing up the others. Return the journal's mark before that."""
+        cdef uint64_t total = 0
+        cdef Py_ssize_t mark, leaf = self._leaf_of(object_key)
         cursor = self.cursors[partition]
-        if cursor is not None and object_key >= cursor:
-            return 0                        # the scan that builds the tree will come to this key
-        position = load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE)
-        tree.update(
-            tree.slot(position, self.records.bits),
-            _leaf_hash(object_key, held) if held.entry_count else 0,
-            _leaf_hash(object_key, record) if record.entry_count else 0,
-        )
+        if self.trees[partition] is None or (cursor is not None and object_key >= cursor):
+            return self.journal.pending.size
+        start, end = self._leaf_range(partition, leaf)
+        while page := self.records.readable(partition, start, end, CHUNK):
+            for key, value in page:
+                if isinstance(value, Record) and key != object_key and (cursor is None or key < cursor):
+                    total += _leaf_hash(key, value)
+            start = page[len(page) - 1][0] + b"\0"
+        mark = self.journal.pending.size
+        self._set_leaf(partition, leaf, total)
+        return mark
+
+    cdef bint _set_leaf(self, Py_ssize_t partition, Py_ssize_t leaf, uint64_t total) except -1:
+        """Set the hash of a leaf to *total*; return whether that is a change."""
+        cdef MerkleTree tree = self.trees[partition]
+        cdef uint64_t delta = total - tree.nodes[tree.inner + leaf]
+        if delta == 0:
+            return False
+        if "unlogged-correction" in self.records.broken_rules:
+            tree.update(leaf, 0, delta)
+        else:
+            self.journal.add_delta(partition * LEAVES + leaf, delta)
+        if partition == self.scrubbed:
+            self.scrubbed = -1
+        return True
+
+    cdef int _correct(self, Py_ssize_t partition, object totals) except -1:
+        """Set leaves to what their records add up to, ``(leaf, sum)``: a wrong one would never match its replicas."""
+        cdef Py_ssize_t mark = self.journal.pending.size
+        cdef int wrong = 0
+        for leaf, total in totals:
+            wrong += self._set_leaf(partition, leaf, total)
+        if wrong:
+            self.journal.write(Batch(), mark)
+            self.corrected += wrong
         return 0
+
+    # ---- reads
 
     def root(self, Py_ssize_t partition):
         """Return the root of a partition's tree; None (not ready) while the tree is being built, or without a tree."""
-        if self.trees[partition] is None or self.cursors[partition] is not None:
+        if not self._is_ready(partition):
             if "half-built-tree" not in self.records.broken_rules or self.trees[partition] is None:
                 return None
         return self.trees[partition].root()
@@ -159,16 +200,23 @@ cdef class Trees:
         while len(found) < limit:
             page = self.records.readable(partition, start, end, min(CHUNK, limit - len(found)))
             if not page:
-                if whole:           # a wrong sum would differ from other replicas for ever
+                if whole:
                     total = 0
                     for key, digest in found:
                         total += hash_bytes(key, digest)
-                    _set_leaf(self.trees[partition], leaf, total)
+                    self._correct(partition, [(leaf, total)])
                 return found, True
             whole = whole and all(isinstance(value, Record) for _, value in page)
             found += [(key, (<Record>value).hash()) for key, value in page if isinstance(value, Record)]
             start = page[len(page) - 1][0] + b"\0"
         return found, False
+
+    # ---- building
+
+    @property
+    def building(self):
+        """How many trees are not ready."""
+        return len(self.cursors) - self.cursors.count(None)
 
     def build(self, int budget):
         """Build trees and delete leftovers, for about *budget* records; return whether more is to be done."""
@@ -188,61 +236,119 @@ cdef class Trees:
         return bool(self.unbuilt)
 
     cdef int _build(self, Py_ssize_t partition, int limit) except -1:
-        cdef MerkleTree tree = self.trees[partition]
         start, end = partition_range(partition, self.records.partitions)
         page = self.records.readable(partition, max(start, self.cursors[partition]), end, limit)
+        if page:
+            self._index_page(page, UINT64_MAX - 1)
+            self._add_page(self.trees[partition], page)
+            self.cursors[partition] = page[len(page) - 1][0] + b"\0"
+        else:
+            batch = Batch()
+            self.journal.put_checkpoint(batch, partition, True)
+            self.journal.write(batch, self.journal.pending.size)
+            self.cursors[partition] = None
+        return <int>len(page)
+
+    cdef int _add_page(self, MerkleTree tree, list page) except -1:
         for key, value in page:
             if isinstance(value, Record):
-                position = load_be(<const uint8_t *>PyBytes_AS_STRING(key), POSITION_SIZE)
-                tree.update(tree.slot(position, self.records.bits), 0, _leaf_hash(key, value))
-        self.cursors[partition] = page[len(page) - 1][0] + b"\0" if page else None
-        return <int>len(page)
+                tree.update(self._leaf_of(key), 0, _leaf_hash(key, value))
+        return 0
+
+    cdef int _index_page(self, list page, uint64_t until) except -1:
+        """Put the records of *page* that are due by the hybrid time *until* into the expiry index."""
+        cdef Py_ssize_t mark = self.journal.pending.size
+        for key, value in page:
+            if isinstance(value, Record) and (<Record>value).due() <= until:
+                self.journal.add_due(key, (<Record>value).due())
+        if self.journal.pending.size > mark:
+            self.journal.write(Batch(), mark)
+        return 0
 
     cdef int _clean(self, Py_ssize_t partition, int limit) except -1:
         """Delete the records that do not count in a partition of mode NONE, all at once: usually, there are few."""
         cdef Local local
+        cdef Record record
+        cdef int seen = 0
         start, end = partition_range(partition, self.records.partitions)
-        batch, seen = Batch(), 0
         for page in walk(self.disk, _OBJECTS, start, end, limit=CHUNK):
+            batch, hinted = Batch(), []
             for key, value in page:
-                seen += 1
                 if isinstance(value, CorruptRecordError):
                     self.records.damage(key)
                     continue
-                load_stored(value, &local)
-                if local.hint_count == 0:
+                record = load_stored(value, &local)
+                if local.hint_count:
+                    hinted.append((key, record))
+                else:
                     batch.delete(_OBJECTS, key)
-            if len(batch.ops) >= CHUNK:
-                self.disk.write(batch)
-                batch = Batch()
-        if batch.ops:
-            self.disk.write(batch)
+            if batch.ops:
+                self.journal.write(batch, self.journal.pending.size)
+            self._index_page(hinted, UINT64_MAX - 1)
+            seen += len(page)
         self.unbuilt.popleft()
-        return <int>seen
+        return seen
 
     def rebuild(self, Py_ssize_t partition):
-        """Build the tree of a partition anew, from its beginning."""
+        """Build the tree of a partition again, from its beginning."""
         if self.trees[partition] is not None:
-            self.trees[partition] = MerkleTree(LEAVES)
-            self.cursors[partition] = b""
-            self.unbuilt.append(partition)
+            self._begin(partition)
 
-    def _leaf_range(self, Py_ssize_t partition, int leaf):
-        return partition_range(partition * LEAVES + leaf, self.records.partitions * LEAVES)
+    # ---- checkpoints
 
-    cdef int sum_leaf(self, Py_ssize_t partition, bytes object_key) except -1:
-        """Sum up the leaf of a key anew, because nobody can tell what an unreadable record had added to it."""
-        cdef MerkleTree tree = self.trees[partition]
-        cdef uint64_t total = 0
+    def begin_checkpoint(self):
+        """Return the number of the last journal entry. Once `checkpoint` has covered all trees, none needs it."""
+        self.journal.size = 0
+        self.journal.has_keys = False
+        return self.journal.last
+
+    def checkpoint(self, Py_ssize_t first, int limit):
+        """Save up to *limit* changed trees, from the partition *first* on. Return where to continue; None: done."""
+        cdef Py_ssize_t partition = first
+        cdef list saved = []
+        cdef bint careless = "checkpoint-half-built" in self.records.broken_rules
+        batch = Batch()
+        while partition < self.records.partitions and len(saved) < limit:
+            if self.journal.dirty[partition]:
+                self.journal.put_checkpoint(
+                    batch, partition, self._is_ready(partition) or (careless and self.trees[partition] is not None)
+                )
+                saved.append(partition)
+            partition += 1
+        if saved:
+            self.journal.write(batch, self.journal.pending.size)
+        for first in saved:
+            self.journal.dirty[first] = False
+        return partition if partition < self.records.partitions else None
+
+    # ---- the scrub
+
+    def scrub(self, Py_ssize_t partition, int limit, uint64_t overdue):
+        """Verify up to *limit* more records of a partition; return whether it is done.
+
+        Reading them verifies their checksums. A record that was due by the hybrid time *overdue* is indexed again. At
+        the end the tree is compared with the records, and corrected.
+        """
         cdef Py_ssize_t leaf
-        cursor = self.cursors[partition]
-        if tree is None or (cursor is not None and object_key >= cursor):
-            return 0
-        leaf = tree.slot(load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE), self.records.bits)
-        start, end = self._leaf_range(partition, leaf)
-        while page := self.records.readable(partition, start, end, CHUNK):
-            for key, value in page:
-                if isinstance(value, Record) and (cursor is None or key < cursor):
-                    total += _leaf_hash(key, value)
-            start = page[len(page) - 1][0] + b"\0"
-        _set_leaf(tree, leaf, total)
+        cdef const uint64_t *sums
+        if not self._is_ready(partition):
+            return True                     # `build` reads it all
+        start, end = partition_range(partition, self.records.partitions)
+        if partition != self.scrubbed or self.scrub_rollbacks != self.journal.rollbacks:
+            self.scrubbed, self.scrub_cursor, self.scrub_tree = partition, start, MerkleTree(LEAVES)
+            self.scrub_rollbacks = self.journal.rollbacks
+        try:
+            page = self.records.readable(partition, self.scrub_cursor, end, limit)
+        except CorruptRecordError:          # the partition is in `broken`, and will be pulled again
+            self.scrubbed = -1
+            return True
+        if page:
+            self._index_page(page, overdue)
+            self._add_page(self.scrub_tree, page)
+            self.scrub_cursor = page[len(page) - 1][0] + b"\0"
+            return False
+        self.scrubbed = -1
+        corrupt = {self._leaf_of(key) for key in self.records.damaged if start <= key < end}    # `exclude` sums these
+        sums = self.scrub_tree.nodes + self.scrub_tree.inner
+        self._correct(partition, [(leaf, sums[leaf]) for leaf in range(LEAVES) if leaf not in corrupt])
+        return True

@@ -293,8 +293,7 @@ class Node:
             connection.finish()
 
     def close(self) -> None:
-        """Save what makes the next start quick. After this the shell closes the store, and calls the node no more."""
-        self.cluster.replica.save()
+        """Prepare for a clean stop. After this the shell closes the store, and calls the node no more."""
         self._starts.forget()
 
     # ---- what connections call

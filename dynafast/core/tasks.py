@@ -20,7 +20,7 @@ from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
-from dynafast.core.repair.trees import TreeBuilding
+from dynafast.core.repair.trees import Checkpoints, Scrub, TreeBuilding
 from dynafast.core.requests.channels import Channels
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
@@ -51,6 +51,8 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     AntiEntropy,
     Sweep,
     TombstoneCollection,
+    Checkpoints,
+    Scrub,
     Checks,
     Leave,
     Plan,

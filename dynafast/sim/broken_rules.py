@@ -53,7 +53,18 @@ BROKEN_RULES = {
     "count-nodes": BrokenRule((*LOST, *BACK, "quorum-met", "receipts-true"), 2),
     # A drop writes hinted records back as they were when its round began: delivered ones return, newer ones are lost.
     "stale-drop": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own", "comes-to-rest: keeps hints"), 2),
-    "half-built-tree": BrokenRule((*LOST, "merkle-tells"), "all-restarted-at-once"),
+    "half-built-tree": BrokenRule((*LOST, "merkle-tells", "trees-true"), "all-restarted-at-once"),
+    # The next rules concern the journal, from which trees and expiry index are recovered.
+    "ignore-gap": BrokenRule(("trees-true",), "hole-in-the-log"),
+    "trim-before-sync": BrokenRule(("trees-true",), "hole-before-a-checkpoint"),
+    "keep-refused-deltas": BrokenRule(("trees-true",), "crash-after-a-refused-write"),
+    "checkpoint-half-built": BrokenRule(("trees-true",), "crash-while-a-tree-is-built"),
+    "keep-checkpoint": BrokenRule(("trees-true",), "crash-after-a-tree-was-dropped"),
+    "unlogged-correction": BrokenRule(("trees-true",), "crash-after-a-scrub"),
+    "trust-stale-trees": BrokenRule(("trees-true",), "started-by-an-earlier-release"),
+    "forget-unindexed": BrokenRule(("index-complete",), "crash-before-the-index-is-written"),
+    "index-leader-only": BrokenRule(("index-complete",), "tombstone-outlives-its-leader"),
+    # The next rules concern dots, contexts and copies of a data directory.
     "new-version-only": BrokenRule((*LOST, "context-true"), 1),
     "put-context": BrokenRule((*LOST, "context-true"), 1),
     "clean-copy": BrokenRule(SAME_DOT, "put-back-after-a-start-unheard-of"),

@@ -38,8 +38,11 @@ class Disk(MemoryStore):
 
     Attributes:
         full: whether writes are refused. unreadable: whether reads of single objects fail (scans do not).
+        tampered: whether a record was removed behind the node's back.
         away: called at each read of the request path; returns whether the object is on the medium alone.
     """
+
+    tampered = False
 
     def __init__(self) -> None:
         self.full = False
@@ -96,6 +99,22 @@ class Disk(MemoryStore):
         self._covered.clear()  # stricter than a real disk: a node must not rely on what an earlier process has done
         self._accepted_bytes = self._synced_bytes
         return lost
+
+    def lose_until(self, key: bytes) -> bool:
+        """Lose the unsynced writes up to the first of the object *key*, but keep later ones. False: there is none.
+
+        RocksDB does so if a power cut takes the end of one WAL and spares the next.
+        """
+        wrote = [any(change[:2] == (Family.OBJECTS, key) for change in before) for before in self._undo]
+        if True not in wrote:
+            return False
+        later = self._undo[wrote.index(True) + 1 :]
+        kept = [(family, found, self._stored[family].get(found)) for before in later for family, found, _ in before]
+        for before in (*reversed(self._undo), kept):
+            for change in before:
+                self._set(*change)
+        self._undo.clear()
+        return True
 
     # ---- for checks, which see the content whatever faults there are
 
@@ -173,6 +192,16 @@ class Disk(MemoryStore):
                 self._set(Family.OBJECTS, key, stored)
         super().discard(file)
 
+    def remove(self, key: bytes) -> None:
+        """Remove the object under *key* behind the node's back."""
+        self.tampered = True
+        self._set(Family.OBJECTS, key, None)
+
+    def drop_trees(self) -> None:
+        """Delete checkpoints and journal, as the start of an earlier release does. The node must be down."""
+        for key in list(self._keys[Family.MERKLE]):
+            self._set(Family.MERKLE, key, None)
+
     def copy(self) -> "Disk":
         """Return a copy of the disk with its present content, writes that are not flushed included."""
         twin = Disk.__new__(Disk)
@@ -184,7 +213,7 @@ class Disk(MemoryStore):
         twin._accepted_bytes = twin._synced_bytes = self._accepted_bytes
         twin._undo = []
         twin.corrupt_files, twin._beneath, twin._covered = list(self.corrupt_files), dict(self._beneath), []
-        twin.staged = {}
+        twin.staged, twin.journal = {}, None
         twin.boot, twin.was_clean, twin._is_open = self.boot, self.was_clean, True
         twin.sequence = twin._synced = 0
         return twin

@@ -18,12 +18,14 @@ from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_ag
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.members.join import create, enter
 from dynafast.core.node import BUILD_COUNT, GAP_MS, Node
+from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import INTERVAL_BYTES, FlushInterval
 from dynafast.shell.stalling import CHECK_NS, stalled
 from dynafast.sim.clocks import ClockWatch, offset_of
+from dynafast.sim.derived import check_derived
 from dynafast.sim.disk import Disk
 from dynafast.sim.history import ViolationError
 from dynafast.sim.joining import Joiner
@@ -89,6 +91,7 @@ class Host:
         self.quiet: list[End] = []  # ends of wires cut by a power loss, of which the far ends know nothing yet
         self._rng = world.random(f"host/{name}")
         self._reads = world.random(f"reads/{name}")
+        self._upkeep = world.random(f"upkeep/{name}")
         directory[self.address] = self
         self.directory = directory
 
@@ -180,7 +183,16 @@ class Host:
         self.lives += 1
         self.id = entry.id
         self.world.trace(f"start {self.name} {entry.id.hex()} {entry.generation}")
+        if self.plan.build_count < BUILD_COUNT and self._upkeep.random() < 0.5:
+            self.disk.drop_trees()  # a slow build needs something to build
         self.process = Process(self, who, entry)
+        node = self.process.node
+        check_derived(self.name, self.disk, node.cluster.replica)
+        # Runs are short and small. Hurry checkpoints and the scrub, so that writes and crashes fall into them.
+        checkpoints, scrub = node.runner.task(Checkpoints), node.runner.task(Scrub)
+        checkpoints.journal_max = self._upkeep.choice([512, 4096, checkpoints.journal_max])
+        checkpoints.trees_per_tick = 1
+        scrub.slot_ns = self._upkeep.choice([SECOND, scrub.slot_ns, scrub.slot_ns])
 
     def kill(self) -> None:
         """End the process at once. The store keeps what it has accepted, and the system closes the connections."""

@@ -13,7 +13,7 @@ from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
-from dynafast.sim import clock_faults, invariants
+from dynafast.sim import clock_faults, derived, invariants
 from dynafast.sim.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.clients import Client
 from dynafast.sim.cluster import SimulatedCluster
@@ -280,10 +280,17 @@ class Simulation(SimulatedCluster):
         self.read_damaged()
         self.wait(lambda: self.unrest() or invariants.unrest_of_data(self), LIVENESS_NS, "comes-to-rest")
         self.wait(self._traffic, LIVENESS_NS, "traffic-ends")
+        self.check_derived()
         invariants.check_histories(self)
         invariants.check_atomic(self, self.atomics)
         if self.faults.keys() & set(GROUPS["clocks"]):
             clock_faults.check_recovered(self)
+
+    def check_derived(self) -> None:
+        """Check the trees and the expiry index of every running node against its records."""
+        for host in self.hosts:
+            if host.up:
+                derived.check_derived(host.name, host.disk, host.node.cluster.replica)
 
     def result(self, violation: ViolationError | None) -> Result:
         """Return how the run went."""

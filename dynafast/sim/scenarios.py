@@ -7,7 +7,7 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from dynafast.protocol import Op
-from dynafast.sim import ballots, clock_scenarios, corrupt_files, folders, streams
+from dynafast.sim import ballots, clock_scenarios, corrupt_files, folders, recovery, streams
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
@@ -42,7 +42,7 @@ def play(
     return None, stage.world.digest()
 
 
-for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES, *streams.STORIES, *clock_scenarios.SCENARIOS):
+for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES, *streams.STORIES, *clock_scenarios.SCENARIOS, *recovery.SCENARIOS):
     story(told)
 
 
@@ -474,9 +474,11 @@ def three_first(stage: Stage) -> None:
 def all_restarted_at_once(stage: Stage) -> None:
     """The whole cluster loses power, and all nodes start again at the same moment, three times."""
     keys = stage.fill(40)
-    for _ in range(3):
+    for turn in range(3):
         for host in stage.hosts:
             host.lose_power()
+            if turn:  # the nodes must build their trees too
+                host.disk.drop_trees()
         stage.wait(2)
         for host in stage.hosts:
             host.start()

@@ -82,6 +82,19 @@ class Batch:
         self.ops.append((family, start, Until(end)))
 
 
+class Journal(Protocol):
+    """Describes the owner's changes in entries of `Family.MERKLE`, each of which is atomic with its change."""
+
+    def entry(self) -> tuple[bytes, bytes] | None:
+        """Return key and sealed value of the entry that goes with the next change, if there is one."""
+
+    def accepted(self) -> None:
+        """The store has accepted a change with that entry."""
+
+    def refused(self) -> None:
+        """A `commit` has failed, and the staged writes are dropped."""
+
+
 class Store(Protocol):
     """The store of one node. Only `sync` and `get_many` may be called from other threads than the owner's.
 
@@ -96,6 +109,7 @@ class Store(Protocol):
             puts them into `Family.OBJECTS`, or the next other change does so before it. Reads see them at once. It
             costs much less to accept many writes together than one by one. The dict stays the same while the store is
             open.
+        journal: the owner's `Journal`, or None. With an entry, even the `write` of an empty batch is a change.
 
     All methods of a closed store but `close` raise `StoreError`.
     """
@@ -105,6 +119,7 @@ class Store(Protocol):
     sequence: int
     corrupt_files: list[CorruptFile]
     staged: dict[bytes, bytes]
+    journal: Journal | None
 
     @property
     def full(self) -> bool:

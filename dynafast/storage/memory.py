@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from dynafast._ext.checksum import SEAL_SIZE, seal, try_unseal, unseal
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import SCAN_SIZE, Batch, CorruptFile, Family, Place, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, CorruptFile, Family, Journal, Place, Until
 from dynafast.storage.opening import begin, finish
 
 _Change = tuple[Family, bytes, bytes | None]  # family, key and sealed value; None: no entry
@@ -35,6 +35,7 @@ class MemoryStore:
     def reopen(self) -> None:
         """Open the store again after `close`, as a new process would. All writes are still there, synced or not."""
         self._is_open = True
+        self.journal: Journal | None = None
         self._synced = 0
         self.sequence = 0
         self.boot, self.was_clean = begin(self)
@@ -84,8 +85,11 @@ class MemoryStore:
         """See `Store`."""
         try:
             self._accept(())
-        finally:
+        except StoreError:
             self.staged.clear()
+            if self.journal is not None:
+                self.journal.refused()
+            raise
 
     def read(self, family: Family, key: bytes) -> bytes | None:
         """See `Store`."""
@@ -103,7 +107,7 @@ class MemoryStore:
                 changes += self._range(changes, family, key, value.end)
             else:
                 changes.append((family, key, None if value is None else seal(key, value)))
-        return self._accept(changes, counts=bool(batch.ops))
+        return self._accept(changes, counts=bool(batch.ops or (self.journal and self.journal.entry())))
 
     def scan(
         self, family: Family, start: bytes, end: bytes | None, *, limit: int
@@ -170,6 +174,10 @@ class MemoryStore:
         """
         self._check_open()
         changes = [*((Family.OBJECTS, key, stored) for key, stored in self.staged.items()), *changes]
+        journal = self.journal if counts or changes else None
+        entry = None if journal is None else journal.entry()
+        if entry is not None:
+            changes.append((Family.MERKLE, *entry))
         before = [(family, key, self._stored[family].get(key)) for family, key, _ in changes]
         if counts or changes:
             # Save the old entries first, and all at once: a sync at the same time then covers all changes or none.
@@ -179,6 +187,8 @@ class MemoryStore:
                 self._accepted_bytes += len(key) + (0 if stored is None else len(stored) - SEAL_SIZE)
             self.sequence += 1
             self.staged.clear()
+        if journal is not None and entry is not None:
+            journal.accepted()
         return self.sequence
 
     def _range(self, earlier: list[_Change], family: Family, start: bytes, end: bytes) -> list[_Change]:

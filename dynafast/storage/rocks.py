@@ -20,7 +20,7 @@ from dynafast.storage.database import Database
 from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
-from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.throttle import Backlog, Throttle
 
@@ -30,6 +30,7 @@ if sys.platform == "linux":
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
 _SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
 _ERASED = (Family.OBJECTS, Family.HINTS)  # the families whose deletions start a pass of the eraser
+_OBJECTS, _MERKLE = Family.OBJECTS, Family.MERKLE  # every write needs them, and enum attributes are slow
 _NOTHING = Batch()  # an empty batch, to write only what is staged
 
 
@@ -51,6 +52,7 @@ class RocksStore(Database):
         self._logs: LogFlusher | None = None  # syncs the logs on Linux; None on other systems
         self._lost: StoreError | None = None  # the error of a failed sync, for which no later sync can make up
         self._accepted_bytes = self._synced_bytes = 0
+        self.journal: Journal | None = None
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
         self.throttle = Throttle(lambda: self._accepted_bytes)
         self.eraser = Eraser(self, lambda: self._accepted_bytes)
@@ -94,28 +96,18 @@ class RocksStore(Database):
 
     def commit(self) -> None:
         """See `Store`."""
-        if len(self.staged) == 1:  # a single write costs less than a batch with one write
-            self._put_one(*self.staged.popitem())
-        elif self.staged:
+        if self.staged:
             try:
                 self._submit(_NOTHING)
-            finally:
+            except BaseException:
                 self.staged.clear()
+                if self.journal is not None:
+                    self.journal.refused()
+                raise
 
     def put(self, key: bytes, value: bytes) -> int:
         """See `Store`."""
-        if self.staged:
-            return self._submit(Batch([(Family.OBJECTS, key, value)]))
-        return self._put_one(key, seal(key, value))
-
-    def _put_one(self, key: bytes, sealed: bytes) -> int:
-        try:
-            self._objects.put(key, sealed)
-        except Exception as error:
-            raise self._refused(error) from error
-        self._accepted_bytes += len(key) + len(sealed) - SEAL_SIZE
-        self.sequence += 1
-        return self.sequence
+        return self._submit(Batch([(_OBJECTS, key, value)]))
 
     def read(self, family: Family, key: bytes) -> bytes | None:
         """See `Store`."""
@@ -129,18 +121,19 @@ class RocksStore(Database):
 
     def write(self, batch: Batch) -> int:
         """See `Store`."""
-        if not batch.ops:
+        if not batch.ops and not (self.journal and self.journal.entry()):
             self._check_open()
             return self.sequence
         return self._submit(batch)
 
     def _submit(self, batch: Batch) -> int:
         """Write the staged writes and *batch* as one change."""
-        self._check_open()
-        if not self._handles:
+        handles, journal = self._handles, self.journal
+        if not handles:
+            self._check_open()
             raise self._refused(StoreError("the database could not be opened again after an error"))
         changes = WriteBatch(raw_mode=True)
-        changes.set_default_column_family(self._handles[Family.OBJECTS])  # cheaper than to name it for each write
+        changes.set_default_column_family(handles[_OBJECTS])  # cheaper than to name it for each write
         size, deletes = put_sealed(changes.put, self.staged), False
         for family, key, change in batch.ops:
             size += len(key)
@@ -153,10 +146,17 @@ class RocksStore(Database):
             else:
                 changes.put(key, seal(key, change), self._handles[family])
                 size += len(change)
+        entry = None if journal is None else journal.entry()
+        if entry is not None:
+            key, sealed = entry
+            changes.put(key, sealed, handles[_MERKLE])
+            size += len(key) + len(sealed) - SEAL_SIZE
         try:
             self._database.write(changes)
         except Exception as error:
             raise self._refused(error) from error
+        if journal is not None and entry is not None:
+            journal.accepted()
         self.staged.clear()
         self._accepted_bytes += size
         self.eraser.deletions += deletes

@@ -47,7 +47,7 @@ def test_nothing_is_sent_once_all_is_found_equal_and_nothing_changes() -> None:
     cluster = Cluster(5)
     scatter(cluster, random.Random(1), 100)
     cluster.run_until(lambda: alike(cluster), limit_ms=30_000)
-    run_ms(cluster, 60_000)
+    run_ms(cluster, 150_000)  # until the checkpoint that follows the tombstones
     counted = count_calls(cluster)
     run_ms(cluster, 60_000)
     assert {op: counted[op] for op in REPAIR if counted[op]} == {}

@@ -274,6 +274,23 @@ class ReplicaMachine(RuleBasedStateMachine):
         while self.replica.trees.build(100):
             pass
 
+    @rule(limit=st.integers(1, PARTITIONS), trim=st.booleans())
+    def checkpoint(self, limit: int, trim: bool) -> None:
+        covers = self.replica.trees.begin_checkpoint()
+        if self.replica.trees.checkpoint(0, limit) is None and trim:
+            self.sync()
+            self.replica.journal.trim(covers)
+
+    @rule()
+    def store_index(self) -> None:
+        self.replica.gc.index.store(0, everything=True)
+
+    @rule(partition=partitions, steps=st.integers(1, 3))
+    def scrub(self, partition: int, steps: int) -> None:
+        for _ in range(steps):
+            self.replica.trees.scrub(partition, 1, 0)
+        assert self.replica.trees.corrected == 0
+
     @rule(number=st.integers(0, 10))
     def raise_round(self, number: int) -> None:
         self.replica.raise_round(number)
@@ -295,7 +312,6 @@ class ReplicaMachine(RuleBasedStateMachine):
     @rule()
     def restart(self) -> None:
         self.build_all()
-        self.replica.save()
         self.store.close()
         self.store.reopen()
         self.durable = self.model.copy()
@@ -381,6 +397,13 @@ class ReplicaMachine(RuleBasedStateMachine):
             assert over == (not listed)
 
     @invariant()
+    def tombstones_under_finished_trees_are_indexed(self) -> None:
+        indexed = self.replica.gc.index.items()
+        for key, it in self.model.held.items():
+            if self.replica.trees.root(partition_of(key)) is not None and key not in self.model.damaged:
+                assert it.record.end() > 0 or key in indexed
+
+    @invariant()
     def finished_trees_are_those_of_a_fresh_build(self) -> None:
         for partition, mode in enumerate(self.model.modes):
             root = self.replica.trees.root(partition)
@@ -456,6 +479,7 @@ def test_broken_rules_leave_out_their_safeguard() -> None:
     first.merge(KEYS[0], STATES[0])
     store.sync()
     store.crash()
+    store.crash()  # the trees are stale after a start that has not kept them
     empty = replica().trees.root(0)
     for broken_rules, root in ((frozenset[str](), None), (frozenset({"half-built-tree"}), empty)):
         again = Replica(store, partitions=PARTITIONS, broken_rules=broken_rules)
@@ -467,30 +491,6 @@ def test_broken_rules_leave_out_their_safeguard() -> None:
         assert kept.hints.end(TARGETS[0], KEYS[0], 12345) == settled
 
 
-def test_trees_are_saved_for_a_clean_start_alone() -> None:
-    """After a crash they are built anew: what was saved before is not what is there now."""
-    store = MemoryStore()
-    first = Replica(store, partitions=PARTITIONS)
-    first.start(b"\1" * PARTITIONS)
-    first.merge(KEYS[0], STATES[0])
-    root = first.trees.root(0)
-    first.save()
-    store.close()
-    store.reopen()
-    second = Replica(store, partitions=PARTITIONS)
-    second.start(b"\1" * PARTITIONS)
-    assert second.trees.root(0) == root
-    assert not second.trees.build(100)
-    store.close(clean=False)
-    store.reopen()
-    third = Replica(store, partitions=PARTITIONS)
-    third.start(b"\1" * PARTITIONS)
-    assert third.trees.root(0) is None
-    while third.trees.build(1):
-        pass
-    assert third.trees.root(0) == root
-
-
 def test_a_tombstone_that_a_round_took_away_is_remembered_until_too_many_others_were() -> None:
     kept = replica()
     state = STATES[0]
@@ -500,78 +500,6 @@ def test_a_tombstone_that_a_round_took_away_is_remembered_until_too_many_others_
         assert kept.gc.reap(key, state.digest())
     assert len(kept.gc.reaped) == 16_384
     assert object_key(0, b"k") not in kept.gc.reaped
-
-
-def test_a_partition_is_due_once_a_record_in_it_may_go() -> None:
-    """Only those are swept: with ordinary writes, collecting tombstones costs nothing."""
-
-    def due(kept: Replica) -> int:
-        """Return the earliest time at which a partition is due."""
-        return min(time for time in (0, 1, 2**28 - 1, 2**28, 2**64 - 1) if kept.gc.due_partition(0, time) >= 0)
-
-    def swept() -> Replica:
-        """Return a replica that knows that nothing in it may go."""
-        kept = replica()
-        for partition in range(PARTITIONS):
-            kept.gc.sweep(partition, b"", 1, 0)
-        return kept
-
-    kept = swept()
-    value = Record().put(actor=1, counter=1, time=1, write_id=W1, value=b"v")
-    kept.merge(KEYS[0], value)
-    kept.merge(KEYS[0], value.put(actor=1, counter=2, time=2, write_id=b"2" * 16, value=b"w", context=value.context))
-    assert due(kept) == 2**64 - 1
-    context = [(actor, 1, 1) for actor in range(1, 12)]
-    for state, time in (
-        (Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, None)]), 0),
-        (Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, b"v", [], 1)]), 1),
-        (Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, b"v", [], 1)], last=1), 2**28 - 1),
-        (Record(context=context, versions=[(1, 1, 1, W1, b"v")]), 0),
-    ):
-        kept = swept()
-        kept.merge(KEYS[0], state)
-        assert due(kept) == time
-        assert kept.gc.due_partition(0, time) == partition_of(KEYS[0])
-
-
-def test_a_sweep_deletes_what_has_ended_with_its_hints_and_finds_what_a_round_may_collect() -> None:
-    kept = replica()
-    ended = Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, b"v", [], 1)], last=1)
-    tombstone = Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, None)])
-    value = Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, b"v")])
-    keys = [object_key(number, b"k") for number in range(4)]
-    root = None
-    for key, record in zip(keys, (value, tombstone, ended, ended), strict=True):
-        if record is ended and root is None:
-            root = kept.trees.root(0)
-        kept.merge(key, record, hint_for=TARGETS[0] if record is ended else None)
-    assert kept.hints.pending[TARGETS[0]][0] == 2
-    assert kept.gc.sweep(0, b"", 100, 2**28 - 2)[2] == 0
-    after, _, deleted, found = kept.gc.sweep(0, b"", 100, 2**28 - 1)
-    assert (after, deleted) == (keys[-1], 2)
-    assert [key for key, _ in found] == [keys[1]]
-    assert kept.gc.sweep(0, after, 100, 2**28 - 1) == (b"", 0, 0, [])
-    assert kept.trees.root(0) == root
-    assert kept.hints.pending == {}
-    assert kept.hints.keys(TARGETS[0], b"", 10) == []
-    assert kept.merge(keys[2], ended) is ended  # a copy that was still on its way
-    assert kept.read(keys[2]) is None
-
-
-def test_a_sweep_goes_on_behind_a_record_that_cannot_be_read() -> None:
-    store = MemoryStore()
-    kept = Replica(store, partitions=PARTITIONS)
-    kept.start(bytes([1]) * PARTITIONS)
-    ended = Record(context=[(3, 1, 1)], versions=[(3, 1, 1, W1, b"v", [], 1)], last=1)
-    keys = [object_key(number, b"k") for number in range(4)]
-    for key in keys:
-        kept.merge(key, ended)
-    stored = store.get(keys[1])
-    assert stored is not None
-    store.put(keys[0], b"")
-    store.put(keys[1], stored[:-5])
-    assert kept.gc.sweep(0, b"", 100, 2**28 - 1)[2] == 2
-    assert kept.damaged == set(keys[:2])
 
 
 def test_a_round_number_that_is_on_its_way_to_the_disk_is_never_lowered() -> None:

@@ -1,4 +1,4 @@
-"""Sweeps the partitions: deletes the records that have ended, and finds those that an agreed round may collect.
+"""Deletes the records that have expired, and finds those that an agreed round may collect, from the expiry index.
 
 Values with a time to live end in great numbers, and also while a member is away. So they go without a round. A record
 knows when everything that it has ever held has ended (`Record.last`). Each node then deletes the record by itself. A
@@ -11,54 +11,72 @@ May not: delete anything that a client could still see anywhere. The simulator h
 `ends-apart`, `ended-put`, `end-of-newest` and `endless-context`.
 """
 
+from contextlib import suppress
+
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.core.repair.tombstones import TombstoneCollection
-from dynafast.errors import CorruptRecordError
+from dynafast.errors import StoreError
 
 MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
-READ_MIN = 128  # records read in one tick,
-READ_MAX = 1024  # while many of them have ended
-SHARE = 8  # many: more than one in so many
-PAGE_COST = 4  # reading a page takes as long as so many more records
+STEPS_MAX = 8  # pages of the index per tick, with requests in between
+REVIEW_NS = 10_000_000_000  # between two passes through the candidates
 
 
 class Sweep(BackgroundTask):
-    """Reads the partitions in which something may go, a few records at a time."""
+    """Reads the pages of the index whose time has come, and now and then those with candidates for a round.
+
+    Every replica keeps a tombstone among its candidates until it is collected, since any of them may come to lead.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._partition = 0  # the partition that is being read
-        self._after = b""  # the key up to which it has been read; empty: it is not begun
-        self._pace = READ_MIN
+        self._steps = 0  # left in this tick
+        self._waiting = False  # whether the next step waits for a gap
+        self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
+        self._again = False  # whether seats have moved since it began
+        self._review_ns = 0  # when the next pass begins
+
+    def changed(self, partitions: set[int]) -> None:
+        """Review the candidates soon, since this node may lead the rounds about them now."""
+        self._again = self._again or bool(partitions)
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        return {"expired": self.cluster.replica.gc.expired}
 
     def tick(self, _now_ns: int) -> None:
-        """Read some more records."""
-        replica, gone, left = self.cluster.replica, 0, self._pace
+        """Read some more pages."""
+        self._steps = STEPS_MAX
+        if not self._waiting:
+            self._step()
+
+    def _step(self) -> None:
         now = self.runner.task(Timekeeper).expired_by(MARGIN_MS)
         if now is None:
             return
-        while left > 0:
-            if not self._after:
-                due = replica.gc.due_partition(self._partition, now)
-                if due < 0:
-                    break
-                self._partition = due
-            cost, deleted = self._read(left, now)
-            left -= cost + PAGE_COST
-            gone += deleted
-        self._pace = min(READ_MAX, max(READ_MIN, SHARE * gone))
-
-    def _read(self, limit: int, now: int) -> tuple[int, int]:
-        """Read up to *limit* records of the partition. Return what that has cost, and how many were deleted."""
-        try:
-            self._after, cost, gone, found = self.cluster.replica.gc.sweep(self._partition, self._after, limit, now)
-        except CorruptRecordError:  # a range that cannot be read: `CorruptionRepair` pulls the partition anew
-            self._after, cost, gone, found = b"", 0, 0, []
         tombstones = self.runner.task(TombstoneCollection)
-        for key, record in found:
-            tombstones.offer(key, record)
-        if not self._after:
-            self._partition = (self._partition + 1) % self.cluster.facts.partitions
-        return cost, gone
+        self._steps -= 1
+        swept = self.cluster.replica.gc.sweep(now, tombstones.offer)
+        reviewed = self._review(now, tombstones)
+        if (swept or reviewed) and self._steps:
+            self._waiting = True
+            self.runner.after_gap(self._resume)
+
+    def _resume(self) -> None:
+        self._waiting = False
+        with suppress(StoreError):  # the next tick meets the error again, and reports it
+            self._step()
+
+    def _review(self, now: int, tombstones: TombstoneCollection) -> bool:
+        """Offer the next page of candidates, if that is of any use now. Return whether more are to come."""
+        if self._after is None:
+            if not self._again and (self.runner.now_ns < self._review_ns or tombstones.blocked):
+                return False
+            self._after, self._again = b"", False
+        if tombstones.full:
+            return False
+        self._after = self.cluster.replica.gc.review(self._after, now, tombstones.offer)
+        self._review_ns = self.runner.now_ns + REVIEW_NS
+        return self._after is not None

@@ -50,7 +50,7 @@ REST_NS = 2_000_000_000  # how long a record is left alone after it was found, a
 BALLOTS_MS = 1_000  # how far above an epoch of the far future the ballots under it can be
 ROUND_KEYS_MAX = 1024  # in one round
 ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one round, about
-WAITING_MAX = 8192  # records waiting for a round; others are found again later
+WAITING_MAX = 8192  # records waiting for a round; others are offered again later
 PAUSE_NS = 200_000_000  # between rounds: after each, the writes under way must be sent again
 PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not meet again and again
 AGAIN_NS = 1_000_000_000
@@ -146,7 +146,6 @@ class TombstoneCollection(BackgroundTask):
     def changed(self, partitions: set[int]) -> None:
         """See `BackgroundTask`."""
         for partition in partitions:
-            self.cluster.replica.gc.look_again(partition, 0)
             self._led[partition] = self._leads(partition)
 
     def tick(self, now_ns: int) -> None:
@@ -175,20 +174,33 @@ class TombstoneCollection(BackgroundTask):
             items[key] = Item(key, *known)
         return True
 
-    def offer(self, key: bytes, record: Record) -> None:
-        """Take a record that a round may collect. If it must rest, or there is no room, it is found again later."""
-        partition, replica = self.cluster.partition_of(key), self.cluster.replica
-        if self._led[partition] and is_atomic_key(key) and holds_value(record):
+    @property
+    def full(self) -> bool:
+        """Whether `offer` has no room for more records."""
+        return len(self._waiting) >= WAITING_MAX
+
+    @property
+    def blocked(self) -> bool:
+        """Whether no round can be held now."""
+        return self._obstacle() is not None
+
+    def offer(self, key: bytes, record: Record) -> int:
+        """Take a record that a round may collect, if this node leads, it has rested, and there is room.
+
+        Return the hybrid time at which to offer it again; 0: now and then, until it is gone.
+        """
+        led, over = self._led[self.cluster.partition_of(key)], self.cluster.replica.gc.over
+        if not led and "index-leader-only" in self.runner.broken_rules:
+            return NEVER
+        if led and is_atomic_key(key) and holds_value(record):
             self.runner.requests.end_value(key)  # the nodes must agree that it has ended, or it could be seen again
-            replica.gc.look_again(partition, self.runner.requests.time + (REST_NS >> 4))
-            return
-        if not self._led[partition] or key in self._waiting or plan(record, replica.gc.over) == ():
-            return
+            return self.runner.requests.time + (REST_NS >> 4)
         ripe = self._ripe(key, record)
-        if ripe > replica.gc.over or len(self._waiting) >= WAITING_MAX:
-            replica.gc.look_again(partition, ripe)
-        else:
+        if ripe > over:
+            return 0 if ripe > over + from_ms(2 * TIMEOUT_MAX_MS) else ripe  # a wrong clock's time may ripen sooner
+        if led and not self.full and key not in self._waiting and plan(record, over) != ():
             self._waiting[key] = _Waiting(record.digest(), self.runner.now_ns + REST_NS)
+        return 0
 
     def _ripe(self, key: bytes, record: Record) -> int:
         """Return the timestamp from which on a round may be about *record*.

@@ -1,11 +1,106 @@
-"""Builds the Merkle trees of the partitions that this node keeps, a little at each tick."""
+"""Maintains the Merkle trees of the partitions that this node keeps: builds, checkpoints and scrubs them."""
 
-from dynafast.core.background.runner import BackgroundTask
+from contextlib import suppress
+
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.state import ClusterState
+from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.storage.interface import Batch, Family
+
+JOURNAL_BYTES_PER_TREE = 2048  # a checkpoint begins once the journal is as large as all trees together
+CHECKPOINT_TREES = 64  # per tick
+KEYS_NS = 120_000_000_000  # a checkpoint also ends a journal that has held users' keys so long, to erase them
+SCRUB_PERIOD_MS = 7 * 86_400_000  # one pass through all partitions
+SCRUB_RECORDS = 64  # per tick: enough for some 2 billion records a week
+OVERDUE_MS = 3_600_000  # a record that has been due so long may be missing from the index
+
+_SCRUB = b"scrub"  # in `Family.META`: the next partition to scrub
 
 
 class TreeBuilding(BackgroundTask):
-    """Continues the trees that are not complete: after a start, and for partitions that are new on this node."""
+    """Builds the trees that have no checkpoint: of partitions that are new on this node, and after an upgrade."""
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """See `BackgroundTask`."""
         self.cluster.replica.trees.build(self.runner.build_count)
+
+
+class Checkpoints(BackgroundTask):
+    """Saves the trees that have changed, a few at each tick, and then trims the journal, which bounds a recovery."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self.journal_max = JOURNAL_BYTES_PER_TREE * cluster.facts.partitions
+        self.trees_per_tick = CHECKPOINT_TREES
+        self._next: int | None = None  # the partition at which the checkpoint continues; None: there is none
+        self._covers = 0  # the last journal entry that it makes needless
+        self._keyless_ns: int | None = None  # when the journal last had no keys
+
+    def tick(self, now_ns: int) -> None:
+        """Continue the checkpoint, or begin one if it is time."""
+        replica = self.cluster.replica
+        journal = replica.journal
+        if self._keyless_ns is None or not journal.has_keys:
+            self._keyless_ns = now_ns
+        if self._next is None:
+            due = journal.size >= self.journal_max or now_ns - self._keyless_ns >= KEYS_NS
+            replica.gc.index.store(replica.gc.over, everything=due)
+            if not due:
+                return
+            self._covers, self._next, self._keyless_ns = replica.trees.begin_checkpoint(), 0, now_ns
+        self._next = replica.trees.checkpoint(self._next, self.trees_per_tick)
+        if self._next is not None:
+            return
+        covers = self._covers
+        if "trim-before-sync" in self.runner.broken_rules:
+            self._trim(covers)
+        else:
+            self.runner.after_flush(lambda: self._trim(covers))
+
+    def _trim(self, last: int) -> None:
+        with suppress(StoreError):  # the next checkpoint trims these entries too
+            self.cluster.replica.journal.trim(last)
+
+
+class Scrub(BackgroundTask):
+    """Reads every record about once a week, to find bit rot, wrong trees and records that the index has missed.
+
+    Each partition has an equal slot of the week. The position is stored, so restarts do not keep the last ones waiting.
+    """
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._partition = 0
+        with suppress(CorruptRecordError):
+            self._partition = int.from_bytes(cluster.store.read(Family.META, _SCRUB) or b"", "big")
+        self.slot_ns = SCRUB_PERIOD_MS * 1_000_000 // cluster.facts.partitions
+        self._slot_began_ns: int | None = None  # of the last partition; None before the first tick
+        self._reported = 0  # corrections
+
+    def tick(self, now_ns: int) -> None:
+        """Verify some more records, if their slot has begun."""
+        replica = self.cluster.replica
+        if replica.trees.corrected != self._reported:
+            self.runner.trace("tree.corrected", leaves=replica.trees.corrected - self._reported)
+            self._reported = replica.trees.corrected
+        if self._slot_began_ns is None:
+            self._slot_began_ns = now_ns
+        due_ns = self._slot_began_ns + self.slot_ns
+        if now_ns < due_ns:
+            return
+        if replica.trees.scrub(self._partition, SCRUB_RECORDS, max(0, replica.gc.over - (OVERDUE_MS << 16))):
+            self._partition = (self._partition + 1) % replica.partitions
+            self._slot_began_ns = max(due_ns, now_ns - self.slot_ns)
+            self.cluster.write(Batch([(Family.META, _SCRUB, self._partition.to_bytes(4, "big"))]))
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        replica = self.cluster.replica
+        return {
+            "trees": {
+                "building": replica.trees.building,
+                "journal_bytes": replica.journal.size,
+                "scrub_partition": self._partition,
+                "leaves_corrected": replica.trees.corrected,
+            }
+        }

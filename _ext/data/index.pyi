@@ -1,0 +1,9 @@
+from typing import final
+
+from dynafast._ext.data.journal import Journal
+
+@final
+class ExpiryIndex:
+    def __init__(self, journal: Journal) -> None: ...
+    def store(self, now: int, *, everything: bool = ...) -> None: ...
+    def items(self) -> dict[bytes, int]: ...

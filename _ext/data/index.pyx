@@ -1,0 +1,155 @@
+"""Finds the records that have expired or may be collected, without reading any others.
+
+An *item* is a hybrid time and an object key: "look at this record then". Every record that is not permanent has one.
+Items are only ever a reason to look, so a stale or repeated one does no harm, and no write has to remove any.
+
+A write logs its item in the `Journal`. From there, `ExpiryIndex.store` sorts many at once into *pages*, which are
+entries of `Family.META`. Near times share a page per 4 s. Far ones share wider spans, and move to narrower ones as
+their time comes closer, so that random TTLs still fill pages. *Candidates* are the tombstones that wait for a GC round;
+their pages have no time, and are read in turn::
+
+    "index/t" time (8) journal entry (8) page (4)       items, encoded as in the journal
+    "index/c" journal entry (8)                         the same
+"""
+
+from dynafast.errors import CorruptRecordError
+from dynafast.storage.interface import Batch, Family, walk
+
+cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
+
+from dynafast._ext.codec cimport Buffer, put_raw
+from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
+from dynafast._ext.data.record cimport gone_at
+
+cdef enum:
+    PAGE_ITEMS = 128
+    UNINDEXED_MAX = 32 * 1024       # bytes of items that wait in memory and in the journal
+    SPANS = 8                       # an item's page spans at most this fraction of the time until it is due
+    STORE_EVERY = 200 << 16         # items that are due at once are gathered for 200 ms
+
+cdef object _META = Family.META
+cdef bytes _CANDIDATES = b"index/c"
+cdef bytes _CANDIDATES_END = b"index/d"
+cdef bytes _TIMED = b"index/t"
+cdef bytes _END = b"index/u"
+
+
+cdef inline bytes _number(uint64_t number):
+    return (<object>number).to_bytes(8, "big")
+
+
+cdef uint64_t _page_time(uint64_t due, uint64_t now) noexcept:
+    """Return when to read the page of an item."""
+    cdef uint64_t narrowest = gone_at(0) + 1, span = narrowest
+    if due <= now:
+        return now                  # not earlier: a scan from there would have to skip the pages deleted since
+    while 2 * span <= (due - now) // SPANS:
+        span *= 2
+    return gone_at(due) if span == narrowest else due - due % span
+
+
+cdef list _decode(const uint8_t *at, Py_ssize_t size):
+    """Return ``(object key, time)`` for each item."""
+    cdef const uint8_t *end = at + size
+    cdef list items = []
+    cdef Item item
+    while at < end:
+        at = read_item(at, &item)
+        items.append((PyBytes_FromStringAndSize(<const char *>item.key, item.subject), item.value))
+    return items
+
+
+@cython.final
+cdef class ExpiryIndex:
+    """The expiry index of one node."""
+
+    def __init__(self, Journal journal not None):
+        self.journal = journal
+        self.disk = journal.disk
+        self.floor = _TIMED
+
+    cdef object clearance(self):
+        """Return a batch that deletes the whole index."""
+        batch = Batch()
+        if self.disk.boot > 1:
+            batch.delete_range(_META, _CANDIDATES, _END)
+        return batch
+
+    def store(self, uint64_t now, *, bint everything=False):
+        """Move the journal's items into pages, if there are many or one is due at the hybrid time *now*."""
+        cdef Journal journal = self.journal
+        cdef Py_ssize_t size = journal.unindexed.size, first
+        cdef uint64_t indexed = journal.last
+        cdef dict pages = {}
+        if size == 0 or not (
+            everything or size >= UNINDEXED_MAX or (journal.earliest <= now and now - self.stored_at >= STORE_EVERY)
+        ):
+            return
+        for key, due in _decode(journal.unindexed.data, size):
+            page = pages.setdefault(_page_time(due, now), {})
+            page[key] = min(due, page.get(key, due))
+        batch = Batch()
+        for time, page in pages.items():
+            items = sorted(page.items())    # in the order of the store, so that neighbours share blocks
+            prefix = _TIMED + _number(time) + _number(indexed + 1)
+            for first in range(0, len(items), PAGE_ITEMS):
+                self.put_page(batch, prefix + _number(first)[4:], items[first:first + PAGE_ITEMS])
+        journal.put_header(batch, journal.first, indexed)
+        earliest, journal.earliest = journal.earliest, UINT64_MAX
+        try:
+            journal.write(batch, journal.pending.size)      # which may add the items of staged writes
+        except BaseException:
+            journal.earliest = earliest
+            raise
+        journal.unindexed.drop(size)
+        journal.indexed, self.stored_at = indexed, now
+        lowest = _TIMED + _number(min(pages)) + _number(indexed + 1)
+        self.floor = lowest if self.floor is None else min(self.floor, lowest)
+
+    cdef tuple next_due(self, uint64_t now):
+        """Return key and items of the first page whose time has come, or None."""
+        cdef bytes end = _TIMED + _number(now) + b"\xff"
+        if self.floor is None or self.floor >= end:
+            return None
+        page = self._first_page(self.floor, _END)
+        self.floor = None if page is None else page[0]
+        return None if page is None or self.floor >= end else page
+
+    cdef tuple next_candidates(self, bytes after):
+        """Return key and items of the first page of candidates above the key *after*, or None."""
+        return self._first_page(max(_CANDIDATES, after + b"\0"), _CANDIDATES_END)
+
+    cdef tuple _first_page(self, bytes start, bytes end):
+        for key, value in self.disk.scan(_META, start, end, limit=1):
+            if isinstance(value, CorruptRecordError):
+                return key, []              # the scrub indexes its records again
+            return key, _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
+        return None
+
+    cdef int put_page(self, object batch, bytes key, list items) except -1:
+        """Add to *batch* a page with *items*, or its deletion if there are none."""
+        cdef Buffer out = Buffer()
+        cdef bytes object_key
+        for object_key, time in items:
+            put_item(out, DUE, <uint32_t>PyBytes_GET_SIZE(object_key), time)
+            put_raw(out, PyBytes_AS_STRING(object_key), PyBytes_GET_SIZE(object_key))
+        if items:
+            batch.put(_META, key, out.take())
+        else:
+            batch.delete(_META, key)
+        return 0
+
+    cdef int put_candidates(self, object batch, list items) except -1:
+        """Add to *batch* a new page of candidates."""
+        return self.put_page(batch, _CANDIDATES + _number(self.journal.last + 1), items)
+
+    def items(self):
+        """Return object key -> the earliest time of its items, 0 for a candidate. Reads the whole index."""
+        cdef list items = _decode(self.journal.unindexed.data, self.journal.unindexed.size)
+        for page in walk(self.disk, _META, _CANDIDATES, _END, limit=PAGE_ITEMS):
+            for _, value in page:
+                if not isinstance(value, CorruptRecordError):
+                    items += _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
+        return dict(sorted(items, reverse=True))

@@ -1,0 +1,51 @@
+"""Checks a node's derived data, the Merkle trees and the expiry index, against the records on its disk."""
+
+from xxhash import xxh3_64_intdigest
+
+from dynafast._ext.data.merkle import MerkleTree
+from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.data.replica import Replica
+from dynafast.errors import CorruptRecordError
+from dynafast.protocol import partition_at
+from dynafast.sim.disk import Disk, record_of
+from dynafast.sim.history import ViolationError
+
+LEAVES = 256
+GROUP = 1 << 28  # expired records are deleted in groups of this much hybrid time
+
+
+def check_derived(name: str, disk: Disk, replica: Replica) -> None:
+    """Check every partition whose tree is ready. Nothing may be staged.
+
+    Raises:
+        ViolationError: ``trees-true``: a tree is not that of its records, or had to be corrected. ``index-complete``:
+            the index would not return a record by the time at which it must be deleted.
+    """
+    if replica.trees.corrected and not disk.tampered:
+        raise ViolationError("trees-true", f"{name} had to correct {replica.trees.corrected} leaves")
+    records: list[dict[bytes, Record]] = [{} for _ in range(replica.partitions)]
+    corrupt = set()  # partitions: nobody can tell what a corrupt record has added to its tree
+    for key in disk.object_keys():
+        partition = partition_at(int.from_bytes(key[:8], "big"), replica.partitions)
+        try:
+            records[partition][key] = record_of(disk.present(key) or b"")
+        except CorruptRecordError:
+            corrupt.add(partition)
+    indexed = replica.gc.index.items()
+    for partition, held in enumerate(records):
+        root = replica.trees.root(partition)
+        if root is None:
+            continue
+        if partition not in corrupt and root != _root(held, replica.partitions):
+            raise ViolationError("trees-true", f"the tree of partition {partition} at {name} differs from its records")
+        for key, record in held.items():
+            if record.end() != NEVER and (key not in indexed or indexed[key] > record.last + GROUP):
+                raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
+
+
+def _root(records: dict[bytes, Record], partitions: int) -> int:
+    tree = MerkleTree(LEAVES)
+    for key, record in records.items():
+        leaf = tree.leaf_of(int.from_bytes(key[:8], "big"), partitions.bit_length() - 1)
+        tree.replace(leaf, 0, xxh3_64_intdigest(key, record.digest()))
+    return tree.root()

@@ -1,0 +1,231 @@
+"""Trees and the expiry index are recovered without reading records, and the sweep reads only what is due."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.data.replica import Replica
+from dynafast.errors import StoreError
+from dynafast.sim.disk import Disk
+from dynafast.storage.interface import Batch, Family, Store, object_key, walk
+from dynafast.storage.rocks import RocksStore
+
+PARTITIONS = 4
+SECOND = 1000 << 16
+NOW = 1_700_000_000 * SECOND
+DAY = 86_400 * SECOND
+TARGET = b"target-1"
+
+
+def key(number: int) -> bytes:
+    return object_key(number * 0x9E3779B97F4A7C15 % 2**64, b"key-%d" % number)
+
+
+def value(*, end: int = 0, counter: int = 1) -> Record:
+    return Record([(3, counter, NOW)], [(3, counter, NOW, b"1" * 16, b"v", [], end)], last=end or NEVER)
+
+
+TOMBSTONE = Record([(3, 9, NOW)], [(3, 9, NOW, b"1" * 16, None)])
+
+
+def started(store: Store) -> Replica:
+    replica = Replica(store, partitions=PARTITIONS)
+    replica.start(b"\1" * PARTITIONS)
+    return replica
+
+
+def filled(store: Store, count: int = 500) -> Replica:
+    replica = started(store)
+    for number in range(count):
+        replica.merge(key(number), value())
+    return replica
+
+
+def roots(replica: Replica) -> list[int | None]:
+    return [replica.trees.root(partition) for partition in range(PARTITIONS)]
+
+
+def checkpoint(replica: Replica) -> None:
+    replica.gc.index.store(NOW, everything=True)
+    covers = replica.trees.begin_checkpoint()
+    assert replica.trees.checkpoint(0, PARTITIONS) is None
+    replica.journal.trim(covers)
+
+
+def sweep(replica: Replica, now: int) -> list[bytes]:
+    """Sweep until nothing is due; return the keys that were offered for a round."""
+    offered: list[bytes] = []
+    replica.gc.index.store(now, everything=True)
+    while replica.gc.sweep(now, lambda found, _record: offered.append(found) or 0):  # type: ignore[func-returns-value]
+        replica.gc.index.store(now, everything=True)
+    return offered
+
+
+def stored(store: Store, family: Family, start: bytes = b"", end: bytes | None = None) -> Iterator[bytes]:
+    return (found for page in walk(store, family, start, end, limit=1000) for found, _ in page)
+
+
+def test_a_killed_node_recovers_trees_and_index_from_rocksdb_without_reading_a_record(tmp_path: Path) -> None:
+    store = RocksStore(tmp_path)
+    replica = filled(store)
+    replica.merge(key(1000), value(end=NOW + DAY))
+    checkpoint(replica)
+    assert len(list(stored(store, Family.MERKLE, b"j", b"k"))) == 2  # those of the checkpoint and of the trim
+    replica.merge(key(1001), value(end=NOW + DAY))
+    replica.merge(key(7), value(counter=2))
+    before = roots(replica)
+    store.close(clean=False)
+    store = RocksStore(tmp_path)
+    try:
+        replica = started(store)
+        assert roots(replica) == before
+        assert not replica.trees.build(100)
+        assert replica.records_read == 0
+        assert set(replica.gc.index.items()) == {key(1000), key(1001)}
+    finally:
+        store.close()
+
+
+@pytest.mark.parametrize(("prefix", "ready"), [(b"header", 0), (b"j", 0), (b"c", PARTITIONS - 1)])
+def test_what_a_corrupt_entry_leaves_in_doubt_is_rebuilt(prefix: bytes, ready: int) -> None:
+    disk = Disk()
+    replica = filled(disk, 20)
+    replica.merge(key(1000), value(end=NOW + DAY))
+    before = roots(replica)
+    disk._stored[Family.MERKLE][next(stored(disk, Family.MERKLE, prefix))] += b"x"
+    disk.reopen()
+    replica = started(disk)
+    assert PARTITIONS - replica.trees.building == ready
+    while replica.trees.build(7):
+        pass
+    assert roots(replica) == before
+    assert set(replica.gc.index.items()) == {key(1000)}
+
+
+def test_no_key_looks_like_a_tree_to_an_earlier_release() -> None:
+    """After a clean stop, it takes every key that is a partition's number for that partition's tree."""
+    disk = Disk()
+    checkpoint(filled(disk, 20))
+    assert min(int.from_bytes(found, "big") for found in stored(disk, Family.MERKLE)) >= 2**16
+
+
+def test_a_refused_write_leaves_tree_and_index_as_they_were() -> None:
+    disk = Disk()
+    replica = filled(disk, 20)
+    before = roots(replica)
+    disk.full = True
+    for hint_for in (None, TARGET):
+        with pytest.raises(StoreError):
+            replica.merge(key(1000), value(end=NOW + DAY), hint_for)
+    assert replica.journal.entry() is None
+    assert roots(replica) == before
+
+
+def test_a_sweep_reads_only_what_has_expired_and_deletes_it_with_its_hints() -> None:
+    replica = filled(Disk())
+    before = roots(replica)
+    for number in range(1000, 1300):
+        replica.merge(key(number), value(end=NOW + 10 * SECOND), TARGET if number % 2 else None)
+    assert sweep(replica, NOW + 9 * SECOND) == []
+    assert replica.records_read == 0
+    assert sweep(replica, NOW + 15 * SECOND) == []
+    assert replica.records_read == replica.gc.expired == 300
+    assert roots(replica) == before
+    assert replica.hints.pending == replica.gc.index.items() == {}
+    assert replica.hints.keys(TARGET, b"", 10) == []
+    replica.merge(key(1000), value(end=NOW + 10 * SECOND))  # a copy that was still in flight
+    assert replica.read(key(1000)) is None
+
+
+def test_random_ttls_share_pages_and_each_record_is_read_once_on_time() -> None:
+    disk = Disk()
+    replica = started(disk)
+    ends = [NOW + DAY + number * 617 * SECOND for number in range(1000)]
+    for number, end in enumerate(ends):
+        replica.merge(key(number), value(end=end))
+    sweep(replica, NOW)
+    assert len(list(stored(disk, Family.META, b"index/", b"index0"))) < 50
+    for count in range(1, 1001, 37):
+        sweep(replica, ends[count - 1] + 5 * SECOND)
+        assert replica.records_read == replica.gc.expired == count
+
+
+def test_renewing_a_ttl_adds_nothing_to_the_index_but_shortening_it_does() -> None:
+    replica = started(Disk())
+    for counter in range(1, 50):
+        replica.merge(key(1), value(end=NOW + counter * DAY, counter=counter))
+    assert NOW + DAY <= replica.gc.index.items()[key(1)] < NOW + 2 * DAY
+    assert sweep(replica, NOW + 48 * DAY) == []
+    assert (replica.records_read, replica.gc.expired) == (1, 0)
+    replica.merge(key(1), value(end=NOW + 48 * DAY + SECOND, counter=50))
+    assert sweep(replica, NOW + 48 * DAY + 5 * SECOND) == [key(1)]  # only a round can delete it before the 49th day
+    sweep(replica, NOW + 49 * DAY + 5 * SECOND)
+    assert replica.gc.expired == 1
+
+
+def test_a_tombstone_stays_a_candidate_until_it_is_collected() -> None:
+    disk = Disk()
+    replica = filled(disk, 20)
+    replica.merge(key(1), TOMBSTONE)
+    assert sweep(replica, NOW) == [key(1)]
+    checkpoint(replica)
+    disk.reopen()
+    replica = started(disk)
+    offered: list[Record] = []
+
+    def review() -> None:
+        after: bytes | None = b""
+        while after is not None:
+            after = replica.gc.review(after, NOW, lambda _key, record: offered.append(record) or 0)  # type: ignore[func-returns-value]
+
+    review()
+    review()
+    assert [record.digest() for record in offered] == [TOMBSTONE.digest()] * 2
+    assert replica.gc.reap(key(1), TOMBSTONE.digest())
+    review()
+    assert len(offered) == 2
+    assert replica.gc.index.items() == {}
+
+
+def test_a_sweep_continues_past_a_corrupt_record() -> None:
+    disk = Disk()
+    replica = started(disk)
+    for number in range(4):
+        replica.merge(key(number), value(end=NOW + 10 * SECOND))
+    disk.damage(key(0))
+    disk.put(key(1), b"")
+    sweep(replica, NOW + DAY)
+    assert replica.gc.expired == 2
+    assert replica.damaged == {key(0), key(1)}
+
+
+def test_the_scrub_finds_bit_rot_a_wrong_leaf_and_what_the_index_lacks_beside_writes() -> None:
+    disk = Disk()
+    replica = filled(disk, 100)
+    replica.merge(key(1000), value(end=NOW + 10 * SECOND))
+    checkpoint(replica)
+    batch = Batch()
+    batch.delete_range(Family.META, b"index/", b"index0")
+    disk.write(batch)
+    disk.damage(key(5))
+    disk.remove(key(6))
+    counter = 1
+    for partition in range(PARTITIONS):
+        while not replica.trees.scrub(partition, 10, NOW + DAY):
+            counter += 1
+            for number in range(10, 100, 7):
+                replica.merge(key(number), value(counter=counter))
+    assert replica.damaged == {key(5)}
+    assert replica.trees.corrected == 1
+    sweep(replica, NOW + DAY)
+    assert replica.gc.expired == 1
+    replica.restore(key(5), value())
+    before = roots(replica)
+    disk.drop_trees()
+    disk.reopen()
+    replica = started(disk)
+    while replica.trees.build(100):
+        pass
+    assert roots(replica) == before
