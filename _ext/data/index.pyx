@@ -122,7 +122,11 @@ cdef class ExpiryIndex:
         return self._first_page(max(_CANDIDATES, after + b"\0"), _CANDIDATES_END)
 
     cdef tuple _first_page(self, bytes start, bytes end):
-        for key, value in self.disk.scan(_META, start, end, limit=1):
+        try:
+            found = self.disk.scan(_META, start, end, limit=1)
+        except CorruptRecordError:          # the store reports the file
+            return None
+        for key, value in found:
             if isinstance(value, CorruptRecordError):
                 return key, []              # the scrub indexes its records again
             return key, _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))

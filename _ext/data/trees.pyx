@@ -124,11 +124,15 @@ cdef class Trees:
         if self.trees[partition] is None or (cursor is not None and object_key >= cursor):
             return self.journal.pending.size
         start, end = self._leaf_range(partition, leaf)
-        while page := self.records.readable(partition, start, end, CHUNK):
-            for key, value in page:
-                if isinstance(value, Record) and key != object_key and (cursor is None or key < cursor):
-                    total += _leaf_hash(key, value)
-            start = page[len(page) - 1][0] + b"\0"
+        try:
+            while page := self.records.readable(partition, start, end, CHUNK):
+                for key, value in page:
+                    if isinstance(value, Record) and key != object_key and (cursor is None or key < cursor):
+                        total += _leaf_hash(key, value)
+                start = page[len(page) - 1][0] + b"\0"
+        except CorruptRecordError:          # a corrupt file hides the others
+            self._begin(partition)
+            return self.journal.pending.size
         mark = self.journal.pending.size
         self._set_leaf(partition, leaf, total)
         return mark

@@ -221,8 +221,7 @@ class FileRepair(BackgroundTask):
                     try:
                         cluster.store.get(key)
                     except CorruptRecordError:
-                        with suppress(CorruptRecordError):  # it is deleted by then, but its leaf cannot be summed
-                            cluster.replica.forget(key)
+                        cluster.replica.forget(key)
 
 
 def _corrupt_at(peer: Peer, status: object) -> set[int]:
