@@ -80,6 +80,7 @@ class Op(IntEnum):
     ACCEPT = 41
     PUBLISH = 42
     SAME = 43
+    PIECES = 44
     STREAM = 47
     COMPACT = 52
 

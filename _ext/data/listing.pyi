@@ -9,3 +9,6 @@ def read_rows(
 def compare_rows(
     tables: list[dict[bytes, tuple[int, bool]]], last: bytes | None, atomic: bool, values: bool
 ) -> tuple[list[bytes], list[bytes]]: ...
+def live_keys(
+    page: list[tuple[bytes, bytes | CorruptRecordError]], prefix: bytes, now: int
+) -> tuple[list[bytes], int]: ...

@@ -8,12 +8,12 @@ from dynafast.errors import CorruptRecordError
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.data.atomic cimport is_atomic
-from dynafast._ext.data.record cimport Record
+from dynafast._ext.data.record cimport Local, Record, load_stored
 
 cdef enum:
     POSITION_SIZE = 8
 
-__all__ = ["compare_rows", "read_rows"]
+__all__ = ["compare_rows", "live_keys", "read_rows"]
 
 
 def read_rows(list page not None, tuple prefixes not None, uint64_t now):
@@ -44,6 +44,28 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
             if is_atomic(key):
                 atomic_size += record.value_bytes()
     return rows, size, atomic_size
+
+
+def live_keys(list page not None, bytes prefix not None, uint64_t now):
+    """Return ``(keys, size)`` of what `Records.stored` has returned, for a scan that has no rows to compare.
+
+    The keys are those that begin with *prefix*, have a value at the hybrid time *now*, and are not atomic. The size is
+    the bytes of all records.
+
+    Raises:
+        CorruptRecordError: a record cannot be read.
+    """
+    cdef list keys = []
+    cdef Py_ssize_t size = 0
+    cdef Local local
+    cdef bytes key
+    for key, stored in page:
+        if isinstance(stored, CorruptRecordError):
+            raise stored
+        size += len(<bytes>stored)
+        if key.startswith(prefix, POSITION_SIZE) and not is_atomic(key) and load_stored(stored, &local).end() > now:
+            keys.append(key[POSITION_SIZE:])
+    return keys, size
 
 
 def compare_rows(list tables not None, bytes last, bint atomic, bint values):

@@ -46,6 +46,7 @@ from dynafast._ext.codec cimport (
 )
 
 cdef enum:
+    PIECES = 44                     # of `dynafast.protocol.Op`
     STREAM = 47                     # of `dynafast.protocol.Op`
     ID_SIZE = 16                    # of a write id
     NODE_ID_SIZE = 8
@@ -674,7 +675,7 @@ cdef class Connection:
         if (
             op in (PING, RING, STATUS, SCAN, LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK)
             or (self.role_code == PEER and (op == GOSSIP or CLAIM <= op <= HINT or PERMIT <= op <= LIST))
-            or (self.role_code == PEER and op in (PUBLISH, SAME, STREAM))
+            or (self.role_code == PEER and op in (PUBLISH, SAME, PIECES, STREAM))
             or (self.role_code == JOINER and op == JOIN)
         ):
             return self._pass_to_node(body, <int>op, id[0])

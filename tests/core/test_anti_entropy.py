@@ -4,6 +4,8 @@ import random
 
 import pytest
 
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.repair import answers, anti_entropy
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Member
@@ -51,6 +53,33 @@ def test_nothing_is_sent_once_all_is_found_equal_and_nothing_changes() -> None:
     counted = count_calls(cluster)
     run_ms(cluster, 60_000)
     assert {op: counted[op] for op in REPAIR if counted[op]} == {}
+
+
+@pytest.mark.parametrize("knows", [True, False])
+def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
+    knows: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = Cluster(3)
+    keys = [bytes(8) + b"%04d" % number for number in range(2500)]  # all at one position
+    first, second, third = (member.node.cluster.replica for member in cluster.members)
+    for replica, lacks in ((first, {0, 1500}), (second, {2498, 2499}), (third, set())):
+        for number, key in enumerate(keys):
+            if number not in lacks:
+                replica.merge(key, record(1))
+    third.merge(keys[700], record(2))
+    listed: list[int] = []
+
+    def counted(answer: object) -> tuple[dict[bytes, int], bool]:
+        found = answers.keys_of(answer)
+        listed.append(len(found[0]))
+        return found
+
+    monkeypatch.setattr(anti_entropy, "keys_of", counted)
+    monkeypatch.setattr(ClusterState, "knows", lambda *_: knows)
+    cluster.run_until(lambda: first.trees.root(0) == second.trees.root(0) == third.trees.root(0), limit_ms=30_000)
+    assert alike(cluster)
+    assert len(contents(cluster.members[0])[0]) == len(keys)
+    assert (sum(listed) < 1000) == knows
 
 
 def test_only_roots_travel_while_replicas_are_alike_and_written_to() -> None:

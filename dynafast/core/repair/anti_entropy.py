@@ -10,6 +10,7 @@ Rules that this file owns:
 * One node of a pair does the work for both, so that nothing is done twice.
 * If neither store has changed since all roots were equal, nothing is sent. Heartbeats tell how often the store of a
   peer has changed (`Report.sequence`).
+* A large leaf is compared in pieces (module `pieces`), and only those that differ are listed.
 * A tree that is still being built is not compared.
 * Records travel with the round number of tombstone collection that their sender had when it read them. This node does
   not merge records with a lower number than its own.
@@ -29,6 +30,7 @@ from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import ROOTS_MAX, follow_refusal, keys_of, records_of, roots_of
+from dynafast.core.repair.pieces import PIECE_KEYS, SPARSE_KEYS, Range, differing_ranges, has_keys
 from dynafast.core.repair.sync import LEAVES_MAX
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError
@@ -207,11 +209,19 @@ class AntiEntropy(BackgroundTask):
 
     def _partition(self, pair: Pair, partition: int) -> Conversation:
         leaves = yield from self._leaves(pair.peer, partition)
-        if len(leaves) > LEAVES_MAX:
-            yield from self._range(pair, partition, None)
+        trees = self.cluster.replica.trees
+        if len(leaves) > LEAVES_MAX and not has_keys(trees, partition, leaves[0], SPARSE_KEYS):
+            yield from self._range(pair, partition, None, Range(b"", None), MESSAGE_KEYS_MAX)
             return
         for leaf in leaves:
-            yield from self._range(pair, partition, leaf)
+            if not (self.cluster.knows(pair.peer, Op.PIECES) and has_keys(trees, partition, leaf, 2 * PIECE_KEYS)):
+                yield from self._range(pair, partition, leaf, Range(b"", None), LEAF_KEYS_MAX)
+                continue
+            after: bytes | None = b""
+            while after is not None:
+                ranges, after = yield from differing_ranges(trees, pair.peer, partition, leaf, after)
+                for keys in ranges:
+                    yield from self._range(pair, partition, leaf, keys, 2 * PIECE_KEYS)
 
     def _leaves(self, peer: Peer, partition: int) -> "Generator[Ask, Any, list[int]]":
         """Return the leaves of a partition's tree whose hashes differ."""
@@ -232,13 +242,12 @@ class AntiEntropy(BackgroundTask):
             raise PeerProtocolError("an answer to TREE must be bytes or null")
         return [first + index for index in differing(ours, theirs)]
 
-    def _range(self, pair: Pair, partition: int, leaf: int | None) -> Conversation:
+    def _range(self, pair: Pair, partition: int, leaf: int | None, keys: Range, limit: int) -> Conversation:
         """Pull the records that the peer has and this node lacks, then push the reverse, one page at a time.
 
-        Covers one leaf of the partition, or all of it if *leaf* is None.
+        Covers *keys* in one leaf, or in the whole partition if *leaf* is None. A page lists *limit* keys at most.
         """
-        limit = MESSAGE_KEYS_MAX if leaf is None else LEAF_KEYS_MAX
-        after = b""
+        after = keys.after
         while True:
             answer = yield Ask(pair.peer, Op.KEYS, [partition, leaf, after or None, limit], RECORD)
             theirs, theirs_over = keys_of(answer)
@@ -246,6 +255,7 @@ class AntiEntropy(BackgroundTask):
             self.runner.admission.spend(LISTED * len(theirs))
             ours = dict(page)
             ends = ([] if theirs_over else [max(theirs)]) + ([] if ours_over else [max(ours)])
+            ends += [] if keys.last is None else [keys.last]
             last = min(ends, default=None)  # up to this key both sides have listed everything
             if last is not None:
                 theirs = {key: digest for key, digest in theirs.items() if key <= last}
@@ -261,7 +271,7 @@ class AntiEntropy(BackgroundTask):
                         give.append(key)
                 take = take[len(records) :]
             yield from self._give(pair, partition, sorted(give), theirs)
-            if last is None:
+            if last is None or last == keys.last:
                 return
             after = last
 

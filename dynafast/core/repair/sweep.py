@@ -62,12 +62,12 @@ class Sweep(BackgroundTask):
         reviewed = self._review(now, tombstones)
         if (swept or reviewed) and self._steps:
             self._waiting = True
-            self.runner.after_gap(self._resume)
+            self.runner.requests.after_gap(self._resume)  # not throttled: expiry must keep up with writers
 
     def _resume(self) -> None:
         self._waiting = False
         with suppress(StoreError):  # the next tick meets the error again, and reports it
-            self._step()
+            self.runner.admission.charge(self._step)
 
     def _review(self, now: int, tombstones: TombstoneCollection) -> bool:
         """Offer the next page of candidates, if that is of any use now. Return whether more are to come."""

@@ -24,13 +24,14 @@ from dynafast.core.background.conversation import Ask
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.repair.answers import keys_of, records_of
+from dynafast.core.repair.pieces import SPARSE_KEYS, has_keys
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError
 from dynafast.protocol import Op
 
 LEAVES = 256
 LEAF_DEPTH = 2
 FEW = 4  # a leaf with no more keys is sent without asking which of them the peer has: that is less work
-LEAVES_MAX = 32  # if more leaves differ, the keys of the whole partition are compared
+LEAVES_MAX = 32  # if more leaves differ, and they are sparse, the keys of the whole partition are compared
 TRIES_MAX = 5  # reads of one page that the peer answers with a round number lower than this node's
 
 Steps = Generator[Ask, Any, None]
@@ -68,7 +69,7 @@ def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -
     if theirs is None:
         raise NotReadyError(f"the tree of the partition is being built at {peer.name}")
     leaves = _differing(ours, theirs)
-    if len(leaves) > LEAVES_MAX:
+    if len(leaves) > LEAVES_MAX and not has_keys(task.cluster.replica.trees, partition, leaves[0], SPARSE_KEYS):
         yield from pull(task, peer, partition, b"", passed, None)
         return
     found: dict[bytes, int] = {}

@@ -5,7 +5,7 @@ Rules that this file owns:
 * What this node says of its records is on disk, since other nodes delete records or count seats on the strength of it.
   So answers about content (ROOTS, TREE, KEYS) and about merged records (MERGE, HINT) leave after a flush that covers
   them.
-* TREE, KEYS, READ and MERGE are refused (``no-seat``) for a partition that this node does not keep (mode NONE).
+* TREE, KEYS, PIECES, READ and MERGE are refused (``no-seat``) for a partition that this node does not keep.
 * A record that cannot be read is neither there nor absent: an answer to READ has ``false`` for it.
 * Frames with records carry a round number of tombstone collection. This node refuses a frame whose number is lower than
   its own (``stale-round``).
@@ -22,6 +22,7 @@ from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.membership import is_node_id
 from dynafast.core.repair.answers import ROOTS_MAX
 from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.repair.pieces import answer_pieces
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
@@ -31,7 +32,7 @@ REQUEST_RECORDS_MAX = 256  # in one READ, MERGE or HINT
 
 
 class SyncServer(BackgroundTask):
-    """Answers ROOTS, TREE, KEYS, READ, MERGE and HINT."""
+    """Answers ROOTS, TREE, KEYS, PIECES, READ, MERGE and HINT."""
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -39,6 +40,7 @@ class SyncServer(BackgroundTask):
             Op.ROOTS: (1, self._roots),
             Op.TREE: (4, self._tree),
             Op.KEYS: (4, self._keys),
+            Op.PIECES: (3, self._pieces),
             Op.READ: (3, self._read),
             Op.MERGE: (3, self._merge),
             Op.HINT: (2, self._hint),
@@ -90,6 +92,19 @@ class SyncServer(BackgroundTask):
         replica = self.cluster.replica
         found, over = replica.trees.keys(partition, leaf, after or b"", min(limit, ANSWER_KEYS_MAX))
         answer = [replica.round, [list(item) for item in found], over]
+        self._after_flush(lambda: connection.reply(id, answer))
+
+    def _pieces(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """PIECES [partition, leaf, after or null] -> [[[last key, hash], ...], done]."""
+        match fields:
+            case [partition, leaf, None | bytes() as after] if (
+                self._is_partition(partition) and is_uint(leaf) and leaf < 256
+            ):
+                pass
+            case _:
+                raise PeerProtocolError("PIECES must be [partition, leaf, after or null]")
+        self._check_kept(partition)
+        answer = answer_pieces(self.cluster.replica.trees, partition, leaf, after or b"")
         self._after_flush(lambda: connection.reply(id, answer))
 
     def _read(self, connection: Connection, id: int, fields: list[Any]) -> None:

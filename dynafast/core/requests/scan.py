@@ -9,11 +9,12 @@ once, whichever nodes serve it meanwhile. A scan is background work: `Admission`
 May not: write anything. Repair finds the replicas that differ.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from dynafast._ext.data.atomic import is_atomic_key
-from dynafast._ext.data.listing import compare_rows, read_rows
+from dynafast._ext.data.listing import compare_rows, live_keys, read_rows
 from dynafast._ext.data.record import Record, seal_context
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
@@ -35,11 +36,13 @@ from dynafast.errors import (
 )
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+from dynafast.storage.interface import partition_range
 
 SCANS_MAX = 8  # requests at once
 READ_COUNT = 64  # records that a node reads at once: that takes a third of a millisecond
 ALONE_COUNT = 256  # the same while there are next to no requests that could wait for that
 EXAMINED_MAX = 512  # records that one SCAN reads, from each replica
+ALONE_EXAMINED_MAX = 8192  # the same for keys without values, while there are next to no requests
 SCAN_PARTITIONS_MAX = 64  # partitions that one SCAN looks into
 PAGE_NS = 500_000_000  # after which the answer ends: it must come in time also while a scan has little room
 SIZE_MAX = 1024 * 1024  # bytes of values after which the answer ends; clients then read those of atomic keys
@@ -59,6 +62,7 @@ class Listed(NamedTuple):
         rows: object key -> (digest, whether the record has a value), of the keys that have the prefix, atomic ones too.
         size: bytes of the records of atomic keys among them.
         records: of this node alone: the records that it has read, by object key.
+        keys: in the place of rows and records, if this node answers alone and only keys are wanted: those to list.
     """
 
     last: bytes | None
@@ -66,6 +70,7 @@ class Listed(NamedTuple):
     rows: dict[bytes, tuple[int, bool]]
     size: int
     records: dict[bytes, Any]
+    keys: Sequence[bytes] = ()
 
 
 class Scans(BackgroundTask):
@@ -119,6 +124,15 @@ class Scans(BackgroundTask):
         rows, size, atomic_size = read_rows(page, prefixes, self.runner.requests.time)
         last = page[-1][0] if page else None
         return Listed(last, len(page), rows, atomic_size, dict(page)), size
+
+    def _read_keys(self, partition: int, after: bytes, prefix: bytes, count: int) -> tuple[Listed, int]:
+        """Do as `_read`, but list the live keys that are not atomic. That needs no digests, and is much faster."""
+        start, end = partition_range(partition, self.cluster.facts.partitions)
+        with suppress(CorruptRecordError):  # `_read` notes which record needs repair
+            page = self.cluster.replica.stored(partition, after + b"\0" if after else start, end, 2 * count)
+            keys, size = live_keys(page, prefix, self.runner.requests.time)
+            return Listed(page[-1][0] if page else None, len(page), {}, 0, {}, keys), size
+        return self._read(partition, after, prefix, count)
 
     # ---- one request
 
@@ -214,10 +228,14 @@ class Scans(BackgroundTask):
         agreed = False  # whether this node alone can answer for the rest of the partition
         end = min(cluster.facts.partitions, partition + SCAN_PARTITIONS_MAX)
         until_ns = self.runner.now_ns + PAGE_NS
-        while partition < end and examined < EXAMINED_MAX and size < SIZE_MAX and self.runner.now_ns < until_ns:
+        keys_only = not (values or atomic)
+        most = ALONE_EXAMINED_MAX if keys_only and self.runner.admission.alone else EXAMINED_MAX
+        while partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns:
             if agreed:
                 yield Rest(LISTED * answers[0][1].examined // 4)
-            answers = yield from self._ask(partition, after, prefix, need, agreed=agreed)
+            answers = yield from self._ask(partition, after, prefix, need, agreed=agreed, keys_only=keys_only)
+            found += answers[0][1].keys
+            size += sum(map(len, answers[0][1].keys))
             last = min((listed.last for _, listed in answers if listed.last is not None), default=None)
             rows = yield from self._merged(partition, answers, last, values=values, atomic=atomic)
             for key, record in rows.items():
@@ -239,7 +257,7 @@ class Scans(BackgroundTask):
         answer["replicas"] = need
 
     def _ask(
-        self, partition: int, after: bytes, prefix: bytes, need: int, *, agreed: bool
+        self, partition: int, after: bytes, prefix: bytes, need: int, *, agreed: bool, keys_only: bool
     ) -> Generator[Step, Any, list[tuple[Peer, Listed]]]:
         """Return what *need* replicas on distinct hosts have next, without those that have the same as this node.
 
@@ -254,8 +272,9 @@ class Scans(BackgroundTask):
                 answers = yield from self._ask_others(partition, after, prefix, need - 1, root, me.host)
             if self.cluster.view.own[partition]:  # else this node has given its seat away meanwhile
                 count = ALONE_COUNT if self.runner.admission.alone and not answers else READ_COUNT
+                read = self._read_keys if keys_only and not answers else self._read
                 try:
-                    listed, size = self._read(partition, after, prefix, count)
+                    listed, size = read(partition, after, prefix, count)
                 except CorruptRecordError:
                     pass  # another replica must answer
                 else:
