@@ -10,6 +10,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX
 
+from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.hints cimport node_id
 from dynafast._ext.data.record cimport SOON_MS, Local, gone_at, load_stored
 from dynafast._ext.data.records cimport COST_SIZE, NONE
@@ -115,7 +116,7 @@ cdef class GarbageCollector:
                 batch.delete(_OBJECTS, key)
                 hints += self.hints.put_removal(batch, key, [node_id(local.hints[i]) for i in range(local.hint_count)])
                 continue
-            if last < now + (<uint64_t>SOON_MS << 16):
+            if last < now + ms_to_time(SOON_MS):
                 time = last
             elif time <= now:
                 time = offer(key, record)

@@ -19,6 +19,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
 
+from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
 from dynafast._ext.data.record cimport gone_at
@@ -27,7 +28,7 @@ cdef enum:
     PAGE_ITEMS = 128
     UNINDEXED_MAX = 32 * 1024       # bytes of items that wait in memory and in the journal
     SPANS = 8                       # an item's page spans at most this fraction of the time until it is due
-    STORE_EVERY = 200 << 16         # items that are due at once are gathered for 200 ms
+    GATHER_MS = 200                 # how long items that are due at once are gathered
 
 cdef object _META = Family.META
 cdef bytes _CANDIDATES = b"index/c"
@@ -83,9 +84,8 @@ cdef class ExpiryIndex:
         cdef Py_ssize_t size = journal.unindexed.size, first
         cdef uint64_t indexed = journal.last
         cdef dict pages = {}
-        if size == 0 or not (
-            everything or size >= UNINDEXED_MAX or (journal.earliest <= now and now - self.stored_at >= STORE_EVERY)
-        ):
+        cdef bint urgent = journal.earliest <= now and now - self.stored_at >= ms_to_time(GATHER_MS)
+        if size == 0 or not (everything or urgent or size >= UNINDEXED_MAX):
             return
         for key, due in _decode(journal.unindexed.data, size):
             page = pages.setdefault(_page_time(due, now), {})

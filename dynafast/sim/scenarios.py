@@ -42,7 +42,14 @@ def play(
     return None, stage.world.digest()
 
 
-for told in (*folders.STORIES, *ballots.STORIES, *corrupt_files.STORIES, *streams.STORIES, *clock_scenarios.SCENARIOS, *recovery.SCENARIOS):
+for told in (
+    *folders.STORIES,
+    *ballots.STORIES,
+    *corrupt_files.STORIES,
+    *streams.STORIES,
+    *clock_scenarios.SCENARIOS,
+    *recovery.SCENARIOS,
+):
     story(told)
 
 

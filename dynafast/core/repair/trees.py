@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from dynafast._ext.clock import from_ms
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import CorruptRecordError, StoreError
@@ -88,7 +89,7 @@ class Scrub(BackgroundTask):
         due_ns = self._slot_began_ns + self.slot_ns
         if now_ns < due_ns:
             return
-        if replica.trees.scrub(self._partition, SCRUB_RECORDS, max(0, replica.gc.over - (OVERDUE_MS << 16))):
+        if replica.trees.scrub(self._partition, SCRUB_RECORDS, max(0, replica.gc.over - from_ms(OVERDUE_MS))):
             self._partition = (self._partition + 1) % replica.partitions
             self._slot_began_ns = max(due_ns, now_ns - self.slot_ns)
             self.cluster.write(Batch([(Family.META, _SCRUB, self._partition.to_bytes(4, "big"))]))
