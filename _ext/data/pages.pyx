@@ -146,7 +146,7 @@ cdef class PageMerger:
                     fresh.append((key, record))
             elif held[key]:
                 known.append((key, record))
-            else:                           # it may have been newer, so only a repair that asks all replicas replaces it
+            else:                           # it may have been newer: a repair must ask all replicas
                 self.replica.damage(key)
                 self.corrupt.append(key)
         self.insert(fresh)
