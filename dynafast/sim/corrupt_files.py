@@ -37,10 +37,11 @@ def corrupt_file_beside_a_last_copy(stage: Stage) -> None:
     host.kill()  # before it learns that the others need hints
     stage.unite(others, [host])
     stage.wait(1)
-    for other in others:
-        other.disk.full = False
     host.disk.corrupt_file({})
     host.start()
+    stage.wait(5)  # meanwhile anti-entropy cannot copy the write, which would hide a missing push
+    for other in others:
+        other.disk.full = False
     stage.until(lambda: not host.disk.corrupt_files, "the file is discarded")
 
 

@@ -780,6 +780,8 @@ def read_with_two_stale_replicas(stage: Stage) -> None:
     one.disk.full = three.disk.full = True
     stage.put(two, key, b"new", seen, w=1)
     one.disk.full = three.disk.full = False
-    three.slow = 100
+    for end in stage.sim.network.ends.values():
+        if end.owner.place == three.name and end.far.owner.place == one.name:
+            stage.sim.network.clog(end)
+            stage.world.after(SECOND // 100, stage.sim.network.unclog, end)
     stage.expect(stage.get(one, key, r=3).values == (b"new",), "the newest of three answers counts")
-    three.slow = 1
