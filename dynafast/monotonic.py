@@ -1,6 +1,6 @@
 """A monotonic clock that keeps counting while the machine is suspended, which `time.monotonic` does not.
 
-Timestamps advance by it, in nodes and in clients. ``_ext/wire/reactor.pyx`` reads the same clock.
+Timestamps advance by it. ``_ext/wire/reactor.pyx`` and ``_ext/client/boottime.pyx`` read the same clock.
 """
 
 import sys
@@ -8,11 +8,10 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-monotonic_s: Callable[[], float]
 monotonic_ns: Callable[[], int]
 
 if sys.platform == "win32":
-    monotonic_s, monotonic_ns = time.monotonic, time.monotonic_ns
+    monotonic_ns = time.monotonic_ns
 else:
     _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # on macOS the latter counts suspend
-    monotonic_s, monotonic_ns = partial(time.clock_gettime, _CLOCK), partial(time.clock_gettime_ns, _CLOCK)
+    monotonic_ns = partial(time.clock_gettime_ns, _CLOCK)

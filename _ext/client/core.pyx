@@ -479,7 +479,7 @@ cdef class Core:
                 self.hear((<Receipted>ticket.answer).told, ticket.link.address)
                 if (<Receipted>ticket.answer).is_forwarded():
                     self.ring_stale = True
-            elif ticket.request.op == CHANGE and isinstance(ticket.answer, Done):
+            elif ticket.request is not None and ticket.request.op == CHANGE and isinstance(ticket.answer, Done):
                 result = (<Done>ticket.answer).result
                 if isinstance(result, list) and len(result) == 4 and is_uint(result[3]):
                     self.hear(result[3], ticket.link.address)

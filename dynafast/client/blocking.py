@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from dynafast._ext.client.arguments import check_value
+from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
 from dynafast.client.atomic import Atomic
 from dynafast.client.calls import Call, batches
@@ -15,7 +16,6 @@ from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Ve
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.sockets import Sockets
 from dynafast.errors import DynafastError
-from dynafast.monotonic import monotonic_s
 
 
 class Client:

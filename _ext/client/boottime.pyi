@@ -1,0 +1,3 @@
+__all__ = ["monotonic_s"]
+
+def monotonic_s() -> float: ...
