@@ -153,7 +153,18 @@ class Option(NamedTuple):
 OPTIONS = {
     "data": Option(_folder, "DIR", "Folder for the node's data; made if it does not exist.", "none, must be given"),
     "listen": Option(_open_address, "HOST:PORT", "Address to listen on; port 0: any free port."),
-    "resp": Option(_open_address, "HOST:PORT", "A second address, for redis clients; port 0: any free port.", "none"),
+    "redis": Option(
+        _open_address,
+        "HOST:PORT",
+        "Address for Redis clients, with 16 atomic databases; port 0: any free port.",
+        "none",
+    ),
+    "resp": Option(
+        _open_address,
+        "HOST:PORT",
+        "Address for Redis clients on which the last write wins in database 0; port 0: any free port.",
+        "none",
+    ),
     "workers": Option(
         _workers,
         "N|auto",
@@ -302,7 +313,8 @@ class NodeConfig:
 
     data: Path
     listen: Address = DEFAULT_ADDRESS  # port 0: any free port
-    resp: Address | None = None  # a second address, for redis clients; port 0: any free port
+    resp: Address | None = None  # for Redis clients, with a last-write-wins database 0; port 0: any free port
+    redis: Address | None = None  # for Redis clients, with atomic databases only
     workers: int | Literal["auto"] | None = None  # processes, each a node; auto: one per processor; None: one node
     join: tuple[Address, ...] = ()  # members of the cluster to enter, or to find again
     replace: str | None = None  # a dead member that this new node replaces; also the default of its name
@@ -379,6 +391,7 @@ class Settings:
         seeds: tuple[Address, ...] = (),
         listen_port: int = 0,
         resp_port: int = 0,
+        redis_port: int = 0,
         count: int | None = None,
     ) -> "Settings":
         """Return the settings of one worker of ``serve --workers``, with a folder, ports and a name of its own.
@@ -390,6 +403,7 @@ class Settings:
             seeds: addresses of other workers through which this one may enter the cluster.
             listen_port: the port to use if ``listen`` has port 0; 0: any free port.
             resp_port: the same for ``resp``.
+            redis_port: the same for ``redis``.
             count: the number of workers, which share a memory limit; None: as given.
 
         Raises:
@@ -407,6 +421,8 @@ class Settings:
             changes["workers"] = count
         if node.resp is not None:
             changes["resp"] = _nth("resp", node.resp, index, resp_port)
+        if node.redis is not None:
+            changes["redis"] = _nth("redis", node.redis, index, redis_port)
         if node.advertise is not None:
             changes["advertise"] = _nth("advertise", node.advertise, index, 0)
         shown = {

@@ -9,6 +9,10 @@ from dynafast.errors import error_for as error_for
 HASH_NAME = "xxh3-64"
 PARTITIONS_MAX_COUNT = 65_536
 ATOMIC_PREFIX = b"\xffatomic\x00"  # nodes store the atomic key K as ATOMIC_PREFIX + K; no other key may begin with it
+RESERVED_PREFIX = b"\xffdynafast-reserved\x00"  # in data format 3, no key of a user begins with it, atomic or not
+DATABASE_PREFIX = RESERVED_PREFIX + b"d"  # then one byte: the atomic keys of the Redis database with that number
+COLLECTION_PREFIX = ATOMIC_PREFIX + RESERVED_PREFIX + b"c"  # in exports, in the place of ATOMIC_PREFIX for a collection
+DATABASES_COUNT = 16
 NO_NODE = 0xFFFF  # in the table of RING: no node serves this place
 LABEL_MAX = 64  # characters of the name of a node, a zone or a host
 ADDRESS_MAX = 300
@@ -24,6 +28,11 @@ def is_label(text: object) -> TypeGuard[str]:
 def is_uint(number: object) -> TypeGuard[int]:
     """Whether *number* is an unsigned integer of 64 bits. A bool is not, though Python counts it as an integer."""
     return isinstance(number, int) and not isinstance(number, bool) and 0 <= number < 2**64
+
+
+def database_prefix(number: int) -> bytes:
+    """Return what the atomic keys of a Redis database begin with. Database 0 has the keys of `Client.atomic`."""
+    return DATABASE_PREFIX + bytes([number]) if number else b""
 
 
 def partition_at(position: int, partitions: int) -> int:
@@ -82,6 +91,7 @@ class Op(IntEnum):
     SAME = 43
     PIECES = 44
     STREAM = 47
+    UPGRADE = 50
     COMPACT = 52
 
 
@@ -133,6 +143,7 @@ ERRORS: dict[str, Meaning] = {
     "conflict": Meaning(),
     "fenced": Meaning(),
     "not-a-number": Meaning(word="ERR"),
+    "wrong-type": Meaning(word="WRONGTYPE"),
     "late": Meaning(),
     "future-time": Meaning(),
     "clock-ahead": Meaning(Next.WAIT),

@@ -69,6 +69,7 @@ class Node:
     Attributes:
         name: the node's name in the cluster.
         address: "HOST:PORT" for clients; empty until the node has been ready once.
+        redis: "HOST:PORT" for Redis clients, if the node runs with the option ``--redis``; else None.
         resp: "HOST:PORT" for redis clients, if the node runs with the option ``--resp``; else None.
         folder: the folder with the node's data and its log.
         options: more arguments of ``dynafast serve``, from the next start on.
@@ -79,6 +80,7 @@ class Node:
         self.name = name
         self.folder = cluster.folder / folder
         self.address = ""
+        self.redis: str | None = None
         self.resp: str | None = None
         self._cluster = cluster
         self.options = tuple(options)
@@ -146,7 +148,8 @@ class Node:
                     if line.startswith(b"ready "):
                         words = line.decode().split()
                         self.address = words[2]
-                        self.resp = next((word[5:] for word in words[3:] if word.startswith("resp=")), None)
+                        told = dict(word.partition("=")[::2] for word in words[3:])
+                        self.redis, self.resp = told.get("redis"), told.get("resp")
                         return
                     if line.startswith(b"refused "):
                         return

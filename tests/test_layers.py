@@ -30,8 +30,8 @@ NATIVE_SIM = ["sim/timeline", "sim/wires"]
 # a thread or a die.
 ALLOWED = frozenset(
     """
-    array collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib ipaddress math re
-    struct typing xxhash
+    array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib ipaddress
+    math re struct typing xxhash
     """.split()  # noqa: SIM905
 )
 ALLOWED_C = frozenset(
@@ -191,7 +191,7 @@ MODULES = {
     for path in sorted((ROOT / "dynafast").rglob("*.py"))
 }
 # Each may import from those before it.
-CORE_ROOMS = ["cluster", "background", "members", "repair", "transfer", "requests"]
+CORE_ROOMS = ["cluster", "background", "members", "repair", "transfer", "requests", "redis"]
 
 
 def modules_used(module: str) -> set[str]:

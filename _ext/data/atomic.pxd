@@ -23,6 +23,7 @@ cdef class Outcome:
 
 cdef class Register:
     cdef readonly bytes value       # None: there is none
+    cdef readonly bint collection   # whether `value` is an encoded hash, set, sorted set or list
     cdef readonly uint64_t end      # hybrid time at which the value ends; 0: never
     cdef readonly uint64_t version  # hybrid time of the last change; later than that of any change before
     cdef readonly uint64_t forgotten    # `version` after the last change that `changes` does not list any more
@@ -34,8 +35,8 @@ cdef class Register:
     cdef uint64_t newest(self) noexcept
     cdef Register noted(self, Change change, uint64_t time, int64_t result)
     cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor, bint tried)
-    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp)
-    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp)
+    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp, uint64_t floor)
+    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp, uint64_t floor)
     cpdef bytes encode(self)
 
 

@@ -32,6 +32,7 @@ from cpython.object cimport PyObject
 cdef enum:
     FORMAT = 1
     HAS_VALUE = 1                   # of the flags
+    COLLECTION = 2                  # likewise; only in a store of format 3
     HEAD_SIZE = 27                  # format, flags, number of changes, version, forgotten, fence
     CHANGE_SIZE = 24
     KEPT_MIN = 8                    # changes that a state lists, however old they are
@@ -91,6 +92,7 @@ cdef class Register:
 
     Attributes:
         value: the value, or None.
+        collection: whether the value is an encoded collection of Redis clients.
         end: the hybrid time at which the value ends; 0: never.
         version: the hybrid time of the last change. Each change gets a later one.
         forgotten: the time of the newest change that `changes` does not list any more.
@@ -105,6 +107,11 @@ cdef class Register:
         self.end = end
         self.version = version
         self.listed = b""
+
+    @property
+    def end_ms(self):
+        """`end` in Unix milliseconds."""
+        return time_to_ms(self.end)
 
     @property
     def changes(self):
@@ -176,7 +183,8 @@ cdef class Register:
             tried: whether an earlier copy of the change may have been done.
 
         Error codes: ``conflict`` (another version), ``fenced``, ``not-a-number``; ``late``: nothing was done, but the
-        change must be sent anew; ``uncertain``: nobody can tell any more whether it was done; ``future-time``.
+        change must be sent anew; ``uncertain``: nobody can tell any more whether it was done; ``future-time``;
+        ``wrong-type``: a read expects a string and finds a collection, or the reverse.
 
         After a clock was set back, *floor* and the versions stay ahead of *now*. Then `Change.sent` is the time that
         came with ``late``, and only orders the change among them.
@@ -189,7 +197,11 @@ cdef class Register:
         cdef bint fits
         cdef str code = None
         if change.name == 0:
-            return self._run(held, change, now, stamp) if change.action == RUN else _outcome(held, None, None)
+            if change.action == RUN:
+                return self._run(held, change, now, stamp, floor)
+            if held.value is not None and held.collection != (change.argument is True):
+                code = "wrong-type"
+            return _outcome(held, None, code)
         while at < end:
             if load_be(at, 8) == change.name:
                 return _outcome_again(held, change, load_be(at + 8, 8), <int64_t>load_be(at + 16, 8))
@@ -209,25 +221,29 @@ cdef class Register:
             return _unchanged(held, change, stamp, None, code)
         if not known and (change.ttl_ms or not (change.bound and change.version)):     # a version comes only once
             return _outcome(held, None, "uncertain" if tried else "late")
-        return self._done(held, change, now, stamp)
+        return self._done(held, change, now, stamp, floor)
 
-    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
+    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp, uint64_t floor):
         cdef Register after
-        value, end, replies = change.function(held.value, time_to_ms(held.end), time_to_ms(now), change.argument)
-        if change.name == 0 or (value is held.value and end == time_to_ms(held.end)):
+        changed, replies = change.function(held, time_to_ms(now), floor, change.argument)
+        if change.name == 0:
             return _outcome(held, replies, None)
+        if changed is None:
+            return _outcome(_unchanged(held, change, stamp, 0, None).register, replies, None)
+        value, collection, end = changed
         after = _noted(held.with_value(value, ms_to_time(end), stamp), change, 0)
+        after.collection = collection
         if change.replies is None:
             change.replies = {}
         change.replies[after.version] = replies
         return _outcome(after, replies, None)
 
-    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
+    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp, uint64_t floor):
         cdef uint64_t end = min(change.sent, now) + ms_to_time(change.ttl_ms) if change.ttl_ms else 0
         cdef Register after
         cdef int64_t number
         if change.action == RUN:
-            return self._run(held, change, now, stamp)
+            return self._run(held, change, now, stamp, floor)
         if change.action == SET:
             after = _noted(held.with_value(change.argument, end, stamp), change, 0)
             return _outcome(after, after.version, None)
@@ -242,6 +258,7 @@ cdef class Register:
         if held.value is None:
             return _unchanged(held, change, stamp, 0, None)
         after = held.with_value(None, 0, stamp) if change.action == DELETE else held.with_value(held.value, end, stamp)
+        after.collection = held.collection and after.value is not None
         return _outcome(_noted(after, change, 1), 1, None)
 
     cpdef bytes encode(self):
@@ -250,7 +267,7 @@ cdef class Register:
         cdef bytes data = PyBytes_FromStringAndSize(NULL, HEAD_SIZE + listed + size)
         cdef uint8_t *to = <uint8_t *>PyBytes_AS_STRING(data)
         to[0] = FORMAT
-        to[1] = 0 if self.value is None else HAS_VALUE
+        to[1] = 0 if self.value is None else HAS_VALUE | COLLECTION * self.collection
         to[2] = <uint8_t>(listed // CHANGE_SIZE)
         store_be(to + 3, self.version, 8)
         store_be(to + 11, self.forgotten, 8)
@@ -285,6 +302,7 @@ cdef Outcome _unchanged(Register held, Change change, uint64_t now, object resul
     if not change.repeat:
         return _outcome(held, result, code)
     after = held.with_value(held.value, held.end, now)
+    after.collection = held.collection
     after.version = held.version
     now = max(now, after.version)
     if code is None:
@@ -382,6 +400,7 @@ cpdef Register register_of(Record record):
     register.fence = load_be(at + 19, 8)
     register.listed = PyBytes_FromStringAndSize(<const char *>at + HEAD_SIZE, listed)
     if at[1] & HAS_VALUE:
+        register.collection = at[1] & COLLECTION != 0
         register.end = version.end
         register.value = PyBytes_FromStringAndSize(
             <const char *>at + HEAD_SIZE + listed, version.size - HEAD_SIZE - listed

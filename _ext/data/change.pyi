@@ -34,5 +34,5 @@ class Change:
         version: int | None = None,
         fence: int = 0,
         repeat: bool = False,
-        function: Callable[[bytes | None, int, int, Any], tuple[bytes | None, int, list[Any]]] | None = None,
+        function: Callable[..., Any] | None = None,
     ) -> None: ...

@@ -50,15 +50,15 @@ cdef class Change:
 
     Args:
         action: 0 to read, 1 to set, 2 to delete, 3 to add, 4 to give the value another end, 5 to run commands.
-        argument: the value of SET, the number of ADD, the commands of RUN; else None.
+        argument: the value of SET, the number of ADD, the commands of RUN; True if READ expects a collection; else None.
         write_id: 16 bytes, the same for all copies of the change; None: it changes nothing.
         sent: the hybrid time at which the change was first sent.
         ttl_ms: how long after *sent* the value ends. 0: SET and EXPIRE make it last for ever, ADD leaves its end alone.
         version: the change is done only if the key has this version; 0: only if it has no value; None: in any case.
         fence: the change is done only if none with a higher number was done before; 0: in any case.
         repeat: an earlier copy has an unknown outcome.
-        function: for RUN, ``function(value, end, now, commands)`` returns the new value, its end, and the replies. The
-            times are Unix milliseconds.
+        function: for RUN, ``function(register, now, GC epoch, commands)`` returns the new ``(value, whether it is a
+            collection, expiry)`` or None, and the replies. The times are Unix milliseconds.
     """
 
     def __init__(
@@ -150,6 +150,7 @@ cdef class Change:
         return isinstance(self.argument, int) and not isinstance(self.argument, bool)
 
     cdef bint _read_option(self, Cursor *c) noexcept:
+        cdef bint collection = False
         cdef const uint8_t *name
         cdef Py_ssize_t size
         if not _read_text(c, &name, &size):
@@ -164,6 +165,11 @@ cdef class Change:
             return read_uint(c, &self.fence)
         if _is(name, size, b"repeat"):
             return read_bool(c, &self.repeat)
+        if _is(name, size, b"collection"):
+            if self.action != READ or not read_bool(c, &collection):
+                return False
+            self.argument = True if collection else None
+            return True
         if _is(name, size, b"version"):
             self.bound = not read_null(c)
             return not self.bound or read_uint(c, &self.version)
@@ -171,13 +177,17 @@ cdef class Change:
 
     cdef int write(self, Buffer out, uint64_t timeout_ms) except -1:
         """Append what `read` reads, with *timeout_ms* as the time that is left."""
+        cdef bint collection = self.argument is True
         put_text(out, _ACTIONS[self.action], strlen(_ACTIONS[self.action]))
-        encode_item(out, self.argument, 0)
+        encode_item(out, None if collection else self.argument, 0)
         if self.name:
             put_bytes(out, self.id, sizeof(self.id))
         else:
             put_byte(out, CBOR_NULL)
-        put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.repeat + self.bound)
+        put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.repeat + self.bound + collection)
+        if collection:
+            put_text(out, b"collection", 10)
+            put_byte(out, CBOR_TRUE)
         if self.ttl_ms:
             put_text(out, b"ttl", 3)
             put_uint(out, self.ttl_ms)

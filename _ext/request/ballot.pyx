@@ -226,6 +226,7 @@ _PROBLEMS = {
     "fenced": "a change with a higher fencing number was done before",
     "not-a-number": "the value is no integer of 64 bits, or would not be any more",
     "future-time": "the time of the change is from the far future: nothing was done",
+    "wrong-type": "the key holds another type of value: read hashes, sets, sorted sets and lists with a Redis client",
     "late": "the change was first sent so long ago that nobody could recognise a copy: nothing was done",
     "uncertain": "the key was changed so often since that nobody can tell whether the change was done",
 }

@@ -20,6 +20,8 @@ class _Node(Protocol):
 class Coordinator(Handler):
     draining: bool
     starting: bool
+    reserves_prefix: bool
+    new_format: bool
     def __init__(
         self,
         *,
@@ -35,7 +37,7 @@ class Coordinator(Handler):
         write_quorum: int,
         group: bool,
         clock: Clock,
-        commands: Callable[[bytes | None, int, int, Any], tuple[bytes | None, int, list[Any]]] | None = None,
+        commands: Callable[..., Any] | None = None,
         broken_rules: Collection[str] = ...,
     ) -> None: ...
     @property

@@ -15,7 +15,7 @@ randomness through a function that the caller gives, bytes through connections. 
 """
 
 from dynafast.errors import NotReachedError, RefusedError
-from dynafast.protocol import ATOMIC_PREFIX, error_for
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix, error_for
 
 from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport int64_t, uint8_t, uint64_t
@@ -49,6 +49,8 @@ cdef enum:
     PENDING_MAX = 32768             # requests in flight at one node; more are refused at once
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
+cdef bytes _RESERVED = RESERVED_PREFIX
+cdef tuple _DATABASES = tuple([database_prefix(number) for number in range(1, DATABASES_COUNT)])
 
 __all__ = ["Coordinator"]
 
@@ -69,7 +71,7 @@ cdef class Coordinator(RequestTable):
         random64: returns a random integer in 0..2**64-1.
         read_quorum, write_quorum: R and W for requests that do not give them.
         group: whether to acknowledge writes only after a flush (durability ``group``).
-        commands: runs the commands of redis clients on an atomic key (`dynafast.core.requests.strings.run`).
+        commands: runs the commands of Redis clients on an atomic key: the *function* of a `Change`.
         clock: the clock of this node.
         broken_rules: names of safeguards to leave out, for the simulator's injected bugs.
     """
@@ -109,7 +111,9 @@ cdef class Coordinator(RequestTable):
 
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         self.clock.observe(options.time)
-        return self.begin_get(conn, id, key, options) if self._takes(conn, id) and _is_plain(conn, id, key) else 0
+        if not self._takes(conn, id) or not _is_plain(self, conn, id, key):
+            return 0
+        return self.begin_get(conn, id, key, options)
 
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         cdef uint64_t position = hash_bytes(key, 0)
@@ -123,7 +127,7 @@ cdef class Coordinator(RequestTable):
         const Options *options,
     ) except -1:
         self.clock.observe(options.time)
-        if not self._takes(conn, id) or not _is_plain(conn, id, key):
+        if not self._takes(conn, id) or not _is_plain(self, conn, id, key):
             return 0
         if self.clock.is_future(options.sent) and (options.ttl_ms or options.repeat):    # the record would store it
             if not breaks(self, "ttl-from-future"):
@@ -148,7 +152,11 @@ cdef class Coordinator(RequestTable):
         return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, asked)
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
-        return self.begin_change(conn, id, key, change) if self._takes(conn, id) else 0
+        if not self._takes(conn, id):
+            return 0
+        if self.reserves_prefix and key.startswith(_RESERVED) and not (self.new_format and key.startswith(_DATABASES)):
+            return _refuse_reserved(conn, id, _RESERVED)
+        return self.begin_change(conn, id, key, change)
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         change.function = self.commands
@@ -420,9 +428,16 @@ cdef class AfterFlush(Operation):
         return 0
 
 
-cdef bint _is_plain(Connection conn, uint64_t id, bytes key) except -1:
-    """Refuse a get or a put of a key that nodes use for atomic keys."""
-    if PyBytes_AS_STRING(key)[0] == PyBytes_AS_STRING(_ATOMIC)[0] and key.startswith(_ATOMIC):
-        conn.fail(id, "bad-request", "keys that begin with ff 61 74 6f 6d 69 63 00 are reserved")
-        return False
+cdef int _refuse_reserved(Connection conn, uint64_t id, bytes prefix) except -1:
+    conn.fail(id, "bad-request", f"keys that begin with {prefix.hex(' ')} are reserved")
+    return 0
+
+
+cdef inline bint _is_plain(Coordinator coordinator, Connection conn, uint64_t id, bytes key) except -1:
+    """Refuse a get or a put of a key that nodes use for other purposes."""
+    if PyBytes_AS_STRING(key)[0] == PyBytes_AS_STRING(_ATOMIC)[0]:     # both prefixes begin with this byte
+        if key.startswith(_ATOMIC):
+            return _refuse_reserved(conn, id, _ATOMIC)
+        if coordinator.reserves_prefix and key.startswith(_RESERVED):
+            return _refuse_reserved(conn, id, _RESERVED)
     return True

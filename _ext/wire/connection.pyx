@@ -17,6 +17,7 @@ May not: touch a socket, a clock or a store, or know what a record means.
 
 from dynafast.errors import PeerProtocolError, RequestError
 from dynafast.limits import KEY_MAX, REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS, TTL_MAX_MS, VALUE_MAX, WIRE_VERSION
+from dynafast.protocol import DATABASE_PREFIX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.string cimport memcmp
@@ -65,8 +66,10 @@ cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
 cdef int _TIMEOUT_MAX_MS = TIMEOUT_MAX_MS
 cdef uint64_t _TTL_MAX_MS = TTL_MAX_MS
 cdef int _REPLICAS_MAX = REPLICAS_MAX_COUNT
+cdef bytes _DATABASE = DATABASE_PREFIX
 
 cdef enum:
+    UPGRADE = 50
     COMPACT = 52
 
 __all__ = ["Connection", "Handler", "Held", "Outcome"]
@@ -673,7 +676,7 @@ cdef class Connection:
         if self.role_code == PEER and op in (PREPARE, ACCEPT) and fields == 5:
             return self._ballot(&c, <int>op, id[0], why)
         if (
-            op in (PING, RING, STATUS, SCAN, LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK)
+            op in (PING, RING, STATUS, SCAN, LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK, UPGRADE)
             or (self.role_code == PEER and (op == GOSSIP or CLAIM <= op <= HINT or PERMIT <= op <= LIST))
             or (self.role_code == PEER and op in (PUBLISH, SAME, PIECES, STREAM))
             or (self.role_code == JOINER and op == JOIN)
@@ -696,7 +699,7 @@ cdef class Connection:
         cdef int needed = MAY_READ
         cdef bint about_key = op in (GET, PUT, CHANGE) or (op == RING and not read_null(&c))
         cdef bint has_key = about_key and read_bytes(&c, &key, &size)
-        if op in (LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK):
+        if op in (LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK, UPGRADE):
             needed = MAY_ALL
         elif op == PUT:
             needed = MAY_WRITE
@@ -715,8 +718,11 @@ cdef class Connection:
         return True
 
     cdef bint owns(self, const uint8_t *key, Py_ssize_t size) noexcept:
-        """Whether a key begins with the prefix to which the caller is bound."""
-        cdef Py_ssize_t length = PyBytes_GET_SIZE(self.prefix)
+        """Whether a key begins with the prefix to which the caller is bound, in whichever Redis database."""
+        cdef Py_ssize_t length = PyBytes_GET_SIZE(self.prefix), skipped = PyBytes_GET_SIZE(_DATABASE) + 1
+        if size > skipped and memcmp(key, PyBytes_AS_STRING(_DATABASE), skipped - 1) == 0:
+            key += skipped
+            size -= skipped
         return size >= length and memcmp(key, PyBytes_AS_STRING(self.prefix), length) == 0
 
     cdef bint _admit(self, uint64_t id) except -1:

@@ -2,7 +2,7 @@ from typing import Any, Protocol, final
 
 from dynafast._ext.wire.connection import Connection, Handler
 
-__all__ = ["RespConnection"]
+__all__ = ["RespConnection", "Typed"]
 
 class _Node(Protocol):
     def command(self, connection: RespConnection, words: list[bytes]) -> Any: ...
@@ -12,15 +12,23 @@ class _Node(Protocol):
     def dropped(self, connection: Connection) -> None: ...
 
 @final
+class Typed:
+    def __init__(self, mark: bytes, value: Any) -> None: ...
+
+@final
 class RespConnection(Connection):
     protocol: int
     name: bytes
     in_multi: bool
-    database: int
+    multi_failed: bool
+    atomic: bool
     session: Any
     subscriptions: int
     def __init__(self, handler: Handler, node: _Node, number: int) -> None: ...
     @property
     def number(self) -> int: ...
+    @property
+    def commands(self) -> int: ...
+    def quit(self) -> None: ...
     def push(self, item: list[Any]) -> None: ...
     def go_on(self, id: int, answer: Any) -> None: ...

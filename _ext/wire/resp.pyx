@@ -20,6 +20,8 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
 from libc.string cimport memset
 
+cimport cython
+
 from dynafast._ext.data.change cimport RUN, Change
 from dynafast._ext.data.record cimport Record, Version
 from dynafast._ext.codec cimport (
@@ -60,9 +62,10 @@ cdef enum:
     SLOT_MASK = WINDOW - 1
     INDEX_SHIFT = 16                # the id of a request is: slot | number within the batch << INDEX_SHIFT
     BUCKETS = 256
-    NAME_SHOWN = 64
+    RESENDS_MAX = 8                 # of a change that came too late, for example because a GC epoch began meanwhile
     WORDS_MAX = 100000              # of a command: more would take too long at once
-    NO_KEYS = 2                     # the command is not about keys
+    NO_STEPS = 2                    # the node answers the command at once
+    NOT_PLAIN = 2                   # the command is not one of the forms that are handled here
 
 cdef enum Kind:                     # of a slot
     FREE = 0
@@ -92,7 +95,7 @@ cdef Py_ssize_t _KEY_MAX = KEY_MAX
 cdef Py_ssize_t _ANSWER_MAX = RECORD_MAX
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
 
-__all__ = ["RespConnection"]
+__all__ = ["RespConnection", "Typed"]
 
 # ---- bytes
 
@@ -108,17 +111,15 @@ cdef inline bint _named(const Argument *argument, const char *name, Py_ssize_t s
 
 
 cdef bint _read_number(const Argument *argument, int64_t *to) noexcept:
-    """Read a decimal number of at most 18 digits. False if the argument is none."""
-    cdef Py_ssize_t i, start = argument.size > 0 and argument.at[0] == c"-"
-    if not 0 < argument.size - start <= 18:
+    """Read a positive decimal number of at most 18 digits. False if the argument is none."""
+    cdef Py_ssize_t i
+    if not 0 < argument.size <= 18 or argument.at[0] == c"0":
         return False
     to[0] = 0
-    for i in range(start, argument.size):
+    for i in range(argument.size):
         if not c"0" <= argument.at[i] <= c"9":
             return False
         to[0] = 10 * to[0] + (argument.at[i] - c"0")
-    if start:
-        to[0] = -to[0]
     return True
 
 
@@ -135,7 +136,7 @@ cdef int _put_number(Buffer out, uint8_t kind, int64_t value) except -1:
     """Append *kind*, a decimal number and an end of line."""
     cdef uint8_t[24] digits
     cdef int at = 24
-    cdef uint64_t rest = <uint64_t>(-value if value < 0 else value)
+    cdef uint64_t rest = -<uint64_t>value if value < 0 else <uint64_t>value
     digits[22] = c"\r"
     digits[23] = c"\n"
     at = 22
@@ -191,6 +192,22 @@ cdef bytes _line(str code, str message):
     return f"-{code} {message}\r\n".encode(errors="replace")
 
 
+@cython.final
+cdef class Typed:
+    """A reply of a type that RESP2 and RESP3 write differently.
+
+    *mark* is its first byte in RESP3: ``%`` for a list of alternating keys and values, ``~`` for a list of members,
+    ``,`` for the text of a double, ``=`` for text that people read, and ``*`` for the null that replaces an array.
+    """
+
+    cdef uint8_t mark
+    cdef object value
+
+    def __init__(self, bytes mark not None, value):
+        self.mark = mark[0]
+        self.value = value
+
+
 cdef class Batch:
     """One command on several keys: one request for each key, and one answer."""
 
@@ -211,13 +228,16 @@ cdef class Batch:
 
 
 cdef class Script:
-    """A command that the node has written as a generator: see `dynafast.core.requests.database`."""
+    """A command that the node has written as a generator: see `dynafast.core.redis.steps`."""
 
     cdef Py_ssize_t slot
     cdef object steps               # the generator
     cdef object keys                # on which later commands must wait
     cdef bint apart                 # all later commands must wait
     cdef bint single                # the present step is one request to the node, not a list of requests for keys
+    cdef list parts                 # the present step, if it is a list
+    cdef Py_ssize_t resends         # of its changes
+    cdef uint64_t resend_time       # the timestamp that the last ``late`` has told
     cdef object answers             # of the present step: a list, or with `single` the one answer
     cdef Py_ssize_t left            # answers that have not come
     cdef bint sending               # the requests of the present step are being sent
@@ -228,19 +248,17 @@ cdef class Script:
 cdef class RespConnection(Connection):
     """The core's end of a connection from a redis client. The shell drives it like any `Connection`.
 
-    ``node`` has these methods: ``command(connection, words)`` returns the answer to a rare command, or raises
-    RequestError; ``authorize(connection, words)`` raises it if the caller has no right to a command, and is asked only if
-    the caller has not all of them; ``plan(connection, words)`` begins a command that is a generator, or returns None if the command is none;
-    ``step(connection, id, step)`` does a step of one that is not about a key, and answers by `go_on` or `reply`, whose
-    result ``listed(result)`` reads; ``dropped(connection)`` tells that the transport has ended. *number* must be random:
-    the ids of this connection's writes begin with it.
+    ``node`` is a `dynafast.core.redis.service.Redis`, which is asked about every command but the plain forms of the
+    most frequent ones on last-write-wins keys. *number* must be random: the ids of this connection's writes begin with
+    it.
     """
 
     cdef public int protocol        # 2 or 3
     cdef public object name         # that the client has given itself
-    cdef public bint in_multi       # in database 0: a transaction has begun; the node refuses it as a whole
-    cdef public int database        # 0 or 1
-    cdef public object session      # of database 1: the node keeps its transaction here
+    cdef public bint in_multi       # a transaction is open
+    cdef public bint multi_failed   # one of its commands was rejected, so EXEC must do nothing
+    cdef public bint atomic         # whether the selected database has atomic keys
+    cdef public object session      # the node keeps the other state of the connection here
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
     cdef Script delayed             # the next command, which must wait for earlier ones
     cdef bint barred                # a command is under way for which all later ones wait
@@ -277,6 +295,15 @@ cdef class RespConnection(Connection):
     def unfinished(self):
         """See `Connection`: whether a command is incomplete, or the caller has not said who they are."""
         return not self.full and (self.rest.size > 0 or self.reader.skipping or self.level == 0)
+
+    @property
+    def commands(self):
+        """How many commands the client has sent."""
+        return self.tail
+
+    def quit(self):
+        """Handle no input after the present command, and close the connection once that is answered."""
+        self.ending = True
 
     def give_up(self):
         """See `Connection`."""
@@ -361,7 +388,7 @@ cdef class RespConnection(Connection):
             if parsed == MORE:
                 break
             if parsed == REFUSED:
-                self._say(_line("ERR", self.reader.problem))
+                self._reject(_line("ERR", self.reader.problem))
             elif parsed == WRONG:
                 self._lose(self.reader.problem)
         self.full = self.full or self.queued or bool(self.put_off)
@@ -378,101 +405,69 @@ cdef class RespConnection(Connection):
 
     cdef int _dispatch(self) except -1:
         """Handle the present command. If it must wait for earlier ones, do nothing and return 0."""
-        cdef Argument *name = &self.reader.args[0]
-        cdef Py_ssize_t n = self.reader.count
-        cdef int waits
-        if n > WORDS_MAX:
-            return self._say(b"-ERR a command may have %d words at most\r\n" % WORDS_MAX)
+        cdef int handled
+        if self.reader.count > WORDS_MAX:
+            return self._reject(b"-ERR a command may have %d words at most\r\n" % WORDS_MAX)
+        if self.barred:
+            return 0
         if self.level < MAY_WRITE or self.prefix is not None:
             try:
                 self.node.authorize(self, self._words())
             except _REFUSALS as error:
-                return self._say(_refusal(error))
-        if self.in_multi:
-            return self._rare()
-        if self.barred:
-            return 0
-        if self.subscriptions and self.protocol == 2 and not _named(name, b"quit", 4):
-            return self._rare()
-        if self.database:
-            waits = self._script()
-            if waits != NO_KEYS:
-                return waits
-        if name.size == 3:
-            if _named(name, b"get", 3):
-                return self._lookup(VALUE) if n == 2 else self._arity(b"get")
+                return self._reject(_refusal(error))
+        if not (self.in_multi or self.subscriptions):
+            handled = self._plain()
+            if handled != NOT_PLAIN:
+                return handled
+        handled = self._script()
+        return self._rare() if handled == NO_STEPS else handled
+
+    cdef inline int _plain(self) except -1:
+        """Like `_dispatch`, for the valid forms of the most frequent commands. Otherwise return NOT_PLAIN."""
+        cdef Argument *name = &self.reader.args[0]
+        cdef Py_ssize_t n = self.reader.count
+        if not self.atomic and n >= 2:
+            if _named(name, b"get", 3) and n == 2:
+                return self._lookup(VALUE)
             if _named(name, b"set", 3):
                 if n == 3:
                     return self._set(2, 0)
-                return self._set_with_option() if n > 3 else self._arity(b"set")
-            if _named(name, b"del", 3):
-                return self._begin(DEL) if n >= 2 else self._arity(b"del")
-            if _named(name, b"ttl", 3):
-                return self._lookup(SECONDS_LEFT) if n == 2 else self._arity(b"ttl")
-        elif name.size == 4:
+                if n == 5 and _named(&self.reader.args[3], b"ex", 2):
+                    return self._set_for(2, 4, 1000)
+                return self._set_for(2, 4, 1) if n == 5 and _named(&self.reader.args[3], b"px", 2) else NOT_PLAIN
+            if _named(name, b"del", 3) or _named(name, b"unlink", 6):
+                return self._begin(DEL)
             if _named(name, b"mget", 4):
-                return self._begin(MGET) if n >= 2 else self._arity(b"mget")
-            if _named(name, b"mset", 4):
-                return self._begin(MSET) if n >= 3 and n % 2 else self._arity(b"mset")
-            if _named(name, b"pttl", 4):
-                return self._lookup(MS_LEFT) if n == 2 else self._arity(b"pttl")
-            if _named(name, b"ping", 4):
-                if n == 1:
-                    return self._say(b"+PONG\r\n")
-                return self._echo() if n == 2 else self._arity(b"ping")
-            if _named(name, b"echo", 4):
-                return self._echo() if n == 2 else self._arity(b"echo")
-            if _named(name, b"quit", 4):
-                self.ending = True
-                return self._say(b"+OK\r\n")
-        elif _named(name, b"strlen", 6):
-            return self._lookup(LENGTH) if n == 2 else self._arity(b"strlen")
-        elif _named(name, b"exists", 6):
-            return self._begin(EXISTS) if n >= 2 else self._arity(b"exists")
-        elif _named(name, b"unlink", 6):
-            return self._begin(DEL) if n >= 2 else self._arity(b"unlink")
-        elif _named(name, b"setex", 5):
-            return self._set_for(3, 2, 1000, False) if n == 4 else self._arity(b"setex")
-        elif _named(name, b"psetex", 6):
-            return self._set_for(3, 2, 1, False) if n == 4 else self._arity(b"psetex")
-        waits = self._script()
-        return self._rare() if waits == NO_KEYS else waits
+                return self._begin(MGET)
+            if _named(name, b"mset", 4) and n % 2:
+                return self._begin(MSET)
+            if _named(name, b"exists", 6):
+                return self._begin(EXISTS)
+            if _named(name, b"setex", 5) and n == 4:
+                return self._set_for(3, 2, 1000)
+            if _named(name, b"psetex", 6) and n == 4:
+                return self._set_for(3, 2, 1)
+            if _named(name, b"ttl", 3) and n == 2:
+                return self._lookup(SECONDS_LEFT)
+            if _named(name, b"pttl", 4) and n == 2:
+                return self._lookup(MS_LEFT)
+            if _named(name, b"strlen", 6) and n == 2:
+                return self._lookup(LENGTH)
+        if n == 1 and _named(name, b"ping", 4):
+            return self._say(b"+PONG\r\n")
+        return self._echo() if n == 2 and _named(name, b"echo", 4) else NOT_PLAIN
 
-    cdef int _arity(self, bytes name) except -1:
-        return self._say(_line("ERR", f"wrong number of arguments for '{name.decode()}' command"))
+    cdef int _reject(self, bytes error) except -1:
+        """Answer the present command with an error that also fails an open transaction."""
+        self.multi_failed = self.in_multi
+        return self._say(error)
 
-    cdef int _set_with_option(self) except -1:
-        """Handle a SET whose value expires: its one option is EX, PX, EXAT or PXAT, with a number."""
-        cdef Argument *option = &self.reader.args[3]
-        cdef bint until = option.size == 4
-        cdef int unit = 0
-        if _named(option, b"ex", 2) or _named(option, b"exat", 4):
-            unit = 1000
-        elif _named(option, b"px", 2) or _named(option, b"pxat", 4):
-            unit = 1
-        if unit and self.reader.count == 5:
-            return self._set_for(2, 4, unit, until)
-        if unit and self.reader.count == 4:
-            return self._say(b"-ERR syntax error\r\n")
-        if unit:
-            option = &self.reader.args[5]
-        shown = PyBytes_FromStringAndSize(<const char *>option.at, min(option.size, NAME_SHOWN)).decode(errors="replace")
-        return self._say(_line("ERR", f"SET takes one of EX, PX, EXAT and PXAT here, got '{shown}'"))
-
-    cdef int _set_for(self, Py_ssize_t value, Py_ssize_t time, int unit, bint until) except -1:
-        """Handle a SET whose value expires. *value* and *time* are the numbers of arguments.
-
-        The time is in units of *unit* milliseconds: how long the value lasts, or *until* when, as Unix time.
-        """
-        cdef int64_t ttl_ms
-        if not _read_number(&self.reader.args[time], &ttl_ms):
-            return self._say(b"-ERR value is not an integer or out of range\r\n")
-        if ttl_ms <= 0 or ttl_ms > _TTL_MAX_MS // unit:
-            return self._say(b"-ERR invalid expire time in 'set' command\r\n")
-        ttl_ms *= unit
-        if until:
-            ttl_ms -= <int64_t>(self.handler.hybrid_now() >> 16)
-        return self._set(value, <uint64_t>(ttl_ms if ttl_ms > 0 else 1))
+    cdef int _set_for(self, Py_ssize_t value, Py_ssize_t time, int unit) except -1:
+        """Handle a SET with a TTL in units of *unit* milliseconds. *value* and *time* are the numbers of arguments."""
+        cdef int64_t ttl
+        if not _read_number(&self.reader.args[time], &ttl) or ttl > _TTL_MAX_MS // unit:
+            return NOT_PLAIN
+        return self._set(value, <uint64_t>(ttl * unit))
 
     cdef int _echo(self) except -1:
         cdef Py_ssize_t slot = self._take_slot(FREE)
@@ -594,6 +589,8 @@ cdef class RespConnection(Connection):
             return _put_bytes(out, (item if item.startswith("-") else f"+{item}").encode() + b"\r\n")
         if isinstance(item, int):
             return _put_number(out, c":", item)
+        if isinstance(item, Typed):
+            return self._put_typed(out, item)
         if isinstance(item, dict):
             _put_number(out, c"%" if self.protocol == 3 else c"*", len(item) if self.protocol == 3 else 2 * len(item))
             for key, value in item.items():
@@ -602,6 +599,21 @@ cdef class RespConnection(Connection):
             return 0
         _put_number(out, c"*", len(item))
         for part in item:
+            self._put_item(out, part)
+        return 0
+
+    cdef int _put_typed(self, Buffer out, Typed item) except -1:
+        if item.mark == c"*" and self.protocol == 2:
+            return put_raw(out, b"*-1\r\n", 5)
+        if item.mark == c"*" or self.protocol == 2:
+            return self._put_item(out, item.value)
+        if item.mark == c",":
+            return _put_bytes(out, b"," + item.value + b"\r\n")
+        if item.mark == c"=":
+            _put_number(out, c"=", len(item.value) + 4)
+            return _put_bytes(out, b"txt:" + item.value + b"\r\n")
+        _put_number(out, item.mark, len(item.value) // 2 if item.mark == c"%" else len(item.value))
+        for part in item.value:
             self._put_item(out, part)
         return 0
 
@@ -625,21 +637,17 @@ cdef class RespConnection(Connection):
     # ---- commands that the node has written as generators
 
     cdef int _script(self) except -1:
-        """Begin the present command; return 0 if it must wait, or NO_KEYS if it is no generator."""
+        """Begin the present command; return 0 if it must wait, or NO_STEPS if it is no generator."""
         cdef Script script = self.delayed
-        cdef Py_ssize_t most = _KEY_MAX - 8 if self.database else _KEY_MAX
         if script is None:                  # else it was planned before, and had to wait
             try:
                 plan = self.node.plan(self, self._words())
             except _REFUSALS as error:
-                return self._say(_refusal(error))
+                return self._reject(_refusal(error))
             if plan is None:
-                return NO_KEYS
+                return NO_STEPS
             script = Script.__new__(Script)
             script.steps, script.keys, script.apart = plan
-            for key in script.keys:
-                if not 0 < len(key) <= most:
-                    return self._say(b"-ERR the key must have 1 to %d bytes\r\n" % most)
         self.delayed = script
         if script.apart and self.head != self.tail:
             return 0
@@ -683,6 +691,7 @@ cdef class RespConnection(Connection):
                     self.outstanding += 1
                     self.node.step(self, script.slot, step)
                 else:
+                    script.parts, script.resends = step, 0
                     script.answers = [None] * len(step)
                     script.left = len(step)
                     for i, part in enumerate(step):
@@ -709,7 +718,7 @@ cdef class RespConnection(Connection):
 
     cdef int _ask_for(self, Script script, Py_ssize_t i, part) except -1:
         """Send the request for part *i* of a step."""
-        cdef uint64_t id = script.slot | <uint64_t>i << INDEX_SHIFT
+        cdef uint64_t id = script.slot | <uint64_t>i << INDEX_SHIFT, sent
         cdef uint8_t[16] write_id
         cdef Options options
         self.outstanding += 1
@@ -720,7 +729,8 @@ cdef class RespConnection(Connection):
         script.changes = script.changes or not part.reads
         if part.op == PUT:
             self._options(&options)
-            options.only = True
+            options.overwrite = part.overwrite
+            options.only = not options.overwrite
             options.ttl_ms = part.ttl_ms
             self._new_write(write_id)
             self.handler.put(self, id, part.key, part.value, part.context, write_id, &options)
@@ -729,8 +739,9 @@ cdef class RespConnection(Connection):
         if not part.reads:
             self._new_write(write_id)
             name = PyBytes_FromStringAndSize(<const char *>write_id, 16)
+        sent = max(self.time, self.handler.hybrid_now(), script.resend_time)
         return self.handler.change(
-            self, id, part.key, Change(RUN, part.commands, write_id=name, sent=self.time, version=part.version)
+            self, id, part.key, Change(RUN, part.commands, write_id=name, sent=sent, version=part.version)
         )
 
     cdef int _part_answered(self, uint64_t id, object answer) except -1:
@@ -1100,6 +1111,10 @@ cdef class RespConnection(Connection):
             return 0
         if self.kinds[slot] == STEPS:
             script = self.objects[slot]
+            if code == "late" and script.resends < RESENDS_MAX * len(script.parts):     # nothing was done
+                script.resends += 1
+                script.resend_time = (details or {}).get("time", 0)
+                return self._ask_for(script, i, script.parts[i])
             if code != "conflict":          # else the key has changed, and the script goes on with None
                 script.error = script.error or _error_line(code, message, details or {}, script.changes)
             return self._part_answered(id, None)

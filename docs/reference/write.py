@@ -9,9 +9,12 @@ from pathlib import Path
 import click
 
 import dynafast
+import dynafast.core.redis.service
 from dynafast.cli.main import cli
 from dynafast.client.atomic import Atomic
 from dynafast.config import OPTIONS, default_of, names_of
+from dynafast.core.redis import table
+from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.sim.broken_rules import BROKEN_RULES
 from dynafast.sim.scenarios import SCENARIOS
 from dynafast.testing import Cluster, Node
@@ -19,6 +22,20 @@ from dynafast.testing import Cluster, Node
 FOLDER = Path(__file__).parent
 COMMON_MIN = 6  # commands with the same option, from which on it is described once for all
 NOTE = "<!-- Generated from the code by `make reference`. -->\n\n"
+
+REDIS_FAMILIES = {
+    "keys": "Keys",
+    "strings": "Strings",
+    "hashes": "Hashes",
+    "sets": "Sets",
+    "zsets": "Sorted sets",
+    "lists": "Lists",
+    "keyspace": "Whole databases",
+    "transactions": "Transactions",
+    "scripting": "Scripts",
+    "connection": "Connection and pub/sub",
+    "server": "Server",
+}
 
 _SECTION = re.compile(r"^(Args|Attributes|Raises|Returns|Yields):$")
 _ITEM = re.compile(r"^ {4}(?! )([\w`, *]+): ")  # a deeper line continues the item above
@@ -31,6 +48,7 @@ def pages() -> dict[str, str]:
         "settings.md": _settings(),
         "commands.md": _commands(),
         "python.md": _python(),
+        "redis-commands.md": _redis(),
         "simulator.md": _simulator(),
     }
 
@@ -57,6 +75,27 @@ def _settings() -> str:
         "their sources; `--explain` adds their meanings.\n\n"
         + _table(("flag, variable, name in the file", "meaning, value", "default"), *rows)
     )
+
+
+def _redis() -> str:
+    text = (
+        f"# Redis commands\n\n{NOTE}"
+        "These commands reply as Redis 7.0 does, in RESP2 and RESP3, on the [atomic databases](redis.md).\n"
+        "[A differential test](../../tests/redis/test_differential.py) checks that against a real server.\n"
+        "*LWW* marks those that also work where the [last write wins](redis.md#last-write-wins).\n\n"
+        "## Differences from Redis\n\n" + "".join(f"- {each.text}\n" for each in DIFFERENCES.values()) + "\n"
+        "Commands that this page does not list are unknown. These are refused with their reason:\n\n"
+    )
+    refused = [(", ".join(f"`{name}`" for name in names.split()), why) for why, names in table.REFUSED.items()]
+    text += _table(("commands", "reason"), *refused)
+    families: dict[str, list[tuple[str, ...]]] = {family: [] for family in REDIS_FAMILIES}
+    for row in table.rows():
+        usage = f"{row.name.decode()} {row.syntax}".strip()
+        needs = "write" if row.flags & table.WRITE else "none" if row.flags & table.NO_AUTH else "read"
+        families[row.family].append((f"`{usage}`", row.summary, needs, "yes" if row.flags & table.LWW else ""))
+    for family, rows in families.items():
+        text += f"## {REDIS_FAMILIES[family]}\n\n" + _table(("command", "summary", "token", "LWW"), *rows)
+    return text
 
 
 def _simulator() -> str:

@@ -63,6 +63,7 @@ _COMMANDS = {
     "import": "backup",
     "status": "inspect",
     "ring": "inspect",
+    "upgrade": "upgrade",
     "leave": "members",
     "remove": "members",
     "weight": "members",

@@ -402,6 +402,14 @@ class Client:
 
     # ---- the members
 
+    def upgrade(self) -> bool:
+        """Switch the cluster to the new data format; return False if it has switched already.
+
+        Afterwards no node can go back to an earlier release. Raises `RefusedError` if a member is down or runs an
+        earlier release, or, with the code ``conflict`` and the detail ``keys``, if keys begin with the reserved prefix.
+        """
+        return self._run(lambda call: call.upgrade())
+
     def leave(self, name: str) -> dict[str, Any]:
         """Tell the member *name* to hand over its data and leave the cluster. Its process ends when that is done.
 

@@ -36,10 +36,13 @@ from dynafast.errors import (
     PeerProtocolError,
     RefusedError,
 )
-from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+from dynafast.limits import TTL_MAX_MS
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, RESERVED_PREFIX, Op, is_uint
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
 BATCH_COUNT = 128  # keys of `Call.get_many` and its kin
+RESERVED_KEYS_MAX = 1000  # that `Call.upgrade` lists
+TYPE_TRIES_MAX = 8  # reads of an atomic key whose type keeps changing
 TOGETHER_COUNT = 16  # atomic keys of a page that are read first; how many follow depends on their size
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
 FAILURES_MAX = 10_000  # outcomes that `put_many` and `delete_many` remember
@@ -291,21 +294,29 @@ class Call(Caller):
         start = ATOMIC_PREFIX + prefix
         found, cursor, _ = yield from self.keys(start, cursor, r=None, timeout=timeout, atomic=True)
         keys = [key.removeprefix(ATOMIC_PREFIX) for key in found]
-        return list(zip(keys, (yield from self._read_atomic(keys, timeout)), strict=True)), cursor
+        states = yield from self._read_atomic(keys, timeout)
+        return [(key, state) for key, state in zip(keys, states, strict=True) if state is not None], cursor
 
-    def _read_atomic(self, keys: Sequence[bytes], timeout: float | None) -> Generator[Step, Any, list[list[Any]]]:
-        """Return what `change` would read of each atomic key. Raises the first error."""
-        found = yield from self._try_atomic(keys, timeout)
+    def _read_atomic(
+        self, keys: Sequence[bytes], timeout: float | None, *, collections: bool = False
+    ) -> Generator[Step, Any, list[list[Any] | None]]:
+        """Return what `change` would read of each atomic key. Raises the first error.
+
+        None: the key holds a collection of Redis clients; or, if *collections* are asked for, a string.
+        """
+        found = yield from self._try_atomic(keys, timeout, collections=collections)
         for answer in found:
-            if isinstance(answer, DynafastError):
+            if isinstance(answer, DynafastError) and not _is_wrong_type(answer):
                 raise answer
-        return [answer for answer in found if not isinstance(answer, DynafastError)]
+        return [None if isinstance(answer, DynafastError) else answer for answer in found]
 
     def _try_atomic(
-        self, keys: Sequence[bytes], timeout: float | None
+        self, keys: Sequence[bytes], timeout: float | None, *, collections: bool = False
     ) -> Generator[Step, Any, list[list[Any] | DynafastError]]:
         """Return what `change` would read of each atomic key, or the error of its read."""
-        requests: list[tuple[Any, ...]] = [(key, "get", None, {}) for key in keys]
+        requests: list[tuple[Any, ...]] = [
+            (key, "get", None, {"collection": True} if collections else {}) for key in keys
+        ]
         found = yield from self._in_parts(
             self._changing, requests, lambda done: len(self._changed_to(done)[0] or b""), timeout, count=TOGETHER_COUNT
         )
@@ -506,26 +517,33 @@ class Call(Caller):
         }
         outcomes: dict[bytes, Restored | DynafastError] = {key: "left" for key, _ in items}
         if not replace:
-            keys = [key.removeprefix(ATOMIC_PREFIX) for key in wanted]
+            keys = list(map(_atomic_name, wanted))
             new: dict[bytes, Version] = {}
             for key, state in zip(list(wanted), (yield from self._try_atomic(keys, None)), strict=True):
                 if isinstance(state, DynafastError):
-                    outcomes[key] = state
+                    outcomes[key] = "left" if _is_wrong_type(state) else state
                 elif there:
                     outcomes[key] = "deleted" if state[0] is None else "left"
                 elif not state[1]:  # a key that has a version has a value, or was deleted
                     new[key] = wanted[key]
             wanted = new
-        asked = []
+        asked: list[tuple[Any, ...]] = []
         for stored, version in wanted.items():
             options: dict[str, object] = {} if replace else {"version": 0}
+            if stored.startswith(ATOMIC_PREFIX + RESERVED_PREFIX):  # a cluster refuses this before its format switch
+                kind = b"collection" if stored.startswith(COLLECTION_PREFIX) else b"string"
+                load = [b"LOAD", kind, version.value, b"%d" % (version.end >> 16)]
+                asked.append((_atomic_name(stored), "run", [load], options))
+                continue
             if version.end:
-                options["ttl"] = max(1, version.end - self._core.time >> 16)
-            asked.append((stored.removeprefix(ATOMIC_PREFIX), "set", version.value, options))
+                options["ttl"] = min(max(1, version.end - self._core.time >> 16), TTL_MAX_MS)
+            asked.append((_atomic_name(stored), "set", version.value, options))
         self._limit_anew(None)
         for key, answer in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
             if not isinstance(answer, DynafastError):
-                outcomes[key] = "written"
+                result = self._changed_to(answer)[0]
+                refused = isinstance(result, list) and result != ["OK"]
+                outcomes[key] = BadRequestError(str(result[0]).removeprefix("-ERR ")) if refused else "written"
             elif not isinstance(answer, RefusedError) or answer.code != "conflict":  # else somebody was faster
                 outcomes[key] = answer
         return outcomes
@@ -578,18 +596,33 @@ class Call(Caller):
     def _with_atomic(
         self, page: list[tuple[bytes, GetResult]], timeout: float | None
     ) -> Generator[Step, Any, list[tuple[bytes, GetResult]]]:
-        """Read the atomic keys of a page, which a scan lists without their values."""
-        keys = [key for key, _ in page if key.startswith(ATOMIC_PREFIX)]
-        answers = yield from self._read_atomic([key.removeprefix(ATOMIC_PREFIX) for key in keys], timeout)
-        read = {
-            key: [] if value is None else [Version(0, 0, version, b"", value, end)]
-            for key, (value, version, end, _) in zip(keys, answers, strict=True)
-        }
-        found = [
-            (key, GetResult(read[key], None, result.receipt, self._resolver) if key in read else result)
-            for key, result in page
-        ]
-        return [(key, result) for key, result in found if result or key not in read]
+        """Read the atomic keys of a page, which a scan lists without their values.
+
+        The key of a collection gets `COLLECTION_PREFIX`, so that it is restored as one.
+        """
+        unread = [key for key, _ in page if key.startswith(ATOMIC_PREFIX)]
+        read: dict[bytes, tuple[bytes, list[Any]]] = {}
+        for prefix in (ATOMIC_PREFIX, COLLECTION_PREFIX) * (TYPE_TRIES_MAX // 2):
+            if not unread:
+                break
+            names = [key.removeprefix(ATOMIC_PREFIX) for key in unread]
+            states = yield from self._read_atomic(names, timeout, collections=prefix == COLLECTION_PREFIX)
+            for key, name, state in zip(unread, names, states, strict=True):
+                if state is not None:
+                    read[key] = prefix + name, state
+            unread = [key for key in unread if key not in read]
+        if unread:
+            raise RefusedError(f"the type of {unread[0]!r} keeps changing: try again", code="conflict")
+        found = []
+        for key, result in page:
+            if key not in read:
+                found.append((key, result))
+                continue
+            shown, (value, version, end, _) = read[key]
+            if value is not None:
+                versions = [Version(0, 0, version, b"", value, end)]
+                found.append((shown, GetResult(versions, None, result.receipt, self._resolver)))
+        return found
 
     def ring(self, key: bytes | None, *, at: str | None) -> Generator[Step, Any, dict[str, Any]]:
         """Return the ring, or the place of *key* in it, as the node at the address *at* sees it; None: any node."""
@@ -600,6 +633,27 @@ class Call(Caller):
     def status(self, *, at: str | None, config: bool) -> Generator[Step, Any, dict[str, Any]]:
         """Return the status of the cluster as the node at the address *at* sees it; None: any node."""
         return (yield from self._done(at, Request(Op.STATUS, (), {"config": True} if config else {})))
+
+    def upgrade(self) -> Generator[Step, Any, bool]:
+        """Switch the cluster to the new data format; return False if it has switched already."""
+
+        def step(name: str) -> Generator[Step, Any, object]:
+            self._limit_anew(None)
+            return (yield from self._done(None, Request(Op.UPGRADE, (name, True)))).get("stage")
+
+        stage = yield from step("reserve")
+        found, cursor, more = [], None, stage == "reserved"
+        while more:
+            self._limit_anew(None)
+            keys, cursor, _ = yield from self.keys(RESERVED_PREFIX, cursor, r=None, timeout=None, atomic=True)
+            found += keys
+            more = cursor is not None and len(found) < RESERVED_KEYS_MAX
+        if found:
+            yield from step("release")
+            message = f"keys begin with the prefix that the new format reserves, {RESERVED_PREFIX!r}"
+            raise RefusedError(message, {"keys": found[:RESERVED_KEYS_MAX]}, code="conflict")
+        yield from step("switch")
+        return stage != "enabled"
 
     def leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
         """Tell a member to hand over its data and leave the cluster."""
@@ -714,3 +768,12 @@ def _items(found: list[Any], replicas: int, resolver: Resolver | None) -> list[t
             raise PeerProtocolError("an answer to SCAN with values must list [key, versions, context]")
         page.append((key, GetResult(rows_of(versions), context, receipt, resolver)))
     return page
+
+
+def _atomic_name(exported: bytes) -> bytes:
+    """Return the name of an atomic key in an export."""
+    return exported.removeprefix(COLLECTION_PREFIX if exported.startswith(COLLECTION_PREFIX) else ATOMIC_PREFIX)
+
+
+def _is_wrong_type(error: DynafastError) -> bool:
+    return isinstance(error, RefusedError) and error.code == "wrong-type"

@@ -45,8 +45,8 @@ from dynafast.core.members.access import Access, Keys
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.links import Links
 from dynafast.core.members.starts import Starts
-from dynafast.core.requests.redis import Redis, ScriptRunner
-from dynafast.core.requests.strings import run
+from dynafast.core.redis.operations import run
+from dynafast.core.redis.service import Redis, ScriptRunner
 from dynafast.core.tasks import TASKS
 from dynafast.errors import BadRequestError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, Status
@@ -132,7 +132,9 @@ class Node:
             write_quorum=facts.write_quorum,
             group=group,
             clock=clock,
-            commands=run,
+            commands=lambda held, now, _floor, commands: run(
+                held, now, self.cluster.replica.round, commands, upgraded=self.coordinator.new_format
+            ),
             broken_rules=broken_rules,
         )
         self.runner = BackgroundRunner(
@@ -210,6 +212,7 @@ class Node:
         """End the requests whose deadline has passed, and let the background tasks do what is due."""
         self.coordinator.sweep()
         self._access.tick(self.cluster.clock.system_ms)
+        self._redis.tick(self.coordinator.now_ns)
         self.runner.tick(self.coordinator.now_ns)
 
     def flushed(self, sequence: int) -> None:
@@ -251,13 +254,14 @@ class Node:
             self._links.take_only_peer(connection)
         return connection
 
-    def accept_redis(self, *, crowded: bool = False) -> RespConnection | None:
-        """Return the core's end of a connection that a redis client has opened; None if there is no room for it."""
+    def accept_redis(self, *, crowded: bool = False, all_atomic: bool = False) -> RespConnection | None:
+        """Return the core's end of a connection that a Redis client has opened; None if there is no room for it.
+
+        *all_atomic*: it came through the port of ``--redis``, not that of ``--resp``.
+        """
         if crowded:
             return None
-        connection = RespConnection(self.coordinator, self._redis, self.runner.random64())
-        self._access.welcome(connection)
-        self._redis.connections[connection] = None
+        connection = self._redis.accept(all_atomic=all_atomic)
         if self.coordinator.draining or self.coordinator.starting:
             connection.finish()
         return connection

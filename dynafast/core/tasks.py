@@ -12,6 +12,8 @@ from dynafast.core.members.starts import Starts
 from dynafast.core.members.status import StatusAnswers
 from dynafast.core.members.storage import StorageAnswers
 from dynafast.core.members.timekeeper import Timekeeper
+from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.redis.channels import Channels
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.check import Checks
 from dynafast.core.repair.corruption import CorruptionRepair
@@ -21,7 +23,6 @@ from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.repair.trees import Checkpoints, Scrub, TreeBuilding
-from dynafast.core.requests.channels import Channels
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.drop import Drop
@@ -59,4 +60,5 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     StatusAnswers,
     StorageAnswers,
     Channels,
+    Upgrade,
 )

@@ -24,13 +24,14 @@ class Member:
     """A worker that has been ready at least once, and so is a member of a cluster.
 
     Attributes:
-        listen, resp: its ports, to be used again if the settings name none; 0: not known.
+        listen, resp, redis: its ports, to be used again if the settings name none; 0: not known.
         gone: its node has left the cluster or was removed.
     """
 
     listen: int = 0
     resp: int = 0
     gone: bool = False
+    redis: int = 0
 
 
 @dataclass(slots=True, kw_only=True)
@@ -69,6 +70,8 @@ class Roster:
         try:
             fields = json.loads(text)
             members = {int(index): Member(**known) for index, known in fields["members"].items() if index in found}
+            for index, member in members.items():
+                member.redis = fields.get("redis", {}).get(str(index), 0)
             roster = cls(folder=folder, name=fields["name"], host=fields["host"], members=members)
             known = fields["format"] == _FORMAT
         except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -79,11 +82,14 @@ class Roster:
 
     def save(self) -> None:
         """Write the roster atomically and sync it to disk. Raises `ConfigError` if that fails."""
+        members = {str(index): asdict(member) for index, member in sorted(self.members.items())}
         fields = {
             "format": _FORMAT,
             "name": self.name,
             "host": self.host,
-            "members": {str(index): asdict(member) for index, member in sorted(self.members.items())},
+            # Apart, because earlier releases refuse a member with a field that they do not know.
+            "redis": {index: member.pop("redis") for index, member in members.items()},
+            "members": members,
         }
         try:
             self.folder.mkdir(parents=True, exist_ok=True)

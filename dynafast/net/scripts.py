@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 from dynafast._ext.codec import dumps, loads
-from dynafast.core.requests.database import Run
+from dynafast.core.redis.steps import Run
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, RequestError
 from dynafast.scripts import LIMIT_S
 
@@ -27,7 +27,7 @@ Done = Callable[[list[Any] | RequestError], None]
 
 
 class Scripts:
-    """The scripts of one node. See `dynafast.core.requests.redis.ScriptRunner`.
+    """The scripts of one node. See `dynafast.core.redis.service.ScriptRunner`.
 
     Args:
         turn: tells the core the time.
@@ -46,7 +46,7 @@ class Scripts:
         self._installed = find_spec("lupa") is not None
 
     def run(self, script: Run, now: int, done: Done) -> None:
-        """See `dynafast.core.requests.redis.ScriptRunner`."""
+        """See `dynafast.core.redis.service.ScriptRunner`."""
         if not self._installed:
             raise BadRequestError("scripts need the package lupa at the node: pip install lupa")
         if len(self._waiting) >= WAITING_MAX or self._waiting_bytes > WAITING_BYTES_MAX:

@@ -99,7 +99,11 @@ def run(settings: Settings) -> bool:
             folder = settings.node.keys
             keys = None if folder is None else NodeKeys(folder, trusted=settings.node.trusted_network)
             listener = sockets.enter_context(_listen("listen", settings.node.listen))
-            redis = settings.node.resp and sockets.enter_context(_listen("resp", settings.node.resp))
+            redis = {
+                name: sockets.enter_context(_listen(name, address))
+                for name, address in (("resp", settings.node.resp), ("redis", settings.node.redis))
+                if address is not None
+            }
             server = _Server(settings, store, listener, redis, keys)
             ended = trio.run(server.run)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -151,17 +155,17 @@ class _Server:
         settings: Settings,
         store: RocksStore,
         listener: socket.socket,
-        redis: socket.socket | None,
+        redis: dict[str, socket.socket],
         keys: NodeKeys | None,
     ) -> None:
         self._settings = settings
         self._store = store
         self._listener = listener
-        self._redis = redis  # listens for redis clients
+        self._redis = redis  # name of the setting -> what listens for Redis clients
         self._keys = keys
-        self._resp: str | None = None  # its address
-        if redis is not None and settings.node.resp is not None:
-            self._resp = str(Address(settings.node.resp.host, redis.getsockname()[1]))
+        self._redis_addresses = {
+            name: str(Address(getattr(settings.node, name).host, each.getsockname()[1])) for name, each in redis.items()
+        }
         self.rival = ""  # the address of another start of this node that has ended this one; empty: there is none
         self._scripts = Scripts(
             self._turn, lambda: self._sockets.pump(), lambda wanted: self._sockets.hurry(wanted=wanted)
@@ -205,8 +209,9 @@ class _Server:
         gc.set_threshold(GC_COUNT, 20, 20)
         sys.setswitchinterval(SWITCH_S)
         self._sockets.listen(self._listener, self._encrypted(self._node.accept))
-        if self._redis is not None:
-            self._sockets.listen(self._redis, self._encrypted(self._node.accept_redis))
+        for name, listener in self._redis.items():
+            accept = partial(self._node.accept_redis, all_atomic=name == "redis")
+            self._sockets.listen(listener, self._encrypted(accept))
         with trio.open_signal_receiver(*handled(self._settings.node.keys)) as signals:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._sockets.run)
@@ -285,7 +290,7 @@ class _Server:
             )
         last = identity.last_address(self._store)
         known = last is not None and not is_loopback(parse_address(last).host)
-        for listener in filter(None, (self._listener, self._redis)):
+        for listener in (self._listener, *self._redis.values()):
             host = listener.getsockname()[0]
             if is_loopback(host):
                 continue
@@ -306,8 +311,8 @@ class _Server:
         )
         shown = self._settings.effective(config, name=start.own.name, host=start.own.host, advertise=address)
         told: dict[str, object] = {name: {"value": item.value, "source": item.source} for name, item in shown.items()}
-        if self._resp is not None:
-            told["resp"] = {"value": self._resp, "source": shown["resp"].source}
+        for name, bound in self._redis_addresses.items():
+            told[name] = {"value": bound, "source": shown[name].source}
         budget = self._store.budget
         for name, size in (("memory", budget.total), ("cache", budget.record_cache)):
             told[name] = {"value": size // MIB, "source": shown[name].source}
@@ -404,7 +409,6 @@ class _Server:
             while not self._node.serves or self._duties.dialler.busy:
                 await trio.sleep(TICK_S)
         words = [f"ready {start.own.name} {address} cluster={start.identity.facts.cluster.hex()}"]
-        if self._resp is not None:
-            words.append(f"resp={self._resp}")
+        words += [f"{name}={bound}" for name, bound in self._redis_addresses.items()]
         print(*words, flush=True)  # noqa: T201
         notify("READY=1")

@@ -23,6 +23,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
+from itertools import combinations
 from typing import Any
 
 import structlog
@@ -116,12 +117,19 @@ def count_workers(settings: Settings, roster: Roster) -> int:
                 f"the others must leave first, as in dynafast leave {roster.name}-{least - 1}"
             )
     settings.for_worker(count - 1, name=roster.name, host=roster.host)
-    if node.resp is not None and node.resp.host == node.listen.host and 0 not in (node.resp.port, node.listen.port):
-        apart = abs(node.resp.port - node.listen.port)
-        if apart < count:
+    addresses = {"listen": node.listen, "resp": node.resp, "redis": node.redis}
+    for (other, there), (name, here) in combinations(addresses.items(), 2):
+        if (
+            here
+            and there
+            and here.host == there.host
+            and here.port
+            and there.port
+            and abs(here.port - there.port) < count
+        ):
             raise ConfigError(
-                f"resp must be at least {count} ports away from listen, since {count} workers take ports one after "
-                f"the other, got {str(node.resp)!r} and {str(node.listen)!r}"
+                f"{name} must be at least {count} ports away from {other}, since {count} workers take ports one after "
+                f"the other, got {str(here)!r} and {str(there)!r}"
             )
     return count
 
@@ -144,6 +152,7 @@ class _Worker:
     over: bool = False  # it has ended for good: no process runs, and none will be started
     address: str = ""
     resp: str = ""
+    redis: str = ""
     ready_since: float | None = None  # when its present process became ready
     failures: int = 0  # in a row
     left: bool = False  # its node has left the cluster
@@ -266,6 +275,7 @@ class Supervisor:
             seeds=seeds,
             listen_port=member.listen,
             resp_port=member.resp,
+            redis_port=member.redis,
             count=len(self._workers),
         )
         worker.why, worker.ready_since = {}, None
@@ -313,6 +323,7 @@ class Supervisor:
         if word == "ready":
             _, worker.address, cluster, *more = rest.split()
             worker.resp = "".join(part.removeprefix("resp=") for part in more if part.startswith("resp="))
+            worker.redis = "".join(part.removeprefix("redis=") for part in more if part.startswith("redis="))
             self._cluster = cluster
             worker.ready, worker.ready_since = True, trio.current_time()
             log.info("worker.ready", worker=worker.name, address=worker.address)
@@ -333,6 +344,8 @@ class Supervisor:
             member.listen = parse_address(worker.address).port if worker.address else member.listen
         if worker.resp:
             member.resp = parse_address(worker.resp).port
+        if worker.redis:
+            member.redis = parse_address(worker.redis).port
         try:
             self._roster.save()
         except ConfigError as error:  # perhaps the disk is full, which is no reason to stop a worker that serves
@@ -349,6 +362,8 @@ class Supervisor:
         words = ["ready", self._roster.name, ",".join(worker.address for worker in at_work), self._cluster]
         if any(worker.resp for worker in at_work):
             words.append(f"resp={','.join(worker.resp for worker in at_work)}")
+        if any(worker.redis for worker in at_work):
+            words.append(f"redis={','.join(worker.redis for worker in at_work)}")
         print(*words, flush=True)  # noqa: T201
         notify("READY=1")
 

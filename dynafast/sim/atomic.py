@@ -21,11 +21,12 @@ class Operation:
     """One read or change of an atomic key.
 
     Attributes:
-        kind: ``get``, ``set``, ``delete`` or ``add``; or ``end``, when a value may end by itself.
+        kind: ``get``, ``set``, ``delete`` or ``add``; ``insert`` or ``remove`` for a member of a collection; or
+            ``end``, when a value may end by itself.
         value: what a get has found or a set writes, in decimal the number to add, or the value that may end.
         expected: for a change that depends on a version: the value with that version. Empty: it does not.
         outcome: ``ok``, ``conflict`` or ``unknown``.
-        result: what the user was told of a delete or an add.
+        result: what the user was told of a delete or an add; of a collection, its size before and after.
         offset_ns: how far the clock from which the TTL counts was ahead, at least.
     """
 
@@ -36,7 +37,7 @@ class Operation:
     ttl_ns: int = 0
     ended_ns: int = FOREVER
     outcome: str = "unknown"
-    result: int | None = None
+    result: int | tuple[int, int] | None = None
     offset_ns: int = 0
 
     def after(self, value: bytes | None) -> tuple[bytes | None, ...]:
@@ -52,6 +53,10 @@ class Operation:
         if self.kind == "set":
             return (self.value,)
         known = self.outcome == "ok"
+        if self.kind in ("insert", "remove"):
+            before, member = set(value or b""), set(self.value or b"")
+            members = before | member if self.kind == "insert" else before - member
+            return () if known and self.result != (len(before), len(members)) else (bytes(sorted(members)) or None,)
         if self.kind == "delete":
             return () if known and bool(self.result) != (value is not None) else (None,)
         number = int(value or b"0") + int(self.value or b"0")
@@ -65,6 +70,7 @@ class AtomicHistory:
     key: bytes
     clocks: ClockWatch
     counts: bool  # whether its users only add to it
+    collection: str | None = None  # the type of a key that holds one, see `dynafast.sim.collections`
     operations: list[Operation] = field(default_factory=list)
 
     def begin(self, operation: Operation) -> Operation:

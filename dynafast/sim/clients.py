@@ -21,6 +21,7 @@ from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.atomic import AtomicHistory, Operation
 from dynafast.sim.clocks import ClockWatch, offset_of
+from dynafast.sim.collections import MEMBERS, members_of, transaction
 from dynafast.sim.history import NOTHING, KeyHistory, Kind, Shown
 from dynafast.sim.history import Write as Written
 from dynafast.sim.network import Network
@@ -485,7 +486,10 @@ class Client:
         """Read or change an atomic key, and report it to its history."""
         rng = self._wishes
         known = self._versions.get(history.key)
-        if history.counts:
+        if history.collection:
+            kind = rng.choice(("get", "get", "insert", "insert", "insert", "remove", "remove", "delete"))
+            operation = Operation(kind, self.now, bytes([rng.choice(MEMBERS)]))
+        elif history.counts:
             operation = Operation("add" if rng.random() < 0.7 else "get", self.now, b"1")
         else:
             kind = rng.choice(("get", "get", "set", "set", "set", "delete"))
@@ -501,9 +505,13 @@ class Client:
         options: dict[str, object] = {"ttl": operation.ttl_ns // MS} if operation.ttl_ns else {}
         if operation.expected and known is not None:
             options["version"] = known[1]
-        argument = {"set": operation.value, "add": 1}.get(operation.kind)
+        action, argument = operation.kind, {"set": operation.value, "add": 1}.get(operation.kind)
+        if history.collection and action in ("insert", "remove"):
+            action, argument = "run", transaction(history.collection, action, operation.value or b"")
+        elif history.collection and action == "get":
+            options["collection"] = True
         try:
-            steps = call.change(history.key, operation.kind, argument, options, timeout=None)
+            steps = call.change(history.key, action, argument, options, timeout=None)
             result, version, _, _ = yield from self._call(steps)
         except DynafastError as error:
             self._cluster.finished(f"atomic {operation.kind}", _named(error))
@@ -518,9 +526,9 @@ class Client:
         self._expiring = None
         operation.ended_ns, operation.outcome = self.now, "ok"
         if operation.kind == "get":
-            operation.value = result
+            operation.value = members_of(result) if history.collection else result
         else:
-            operation.result = result
+            operation.result = (result[0], result[-1]) if action == "run" else result
         shown = result if operation.kind == "get" else operation.value if operation.kind == "set" else None
         if operation.kind == "set":
             version = result  # if the change was repeated, others have followed

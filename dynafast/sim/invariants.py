@@ -14,6 +14,7 @@ from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at
 from dynafast.sim.atomic import AtomicHistory, Operation
 from dynafast.sim.cluster import SimulatedCluster
+from dynafast.sim.collections import members_of
 from dynafast.sim.disk import Disk, bare, record_of
 from dynafast.sim.history import Dot, KeyHistory, ViolationError, Write
 from dynafast.storage.interface import object_key
@@ -208,7 +209,8 @@ def check_atomic(sim: SimulatedCluster, histories: list[AtomicHistory]) -> None:
         record = merged_record(sim, key)
         register = Register() if record is None else register_of(record)
         if not register.end:
-            history.begin(Operation("get", now, register.value, ended_ns=now, outcome="ok"))
+            value = members_of(register.value) if register.collection else register.value
+            history.begin(Operation("get", now, value, ended_ns=now, outcome="ok"))
         history.check(now)
 
 

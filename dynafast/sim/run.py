@@ -17,6 +17,7 @@ from dynafast.sim import clock_faults, derived, invariants
 from dynafast.sim.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.clients import Client
 from dynafast.sim.cluster import SimulatedCluster
+from dynafast.sim.collections import COMMANDS
 from dynafast.sim.draw import draw
 from dynafast.sim.film import Film
 from dynafast.sim.history import KeyHistory, ViolationError, Write
@@ -85,7 +86,10 @@ class Simulation(SimulatedCluster):
         """See `clients.Cluster`."""
         if not self.atomics or len(self.atomics[-1].operations) >= OPERATIONS_MAX:
             number = len(self.atomics)
-            self.atomics.append(AtomicHistory(b"atomic-%d" % number, self.clocks, counts=number % 3 == 2))
+            history = AtomicHistory(b"atomic-%d" % number, self.clocks, counts=number % 4 == 2)
+            if number % 4 == 1:
+                history.collection = self.world.random(f"collection/{number}").choice(list(COMMANDS))
+            self.atomics.append(history)
         return self.atomics[-1]
 
     def finished(self, verb: str, outcome: str) -> None:

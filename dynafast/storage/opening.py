@@ -4,13 +4,12 @@ Both stores use these functions when they are opened and closed. The functions n
 """
 
 from dynafast.errors import StoreFormatError
-from dynafast.storage.interface import Batch, Family, Store
+from dynafast.storage.interface import FORMAT_KEY, NEW_FORMAT, Batch, Family, Store
 
 # Version of keys, checksums and column families; all later versions can read this entry of META. A release with a new
 # format must read the old one too, and write it until the operator switches on the new one: see docs/upgrade.md.
 FORMAT = 2
 
-FORMAT_KEY = b"store.format"
 BOOT_KEY = b"store.boot"
 CLEAN_KEY = b"store.clean"
 
@@ -29,10 +28,11 @@ def begin(store: Store) -> tuple[int, bool]:
         if any(store.scan(family, b"", None, limit=1) for family in Family):
             raise StoreFormatError("data without a format version: this is no dynafast store; choose another folder")
         boot, was_clean = 1, True
-    elif found != b"%d" % FORMAT:
+    elif found not in (b"%d" % FORMAT, b"%d" % NEW_FORMAT):
         raise StoreFormatError(
             f"the store has format version {found.decode('ascii', 'replace')}, this program reads and writes "
-            f"version {FORMAT}: use the dynafast that wrote it, or let the node join again with an empty folder"
+            f"versions {FORMAT} and {NEW_FORMAT}: use the dynafast that wrote it, or let the node join again with an"
+            " empty folder"
         )
     else:
         last = store.read(Family.META, BOOT_KEY)
@@ -40,7 +40,7 @@ def begin(store: Store) -> tuple[int, bool]:
             raise StoreFormatError("the store has no boot counter: let the node join again with an empty folder")
         boot, was_clean = int(last) + 1, store.read(Family.META, CLEAN_KEY) is not None
     batch = Batch()
-    batch.put(Family.META, FORMAT_KEY, b"%d" % FORMAT)
+    batch.put(Family.META, FORMAT_KEY, found or b"%d" % FORMAT)
     batch.put(Family.META, BOOT_KEY, b"%d" % boot)
     batch.delete(Family.META, CLEAN_KEY)
     store.write(batch)

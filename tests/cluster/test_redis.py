@@ -13,7 +13,7 @@ import pytest
 import redis
 from redis.sentinel import Sentinel
 
-from dynafast.core.requests.redis import COMMANDS
+from dynafast.core.redis.table import COMMANDS
 from dynafast.testing import COMMAND, Cluster, Node
 from tests.cluster.load import eventually
 

@@ -12,11 +12,13 @@ import cbor2
 
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.cluster.formats import Stage, save_stage
 from dynafast.core.cluster.identity import ClusterFacts, Identity, load_entries, save
 from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.members.access import Keys
 from dynafast.core.node import Node
+from dynafast.core.redis.service import ScriptRunner
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import ON_DISK, Place
 from dynafast.storage.memory import MemoryStore
@@ -130,7 +132,11 @@ class Cluster:
         broken_rules: frozenset[str] = frozenset(),
         cache_bytes: int = DEFAULT_CACHE_BYTES,
         keys: Keys | None = None,
+        stage: Stage = Stage.ENABLED,
+        script_runner: ScriptRunner | None = None,
     ) -> None:
+        self.script_runner = script_runner
+        self.stage = stage
         self.keys = keys
         self.broken_rules = broken_rules
         self.cache_bytes = cache_bytes
@@ -186,6 +192,7 @@ class Cluster:
         if told is not None:
             known = [Entry.from_wire(fields) for fields in told]
         save(member.store, Identity(node=own.id, facts=self.facts), [*known, own])
+        save_stage(member.store, self.stage)
         self._boot(member, own)
         self.members.append(member)
         return member
@@ -201,6 +208,7 @@ class Cluster:
             settings={},
             cache_bytes=self.cache_bytes,
             keys=self.keys,
+            script_runner=self.script_runner,
             broken_rules=self.broken_rules,
         )
         member.store.sync()

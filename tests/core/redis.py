@@ -10,9 +10,9 @@ from tests.oracle import resp
 class RedisPipe:
     """Drives the core's end as a shell does."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, *, all_atomic: bool = False) -> None:
         self.member = member
-        self.connection: RespConnection = member.node.accept_redis()
+        self.connection: RespConnection = member.node.accept_redis(all_atomic=all_atomic)
         self.received = b""
         member.ends[self.connection] = self._take
 

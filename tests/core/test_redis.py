@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from dynafast.core.requests.redis import COMMANDS
+from dynafast.core.redis.execution import ALTERNATIVE
+from dynafast.core.redis.table import COMMANDS, LWW, rows
 from dynafast.protocol import Op
 from tests.core.harness import MS, Cluster, Member, Pipe
 from tests.core.redis import RedisPipe
@@ -98,14 +99,17 @@ def test_the_same_story_in_one_piece_has_the_same_answers(pipe: RedisPipe) -> No
 
 
 REFUSED: list[tuple[tuple[bytes, ...], str]] = [
-    ((b"SET", b"k", b"v", b"NX"), "ERR SET takes one of EX, PX, EXAT and PXAT here, got 'NX'"),
-    ((b"SET", b"k", b"v", b"EX", b"10", b"NX"), "ERR SET takes one of EX, PX, EXAT and PXAT here, got 'NX'"),
+    ((b"SET", b"k", b"v", b"NX"), f"ERR SET with NX, XX, GET or KEEPTTL needs atomic keys: {ALTERNATIVE}"),
+    (
+        (b"SET", b"k", b"v", b"EX", b"10", b"NX"),
+        f"ERR SET with NX, XX, GET or KEEPTTL needs atomic keys: {ALTERNATIVE}",
+    ),
     ((b"SET", b"k", b"v", b"EX"), "ERR syntax error"),
     ((b"SET", b"k", b"v", b"EX", b"ten"), "ERR value is not an integer or out of range"),
     ((b"SET", b"k", b"v", b"PX", b"-"), "ERR value is not an integer or out of range"),
     ((b"SET", b"k", b"v", b"PX", b"0"), "ERR invalid expire time in 'set' command"),
-    ((b"SETEX", b"k", b"-5", b"v"), "ERR invalid expire time in 'set' command"),
-    ((b"SETEX", b"k", b"9" * 18, b"v"), "ERR invalid expire time in 'set' command"),
+    ((b"SETEX", b"k", b"-5", b"v"), "ERR invalid expire time in 'setex' command"),
+    ((b"SETEX", b"k", b"9" * 18, b"v"), "ERR invalid expire time in 'setex' command"),
     ((b"SETEX", b"k", b"9" * 19, b"v"), "ERR value is not an integer or out of range"),
     ((b"SETEX", b"k", b"5"), "ERR wrong number of arguments for 'setex' command"),
     ((b"TTL",), "ERR wrong number of arguments for 'ttl' command"),
@@ -121,27 +125,27 @@ REFUSED: list[tuple[tuple[bytes, ...], str]] = [
     ((b"ECHO",), "ERR wrong number of arguments for 'echo' command"),
     ((b"PING", b"a", b"b"), "ERR wrong number of arguments for 'ping' command"),
     ((b"DBSIZE", b"a"), "ERR wrong number of arguments for 'dbsize' command"),
-    ((b"INCR", b"k"), "ERR 'INCR' is for database 1, whose keys are atomic: SELECT 1"),
+    ((b"INCR", b"k"), f"ERR 'incr' needs atomic keys: {ALTERNATIVE}"),
     ((b"EXEC",), "ERR EXEC without MULTI"),
     ((b"DISCARD",), "ERR DISCARD without MULTI"),
     ((b"GET", b""), "ERR the key must not be empty"),
     ((b"SET", b"", b"v"), "ERR the key must not be empty"),
     ((b"SET", b"k" * 4097, b"v"), "ERR the key must have at most 4096 bytes"),
     ((b"MSET", b"k", b"v", b"k" * 4097, b"v"), "ERR the key must have at most 4096 bytes"),
-    ((b"SELECT", b"2"), "ERR DB index is out of range: there are databases 0 and 1"),
-    ((b"EVAL", b"return 1", b"0"), "ERR 'EVAL' is for database 1, whose keys are atomic: SELECT 1"),
-    ((b"WATCH", b"k"), "ERR 'WATCH' is for database 1, whose keys are atomic: SELECT 1"),
-    ((b"EXPIRE", b"k"), "ERR wrong arguments for 'expire' command"),
-    ((b"NONSENSE", b"k"), "ERR unknown command 'NONSENSE', see docs/resp.md for those that are supported"),
     (
-        (b"LPUSH", b"k", b"v"),
-        "ERR 'LPUSH': keys have strings alone, no lists, hashes, sets or streams. So job queues cannot work here:"
-        " docs/resp.md has what does",
+        (b"SELECT", b"2"),
+        "ERR DB index is out of range: this port has 0 and 1, and that of 'dynafast serve --redis' has 16",
     ),
-    ((b"CONFIG", b"SET", b"save", b""), "ERR CONFIG SET is not supported: CONFIG GET PATTERN... is"),
+    ((b"EVAL", b"return 1", b"0"), f"ERR 'eval' needs atomic keys: {ALTERNATIVE}"),
+    ((b"WATCH", b"k"), f"ERR 'watch' needs atomic keys: {ALTERNATIVE}"),
+    ((b"EXPIRE", b"k"), "ERR wrong number of arguments for 'expire' command"),
+    ((b"NONSENSE", b"k"), "ERR unknown command 'NONSENSE'"),
+    ((b"LPUSH", b"k", b"v"), f"ERR 'lpush' needs atomic keys: {ALTERNATIVE}"),
+    ((b"BLPOP", b"k", b"0"), "ERR 'blpop' is refused: blocking commands are not supported"),
+    ((b"CONFIG", b"SET", b"save", b""), "ERR unknown subcommand 'SET': CONFIG supports GET"),
     ((b"HELLO", b"4"), "NOPROTO unsupported protocol version: 2 and 3 are supported"),
-    ((b"HELLO", b"3", b"WHAT"), "ERR HELLO does not know the option 'WHAT'"),
-    ((b"COMMAND", b"GETKEYS"), "ERR COMMAND GETKEYS is not supported: COUNT, DOCS, INFO and LIST are"),
+    ((b"HELLO", b"3", b"WHAT"), "ERR Syntax error in HELLO option 'WHAT'"),
+    ((b"COMMAND", b"GETKEYS"), "ERR wrong number of arguments for 'command|getkeys' command"),
     ((b"CLIENT", b"SETNAME", b"a b"), "ERR a name must have at most 256 characters, and no spaces or newlines"),
 ]
 
@@ -152,7 +156,7 @@ def test_what_is_not_supported_is_refused_and_nothing_is_done(pipe: RedisPipe) -
         assert isinstance(answer, resp.Error), words
         assert answer == error
     assert pipe.ask(b"MGET", b"k", b"l") == [None, None]
-    assert pipe.ask(b"CLIENT", b"TRACKING", b"ON").startswith("ERR CLIENT TRACKING with 1 arguments is not supported")
+    assert pipe.ask(b"CLIENT", b"TRACKING", b"ON").startswith("ERR unknown subcommand 'TRACKING'")
 
 
 @pytest.mark.parametrize("number", range(5))
@@ -188,9 +192,25 @@ def test_flushdb_deletes_what_an_expired_newer_value_hides() -> None:
 def test_a_transaction_is_refused_as_a_whole(pipe: RedisPipe) -> None:
     """A client sends it in one go: what follows a MULTI must not be done by itself."""
     pipe.send_raw(b"SET k v\r\nMULTI\r\nSET k w\r\nMULTI\r\nDEL k\r\nEXEC\r\nGET k\r\nMULTI\r\nDISCARD\r\nGET k\r\n")
-    refusal = "ERR transactions are for database 1, whose keys are atomic: SELECT 1. Nothing is done"
+    refusal = f"ERR a transaction needs atomic keys: {ALTERNATIVE}"
+    nested = "ERR MULTI calls can not be nested"
     aborted = "EXECABORT Transaction discarded because of previous errors."
-    assert pipe.wait(10) == ["OK", "OK", refusal, refusal, refusal, aborted, b"v", "OK", "OK", b"v"]
+    assert pipe.wait(10) == ["OK", "OK", refusal, nested, refusal, aborted, b"v", "OK", "OK", b"v"]
+
+
+def test_every_refusal_of_database_0_names_the_alternative() -> None:
+    pipe = RedisPipe(Cluster(1).members[0])
+    for row in rows():
+        if not row.flags & LWW:
+            words = row.name.split()
+            assert "--redis" in pipe.ask(*words, *[b"1"] * (abs(row.arity) - len(words))), row.name
+
+
+def test_far_expiry_dates(pipe: RedisPipe) -> None:
+    assert pipe.ask(b"SET", b"k", b"v", b"EXAT", b"4102444800") == "OK"
+    assert pipe.ask(b"EXPIRETIME", b"k") == 4102444800
+    assert pipe.ask(b"SET", b"k", b"v", b"EX", b"9" * 12) == "OK"
+    assert pipe.ask(b"TTL", b"k") == 100 * 365 * 86400
 
 
 def test_hello_chooses_how_answers_are_written() -> None:
@@ -228,7 +248,9 @@ def test_rare_commands_tell_of_the_node() -> None:
     assert pipe.ask(b"INFO", b"keyspace").startswith(b"# Keyspace\r\ndb0:keys=2,")
     names = pipe.ask(b"COMMAND", b"LIST")
     assert pipe.ask(b"COMMAND", b"COUNT") == len(names) == len(pipe.ask(b"COMMAND")) == len(COMMANDS)
-    assert pipe.ask(b"COMMAND", b"INFO", b"get", b"lpush") == [[b"get", 2, ["readonly", "fast"], 1, 1, 1], None]
+    assert pipe.ask(b"COMMAND", b"INFO", b"get", b"xadd") == [[b"get", 2, ["readonly"], 1, 1, 1, [], [], [], []], None]
+    assert pipe.ask(b"COMMAND", b"GETKEYS", b"ZUNION", b"2", b"a", b"b", b"WITHSCORES") == [b"a", b"b"]
+    assert {"connected_clients:1", "maxmemory_policy:noeviction", "loading:0"} <= set(info.split("\r\n"))
     assert pipe.ask(b"COMMAND", b"DOCS", b"GET")[0] == b"get"
     assert pipe.ask(b"CONFIG", b"GET", b"save", b"append*") == [
         b"appendfsync", b"always", b"appendonly", b"yes", b"save", b"",

@@ -1,4 +1,4 @@
-"""Python libraries with a redis backend, as released, on database 1 of three nodes: calm, and while their node dies.
+"""Python libraries with a Redis backend, as released, on --redis of three nodes: calm, and while their node dies.
 
 Each finds its node through redis-py's Sentinel client, in the way that its own documentation names.
 """
@@ -50,7 +50,7 @@ def leave_logging_alone(**_: object) -> None:
 
 @pytest.fixture(scope="module")
 def three() -> Iterator[Cluster]:
-    with Cluster(3, options=["--resp", "127.0.0.1:0"]) as cluster:
+    with Cluster(3, options=["--redis", "127.0.0.1:0"]) as cluster:
         yield cluster
 
 
@@ -62,7 +62,7 @@ def _collected() -> Iterator[None]:
 
 
 def addresses(cluster: Cluster) -> list[Address]:
-    found = [str(node.resp).rpartition(":") for node in cluster.nodes]
+    found = [str(node.redis).rpartition(":") for node in cluster.nodes]
     return [(host, int(port)) for host, _, port in found]
 
 
@@ -75,7 +75,7 @@ class Store:
 
 
 def redis_py(nodes: list[Address]) -> Store:
-    client = Sentinel(nodes, socket_timeout=2).master_for(MASTER, db=1, decode_responses=True)
+    client = Sentinel(nodes, socket_timeout=2).master_for(MASTER, decode_responses=True)
     return Store(client.set, client.get)
 
 
@@ -88,11 +88,11 @@ def django_cache(nodes: list[Address]) -> Store:
         "service_name": MASTER,
         "sentinel_manager": Sentinel(nodes, socket_timeout=2),
     }
-    cache = DjangoCache(f"redis://{MASTER}/1", {"OPTIONS": options})
+    cache = DjangoCache(f"redis://{MASTER}", {"OPTIONS": options})
     return Store(cache.set, cache.get)
 
 
-def django_redis(nodes: list[Address]) -> Store:
+def django_redis_cache(nodes: list[Address]) -> Any:
     django_cache(nodes)
     options = {
         "CLIENT_CLASS": "django_redis.client.SentinelClient",
@@ -100,19 +100,37 @@ def django_redis(nodes: list[Address]) -> Store:
         "SENTINELS": nodes,
         "SENTINEL_KWARGS": {"socket_timeout": 2},
     }
-    cache = DjangoRedisCache(f"redis://{MASTER}/1", {"OPTIONS": options})
+    return DjangoRedisCache(f"redis://{MASTER}", {"OPTIONS": options})
+
+
+def django_redis(nodes: list[Address]) -> Store:
+    cache = django_redis_cache(nodes)
     return Store(cache.set, cache.get)
 
 
+def django_redis_collections(nodes: list[Address]) -> Store:
+    """One set and one hash for all keys."""
+    cache = django_redis_cache(nodes)
+
+    def write(key: str, value: str) -> None:
+        cache.sadd("set", value)
+        cache.hset("hash", key, value)
+
+    def read(key: str) -> Any:
+        return f"value {key}" if cache.hexists("hash", key) and cache.sismember("set", f"value {key}") else None
+
+    return Store(write, read)
+
+
 def cachelib_cache(nodes: list[Address]) -> Store:
-    cache = cachelib.RedisCache(Sentinel(nodes, socket_timeout=2).master_for(MASTER, db=1))
+    cache = cachelib.RedisCache(Sentinel(nodes, socket_timeout=2).master_for(MASTER))
     return Store(cache.set, cache.get)
 
 
 def flask_sessions(nodes: list[Address]) -> Store:
     """One session for each key."""
     app = flask.Flask(__name__)
-    client = Sentinel(nodes, socket_timeout=2).master_for(MASTER, db=1)
+    client = Sentinel(nodes, socket_timeout=2).master_for(MASTER)
     app.config.update(SESSION_TYPE="redis", SESSION_REDIS=client, SECRET_KEY="not needed")
     flask_session.Session(app)
 
@@ -139,9 +157,7 @@ def aiocache_cache(nodes: list[Address]) -> Store:
     options = {"service_name": MASTER, "sentinel_manager": AsyncSentinel(nodes, socket_timeout=2)}
 
     async def make() -> Any:
-        return aiocache.RedisCache(
-            db=1, connection_pool_class=AsyncSentinelConnectionPool, connection_pool_kwargs=options
-        )
+        return aiocache.RedisCache(connection_pool_class=AsyncSentinelConnectionPool, connection_pool_kwargs=options)
 
     cache = runner.run(make())
     return Store(lambda key, value: runner.run(cache.set(key, value)), lambda key: runner.run(cache.get(key)))
@@ -151,7 +167,7 @@ def key_value(nodes: list[Address]) -> Store:
     runner = asyncio.Runner()
 
     async def make() -> Any:
-        client = AsyncSentinel(nodes, socket_timeout=2).master_for(MASTER, db=1, decode_responses=True)
+        client = AsyncSentinel(nodes, socket_timeout=2).master_for(MASTER, decode_responses=True)
         return RedisStore(client=client)
 
     store = runner.run(make())
@@ -162,11 +178,11 @@ def key_value(nodes: list[Address]) -> Store:
     return Store(lambda key, value: runner.run(store.put(key, {"value": value})), lambda key: runner.run(read(key)))
 
 
-def rate_limits(nodes: list[Address]) -> Store:
+def rate_limits(nodes: list[Address], strategy: Any = limits.strategies.FixedWindowRateLimiter) -> Store:
     """Every key may be used once."""
     where = ",".join(f"{host}:{port}" for host, port in nodes)
-    storage = limits.storage.storage_from_string(f"redis+sentinel://{where}/{MASTER}", db=1, use_replicas=False)
-    limiter, once = limits.strategies.FixedWindowRateLimiter(storage), limits.parse("1/hour")
+    storage = limits.storage.storage_from_string(f"redis+sentinel://{where}/{MASTER}", use_replicas=False)
+    limiter, once = strategy(storage), limits.parse("1/hour")
 
     def use(key: str, _value: str) -> None:
         assert limiter.hit(once, key)
@@ -174,22 +190,28 @@ def rate_limits(nodes: list[Address]) -> Store:
     return Store(use, lambda key: f"value {key}" if not limiter.test(once, key) else None)
 
 
+def moving_window(nodes: list[Address]) -> Store:
+    return rate_limits(nodes, limits.strategies.MovingWindowRateLimiter)
+
+
 LIBRARIES = [
     redis_py,
     django_cache,
     django_redis,
+    django_redis_collections,
     cachelib_cache,
     flask_sessions,
     aiocache_cache,
     key_value,
     rate_limits,
+    moving_window,
 ]
 
 
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_a_library_goes_on_at_the_next_node_when_its_node_dies(library: Callable[[list[Address]], Store]) -> None:
     """A call under way may fail, as with a redis-server. What was written is there, and later calls work."""
-    with Cluster(3, options=["--resp", "127.0.0.1:0"]) as cluster:
+    with Cluster(3, options=["--redis", "127.0.0.1:0"]) as cluster:
         store, written = library(addresses(cluster)), []
         for number in range(AFTER):
             if number == BEFORE:
@@ -208,10 +230,8 @@ def test_caches_of_django(three: Cluster) -> None:
     django_cache(addresses(three))
     host, port = addresses(three)[0]
     for cache in (
-        DjangoCache(f"redis://{host}:{port}/1", {}),
-        DjangoRedisCache(
-            f"redis://{host}:{port}/1", {"OPTIONS": {"CLIENT_CLASS": "django_redis.client.DefaultClient"}}
-        ),
+        DjangoCache(f"redis://{host}:{port}", {}),
+        DjangoRedisCache(f"redis://{host}:{port}", {"OPTIONS": {"CLIENT_CLASS": "django_redis.client.DefaultClient"}}),
     ):
         cache.clear()
         cache.set_many({"a": 1, "b": [2]}, timeout=60)
@@ -226,7 +246,7 @@ def test_caches_of_django(three: Cluster) -> None:
 
 
 def test_django_passes_its_own_tests_of_redis(three: Cluster, tmp_path: Path) -> None:
-    """All but one, which also fails on a redis-server: it expects an address that names no database."""
+    """At the address that it expects, which names no database."""
     pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "Django", "--dest", "."]
     subprocess.run([*pip, f"Django=={django.__version__}"], cwd=tmp_path, check=True, timeout=300)
     [package] = tmp_path.glob("*.tar.gz")
@@ -234,11 +254,11 @@ def test_django_passes_its_own_tests_of_redis(three: Cluster, tmp_path: Path) ->
         archive.extractall(tmp_path, filter="data")
     tests = package.with_name(package.name.removesuffix(".tar.gz")) / "tests"
     host, port = addresses(three)[0]
-    cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://{host}:{port}/1"}
+    cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://{host}:{port}"}
     (tests / "on_dynafast.py").write_text(f"from test_sqlite import *\nCACHES = {{'default': {cache!r}}}\n")
     command = [sys.executable, "runtests.py", "--settings=on_dynafast", "--parallel=1", "cache.tests.RedisCacheTests"]
     done = subprocess.run(command, cwd=tests, capture_output=True, text=True, timeout=300)
-    assert re.findall(r"^(?:FAIL|ERROR): (\w+)", done.stderr, re.MULTILINE) == ["test_redis_pool_options"], done.stderr
+    assert re.findall(r"^(?:FAIL|ERROR): (\w+)", done.stderr, re.MULTILINE) == [], done.stderr
     assert int(re.findall(r"^Ran (\d+) tests", done.stderr, re.MULTILINE)[0]) > 50
 
 
@@ -246,7 +266,7 @@ def test_extras_of_django_redis(three: Cluster) -> None:
     django_cache(addresses(three))
     host, port = addresses(three)[0]
     options = {"OPTIONS": {"CLIENT_CLASS": "django_redis.client.DefaultClient"}}
-    cache = DjangoRedisCache(f"redis://{host}:{port}/1", options)
+    cache = DjangoRedisCache(f"redis://{host}:{port}", options)
     cache.set("a1", 1, timeout=60)
     cache.set("a2", 2, timeout=None)
     assert (cache.ttl("a1"), cache.ttl("a2")) == (60, None)
@@ -254,11 +274,20 @@ def test_extras_of_django_redis(three: Cluster) -> None:
     with cache.lock("lock", timeout=5):
         assert not cache.lock("lock").acquire(blocking=False)
     assert cache.delete_pattern("a*") == 2
+    assert (cache.sadd("s", 1, "two", 3), cache.sadd("t", 3, 4), cache.srem("s", 1)) == (3, 2, 1)
+    assert (cache.smembers("s"), cache.sinter("s", "t"), cache.sunion("s", "t")) == ({"two", 3}, {3}, {"two", 3, 4})
+    assert (cache.hset("h", "a", [1]), cache.hset("h", "b", 2), cache.hdel("h", "b")) == (1, 1, 1)
+    assert (cache.hlen("h"), cache.hkeys("h")) == (1, ["a"])
+    assert (cache.zadd("z", {"a": 2, "b": 1.5}), cache.zrange("z", 0, -1), cache.zscore("z", "b")) == (
+        2,
+        ["b", "a"],
+        1.5,
+    )
 
 
 def test_cachelib_counts_and_clears(three: Cluster) -> None:
     host, port = addresses(three)[0]
-    cache = cachelib.RedisCache(host, port, db=1)
+    cache = cachelib.RedisCache(host, port)
     cache.clear()
     assert cache.set_many({"x": 1, "y": 2}) == ["x", "y"]
     assert cache.inc("n", 2) == 2
@@ -273,7 +302,7 @@ def test_aiocache_sets_on_condition(three: Cluster) -> None:
     host, port = addresses(three)[0]
 
     async def use() -> None:
-        async with aiocache.RedisCache(endpoint=host, port=port, db=1, namespace="aio:") as cache:
+        async with aiocache.RedisCache(endpoint=host, port=port, namespace="aio:") as cache:
             await cache.multi_set([("a", "1"), ("b", "2")], ttl=60)
             assert await cache.multi_get(["a", "b"]) == ["1", "2"]
             async with aiocache.lock.OptimisticLock(cache, "a") as lock:
@@ -288,15 +317,16 @@ def test_aiocache_sets_on_condition(three: Cluster) -> None:
     asyncio.run(use())
 
 
-def test_fixed_windows_let_in_what_they_may(three: Cluster) -> None:
+@pytest.mark.parametrize("strategy", ["fixed-window", "moving-window"])
+def test_rate_limits_let_in_what_they_may(three: Cluster, strategy: str) -> None:
     """Eight threads at three nodes: together they get as many as the limit says."""
     admitted: list[bool] = []
 
     def hit(address: Address) -> None:
-        storage = limits.storage.storage_from_string(f"redis://{address[0]}:{address[1]}/1")
-        limiter = limits.strategies.FixedWindowRateLimiter(storage)
+        storage = limits.storage.storage_from_string(f"redis://{address[0]}:{address[1]}")
+        limiter = limits.strategies.STRATEGIES[strategy](storage)
         for _ in range(25):
-            admitted.append(limiter.hit(limits.parse("100/day"), "user"))
+            admitted.append(limiter.hit(limits.parse("100/day"), strategy))
 
     threads = [threading.Thread(target=hit, args=(addresses(three)[number % 3],)) for number in range(8)]
     for thread in threads:
@@ -310,7 +340,7 @@ def test_fixed_windows_let_in_what_they_may(three: Cluster) -> None:
 def test_results_of_celery(three: Cluster, tmp_path: Path, backend: str) -> None:
     """With redis clients; chords need lists there, and so the backend of our own."""
     host, port = addresses(three)[0]
-    where = f"redis://{host}:{port}/1" if backend == "redis" else f"dynafast://{three.nodes[0].address}"
+    where = f"redis://{host}:{port}" if backend == "redis" else f"dynafast://{three.nodes[0].address}"
     for name in ("in", "out"):
         (tmp_path / name).mkdir()
     app = Celery("tests", broker="memory://", backend=where)

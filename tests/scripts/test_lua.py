@@ -4,13 +4,16 @@ from typing import Any
 
 import pytest
 
+from dynafast.core.redis.steps import Run
 from dynafast.scripts.lua import run_script
 
 NOW = 1_700_000_000_000
 
 
 def run(source: str, *arguments: bytes, value: bytes | None = None, end: int = 0) -> list[Any]:
-    return run_script(source.encode(), b"key", list(arguments), value, end, NOW)
+    """Return the value and the expiry after a script, and its reply."""
+    changed, reply = run_script(Run(source.encode(), [b"key"], list(arguments), value, end=end), NOW)
+    return [*(changed[::2] if changed else (value, end)), reply]
 
 
 # A script, and what its client gets.
@@ -31,9 +34,10 @@ REPLIES: list[tuple[str, Any]] = [
     ("return redis.call('incrby', KEYS[1], 2)", 7),
     ("return tonumber(redis.call('get', KEYS[1])) * 2", 10),
     ("return redis.call('set', KEYS[1], 'x')", "OK"),
-    ("return redis.pcall('incr').err", b"ERR a script may use no other key than KEYS[1]"),
+    ("return redis.pcall('incr', 'another').err", b"ERR a script may use no other key than KEYS[1]"),
     ("return redis.call('get', 'another')", "-ERR a script may use no other key than KEYS[1]"),
-    ("return redis.call('lpush', KEYS[1], 1)", "-ERR a script may use the commands on one string alone, not 'lpush'"),
+    ("return redis.call('keys', '*')", "-ERR a script may use commands on its key, TIME, PING and ECHO, not 'keys'"),
+    ("return redis.call('time')", [b"1700000000", b"0"]),
     ("return redis.call('ttl', KEYS[1])", -1),
 ]
 

@@ -10,13 +10,14 @@ from typing import Any
 
 from dynafast._ext.clock import to_ms
 from dynafast._ext.codec import frame
+from dynafast.core.cluster.formats import Stage, save_stage
 from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.errors import PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.protocol import HASH_NAME, Op, Status, error_for, is_uint
-from dynafast.storage.interface import Store
+from dynafast.storage.interface import NEW_FORMAT, Store
 
 
 def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, object]:
@@ -34,6 +35,7 @@ def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, o
         "node": own.id,
         "to": to,
         "name": own.name,
+        "formats": NEW_FORMAT,
         **own.start.to_wire(),
     }
 
@@ -75,7 +77,7 @@ def create(store: Store, entry: Entry, facts: ClusterFacts) -> tuple[Identity, E
     """Create a cluster whose only node is that of *entry*. It serves every seat. All is synced to the empty *store*."""
     every = [Seat(partition, seat, 1) for partition in range(facts.partitions) for seat in range(facts.replicas)]
     entry = changed(entry, status=Status.UP, seats=pack(every))
-    return _remember(store, Identity(node=entry.id, facts=facts), [entry]), entry
+    return _remember(store, Identity(node=entry.id, facts=facts), [entry], stage=Stage.ENABLED), entry
 
 
 def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
@@ -87,13 +89,17 @@ def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
     facts, entries, number = ClusterFacts.from_wire(answer), answer.get("entries"), answer.get("round")
     if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries) or not is_uint(number):
         raise PeerProtocolError("the answer to a JOIN must have member entries and the number of the last round")
+    stage = answer.get("stage")  # nodes of earlier releases tell none
     members = [*(Entry.from_wire(fields) for fields in entries), entry]
     if is_uint(time := answer.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
         save_clock(store, time, to_ms(time))
-    return _remember(store, Identity(node=entry.id, facts=facts), members, number=number)
+    return _remember(
+        store, Identity(node=entry.id, facts=facts), members, number=number, stage=stage if is_uint(stage) else 0
+    )
 
 
-def _remember(store: Store, identity: Identity, entries: list[Entry], *, number: int = 0) -> Identity:
+def _remember(store: Store, identity: Identity, entries: list[Entry], *, stage: int, number: int = 0) -> Identity:
     save(store, identity, entries, number=number)
+    save_stage(store, stage)
     store.sync()
     return identity

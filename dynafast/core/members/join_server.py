@@ -13,6 +13,7 @@ from dynafast.core.cluster.membership import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.changes import Changes
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.upgrade import Upgrade
 from dynafast.errors import PeerProtocolError, RefusedError, RequestError
 from dynafast.protocol import Op, is_label
 
@@ -126,6 +127,7 @@ class JoinServer(BackgroundTask):
         self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
         entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
         answer = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.round, "entries": entries}
+        answer["stage"] = int(self.runner.task(Upgrade).stage)
         connection.reply(id, {**answer, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 

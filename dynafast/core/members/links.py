@@ -20,6 +20,7 @@ from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.join import hello
 from dynafast.core.members.starts import Starts
 from dynafast.core.members.timekeeper import Timekeeper
+from dynafast.core.members.upgrade import Upgrade
 from dynafast.errors import AccessDeniedError, BadRequestError, OverloadedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.protocol import Op, Status, is_uint
@@ -47,6 +48,7 @@ class Links:
         self.callers: dict[Connection, None] = {}  # the order of a set would differ from run to run
         self._seeds = list(seeds)
         self._starts = runner.task(Starts)
+        self._upgrade = runner.task(Upgrade)
         self._dialled: set[bytes] = set()  # peers to which this node has opened a connection
         self._inbound: dict[bytes, list[Connection]] = {}  # node -> the connections that it has opened
         self._arrived: dict[bytes, None] = {}  # nodes that have connected since the last call of `arrived`
@@ -93,7 +95,7 @@ class Links:
 
     def hello_to(self, node: bytes) -> dict[str, object]:
         """Return the fields of this node's HELLO to peer *node*."""
-        return hello(self._cluster.own, cluster=self._cluster.facts.cluster, to=node)
+        return hello(self._cluster.own, cluster=self._cluster.facts.cluster, to=node) | self._upgrade.told()
 
     def linked(self, connection: Connection, fields: dict[Any, Any]) -> None:
         """A peer has answered this node's HELLO: requests can be sent to it. Raises RefusedError."""
@@ -107,6 +109,7 @@ class Links:
         right = fields.get("node") == peer.id or "wrong-id" in runner.broken_rules
         if not right or fields.get("cluster") != cluster.facts.cluster:
             raise RefusedError("the node at this address is another one", code="wrong-node")
+        self._upgrade.check_peer(fields)
         if peer.me:  # the last address of this node leads here too
             self._starts.go_on()
             connection.close()
@@ -198,6 +201,7 @@ class Links:
             "node": own.id,
             "name": own.name,
             **own.start.to_wire(),
+            **(self._upgrade.told() if fields["role"] == "peer" else {}),
             **({"ops": [op.value for op in Op]} if fields["role"] == "peer" else {}),
             **self._runner.task(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
@@ -209,6 +213,7 @@ class Links:
         known = self._cluster.membership.entries.get(id)
         if known is not None and not known.member:
             raise RefusedError("this node was removed from the cluster and cannot come back", code="removed")
+        self._upgrade.check_peer(fields)
         if self._starts.check_caller(fields):
             # Read nothing more that earlier starts of the node have sent: their records may be older than a round that
             # has deleted tombstones since.

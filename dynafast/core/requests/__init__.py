@@ -1,5 +1,5 @@
-"""What clients ask besides reading and writing one key: scans, and commands of redis clients about a node.
+"""Scans. `dynafast._ext.request` serves reads and writes of one key, and `dynafast.core.redis` Redis clients.
 
-`dynafast._ext.request` serves reads and writes. This room lies above `dynafast.core.repair`, since a scan reads the
-records of other nodes as repair does. It is no part of repair, since it changes nothing.
+This package lies above `dynafast.core.repair`, since a scan reads the records of other nodes as repair does. It is no
+part of repair, since it changes nothing.
 """

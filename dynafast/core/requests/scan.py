@@ -23,7 +23,7 @@ from dynafast.core.background.conversation import Ask, Conversation, Conversatio
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import records_of
-from dynafast.core.requests.rights import narrowed
+from dynafast.core.requests.rights import hidden_prefix, narrowed, stored_prefixes
 from dynafast.errors import (
     BadRequestError,
     CorruptRecordError,
@@ -119,9 +119,11 @@ class Scans(BackgroundTask):
 
         Raises CorruptRecordError: a record is damaged.
         """
-        prefixes = (prefix,) if prefix.startswith(ATOMIC_PREFIX) else (prefix, ATOMIC_PREFIX + prefix)
+        prefixes = stored_prefixes(prefix)
         page = self.cluster.replica.scan(partition, after, count)
         rows, size, atomic_size = read_rows(page, prefixes, self.runner.requests.time)
+        if (hidden := hidden_prefix(prefix)) and self.runner.requests.new_format:
+            rows = {key: row for key, row in rows.items() if not key.startswith(hidden, 8)}
         last = page[-1][0] if page else None
         return Listed(last, len(page), rows, atomic_size, dict(page)), size
 
@@ -251,7 +253,7 @@ class Scans(BackgroundTask):
             partition, after = (partition + 1, b"") if last is None else (partition, last)
         over = partition == cluster.facts.partitions
         answer["keys"] = found
-        if bounded and not after.startswith((prefix, ATOMIC_PREFIX + prefix), 8):
+        if bounded and not after.startswith(stored_prefixes(prefix), 8):
             after = after[:8] + b"\xff" * bool(after)  # the caller may not learn the names of other keys
         answer["cursor"] = None if over else cursor_at(cluster.facts.cluster, partition, after)
         answer["replicas"] = need

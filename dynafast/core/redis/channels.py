@@ -16,7 +16,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.requests.patterns import glob
+from dynafast.core.redis.patterns import glob
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op

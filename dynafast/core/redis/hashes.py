@@ -1,0 +1,139 @@
+"""Commands on hashes."""
+
+from dynafast.core.redis.numbers import INT_MAX, added, float_sum, integer, long_double
+from dynafast.core.redis.patterns import cursor_of, scan_members
+from dynafast.core.redis.replies import CommandError, Reply, as_map, syntax_error, wrong_arity
+from dynafast.core.redis.table import NEW_FORMAT, RANDOM, READ, WRITE, Words, command
+from dynafast.core.redis.value import HASH, Value, bounded, flattened, sample, sample_size
+
+READS, WRITES = READ | NEW_FORMAT, WRITE | NEW_FORMAT
+
+
+@command("HSET key field value [field value ...]", -4, WRITES, name="hset")
+@command("HMSET key field value [field value ...]", -4, WRITES, name="hmset")
+def set_(value: Value, args: Words, name: str) -> Reply:
+    """Write fields."""
+    if len(args) % 2:
+        raise wrong_arity(name)
+    fields = value.open(HASH)
+    before = len(fields)
+    fields.update(zip(args[::2], args[1::2], strict=True))
+    value.save(HASH, fields)
+    return len(fields) - before if name == "hset" else "OK"
+
+
+@command("HSETNX key field value", 4, WRITES)
+def set_if_absent(value: Value, args: Words) -> Reply:
+    """Write a field unless it exists."""
+    return 0 if args[0] in value.open(HASH) else set_(value, args, "hset")
+
+
+@command("HGET key field", 3, READS)
+def get(value: Value, args: Words) -> Reply:
+    """Return the value of a field."""
+    return value.open(HASH).get(args[0])
+
+
+@command("HMGET key field [field ...]", -3, READS)
+def get_many(value: Value, args: Words) -> Reply:
+    """Return the values of several fields."""
+    return bounded(list(map(value.open(HASH).get, args)))
+
+
+@command("HGETALL key", 2, READS, shape=as_map)
+def get_all(value: Value, _args: Words) -> Reply:
+    """Return all fields and values."""
+    return HASH.pack(value.open(HASH))
+
+
+@command("HKEYS key", 2, READS)
+def names(value: Value, _args: Words) -> Reply:
+    """Return all fields."""
+    return list(value.open(HASH))
+
+
+@command("HVALS key", 2, READS)
+def values(value: Value, _args: Words) -> Reply:
+    """Return all values."""
+    return list(value.open(HASH).values())
+
+
+@command("HLEN key", 2, READS)
+def length(value: Value, _args: Words) -> Reply:
+    """Count the fields."""
+    return len(value.open(HASH))
+
+
+@command("HEXISTS key field", 3, READS)
+def exists(value: Value, args: Words) -> Reply:
+    """Tell whether a field exists."""
+    return int(args[0] in value.open(HASH))
+
+
+@command("HSTRLEN key field", 3, READS)
+def string_length(value: Value, args: Words) -> Reply:
+    """Return the length of a field's value."""
+    return len(value.open(HASH).get(args[0], b""))
+
+
+@command("HDEL key field [field ...]", -3, WRITES)
+def delete(value: Value, args: Words) -> Reply:
+    """Delete fields."""
+    return value.remove(HASH, args)
+
+
+@command("HINCRBY key field integer", 4, WRITES)
+def increment(value: Value, args: Words) -> Reply:
+    """Add to the integer in a field."""
+    more, fields = integer(args[1]), value.open(HASH)
+    total = added(integer(fields.get(args[0], b"0"), "hash value is not an integer"), more)
+    fields[args[0]] = b"%d" % total
+    value.save(HASH, fields)
+    return total
+
+
+@command("HINCRBYFLOAT key field float", 4, WRITES)
+def increment_float(value: Value, args: Words) -> Reply:
+    """Add to the number in a field."""
+    more = long_double(args[1])
+    if more is None:
+        raise CommandError("value is NaN or Infinity")
+    fields = value.open(HASH)
+    fields[args[0]] = total = float_sum(long_double(fields.get(args[0], b"0"), "hash value is not a float"), more)
+    value.save(HASH, fields)
+    return total
+
+
+def sample_options(args: Words, option: bytes) -> tuple[int, bool]:
+    """Parse ``count [option]`` of HRANDFIELD or ZRANDMEMBER. Raises CommandError."""
+    count, paired = sample_size(args[0]), len(args) > 1
+    if paired and [word.upper() for word in args[1:]] != [option]:
+        raise syntax_error()
+    if paired and abs(count) > INT_MAX // 2:
+        raise CommandError("value is out of range")
+    return count, paired
+
+
+def _pairs(reply: Reply, words: Words, protocol: int) -> Reply:
+    return list(zip(reply[::2], reply[1::2], strict=True)) if protocol == 3 and len(words) == 4 else reply
+
+
+@command("HRANDFIELD key [count [WITHVALUES]]", -2, READS | RANDOM, shape=_pairs)
+def random_fields(value: Value, args: Words) -> Reply:
+    """Return random fields."""
+    *args, seed = args
+    count, paired = sample_options(args, b"WITHVALUES") if args else (1, False)
+    fields = value.open(HASH)
+    chosen = sample(fields, count, seed)
+    if not args:
+        return chosen[0] if chosen else None
+    return bounded(flattened(chosen, [fields[name] for name in chosen]) if paired else chosen)
+
+
+@command("HSCAN key cursor [MATCH pattern] [COUNT count]", -3, READS)
+def scan(value: Value, args: Words) -> Reply:
+    """Return the matching fields and their values, all in one page."""
+    cursor_of(args[0])
+    fields = value.open(HASH)
+    found = scan_members(fields, args[1:])
+    return [b"0", flattened(found, [fields[name] for name in found])]

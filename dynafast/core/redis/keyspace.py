@@ -1,0 +1,115 @@
+"""Commands on all keys of a database. They scan the cluster (`dynafast.core.requests.scan`)."""
+
+from collections.abc import Generator
+from typing import Any
+
+from dynafast.core.redis.patterns import cursor_of, glob, scan_filter
+from dynafast.core.redis.replies import UnsupportedError, syntax_error
+from dynafast.core.redis.session import Session
+from dynafast.core.redis.steps import PARTS_MAX, Lookup, Page, Part, Steps, Write
+from dynafast.core.redis.table import LWW, NO_MULTI, READ, WRITE, Kind, Words, command
+from dynafast.protocol import ATOMIC_PREFIX, database_prefix
+
+KEYS_MAX = 1_000_000  # that KEYS returns
+READS, WRITES = READ | LWW | NO_MULTI, WRITE | LWW | NO_MULTI
+
+
+def _prefix(session: Session) -> bytes:
+    """Return what the stored keys of the selected database begin with."""
+    return ATOMIC_PREFIX + session.prefix if session.connection.atomic else b""
+
+
+def _page(prefix: bytes, position: int) -> Generator[Page, Any, tuple[Words, int]]:
+    """Return the next keys without their prefix, and the position after them; 0: there are no more."""
+    keys, position = yield Page(prefix, position)
+    return [key[len(prefix) :] for key in keys], position
+
+
+def _batches(keys: Words) -> list[Words]:
+    return [keys[at : at + PARTS_MAX] for at in range(0, len(keys), PARTS_MAX)]
+
+
+@command("SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]", -2, READS, kind=Kind.STEPS)
+def scan(session: Session, args: Words) -> Steps:
+    """Return the next page of keys."""
+    position = cursor_of(args[0])
+    pattern, type_name = scan_filter(args[1:], typed=True)
+    keys, position = yield from _page(_prefix(session), position)
+    keys = list(filter(pattern.fullmatch, keys))
+    if type_name is not None:
+        types = [] if session.connection.atomic else ["string"] * len(keys)
+        for batch in _batches(keys[len(types) :]):
+            responses = yield [Part(session.prefix + key, [[b"TYPE"]], reads=True) for key in batch]
+            types += [replies[0] for replies, _ in responses]
+        keys = [key for key, found in zip(keys, types, strict=True) if found == type_name]
+    return [b"%d" % position, keys]
+
+
+@command("KEYS pattern", 2, READS, kind=Kind.STEPS)
+def keys_(session: Session, args: Words) -> Steps:
+    """Return all matching keys, a million at most."""
+    found: Words = []
+    pattern, position = glob(args[0]), None
+    while position != 0:
+        keys, position = yield from _page(_prefix(session), position or 0)
+        found += filter(pattern.fullmatch, keys)
+        if len(found) > KEYS_MAX:
+            raise UnsupportedError(f"there are more than {KEYS_MAX} such keys: use SCAN")
+    return found
+
+
+@command("DBSIZE", 1, READS, kind=Kind.STEPS)
+def size(session: Session, _args: Words) -> Steps:
+    """Count the keys by scanning them; where the last write wins, estimate the records of this node."""
+    if not session.connection.atomic:
+        return session.node.cluster.store.usage()[0]
+    count, position = 0, None
+    while position != 0:
+        keys, position = yield Page(_prefix(session), position or 0)
+        count += len(keys)
+    return count
+
+
+@command("RANDOMKEY", 1, READS, kind=Kind.STEPS)
+def random_key(session: Session, _args: Words) -> Steps:
+    """Return a random key."""
+    random64 = session.node.runner.random64
+    start = random64()
+    for first, last in ((start, 2**64), (0, start)):  # once around the ring
+        position = None
+        while position is None or 0 < position < last:
+            keys, position = yield from _page(_prefix(session), position or first)
+            if keys:
+                return keys[random64() % len(keys)]
+    return None
+
+
+@command("FLUSHDB [ASYNC|SYNC]", -1, WRITES, kind=Kind.STEPS, every=False)
+@command("FLUSHALL [ASYNC|SYNC]", -1, WRITES, kind=Kind.STEPS, every=True)
+def flush(session: Session, args: Words, *, every: bool) -> Steps:
+    """Delete all keys of the database, or of all databases of this port, one by one."""
+    if [word.upper() for word in args] not in ([], [b"SYNC"], [b"ASYNC"]):
+        raise syntax_error()
+    if not every:
+        prefixes = [_prefix(session)]
+    elif session.all_atomic:
+        count = session.databases if session.node.upgrade.enabled else 1
+        prefixes = [ATOMIC_PREFIX + database_prefix(number) for number in range(count)]
+    else:
+        prefixes = [ATOMIC_PREFIX, b""]
+    for prefix in prefixes:
+        position = None
+        while position != 0:
+            keys, position = yield Page(prefix, position or 0)
+            for batch in _batches(keys):
+                yield from _delete(batch, atomic=bool(prefix))
+    return "OK"
+
+
+def _delete(keys: Words, *, atomic: bool) -> Steps:
+    if atomic:
+        yield [Part(key.removeprefix(ATOMIC_PREFIX), [[b"DEL"]], reads=False) for key in keys]
+        return
+    found = yield [Lookup(key) for key in keys]
+    # Also if the newest version has expired: it may hide older ones.
+    yield [Write(key, None, context) for key, (*_, context) in zip(keys, found, strict=True) if context is not None]

@@ -1,0 +1,93 @@
+"""Numbers as Redis parses and prints them: 64-bit integers, doubles, and the long doubles of INCRBYFLOAT."""
+
+import math
+import re
+from fractions import Fraction
+
+from dynafast.core.redis.replies import CommandError
+
+INT_MAX = 2**63 - 1
+NOT_INTEGER = "value is not an integer or out of range"
+NOT_FLOAT = "value is not a valid float"
+FLOAT_SIZE_MAX = 1024  # bytes of a number with a fraction
+MANTISSA_BITS = 64  # of an x87 long double
+EXPONENT_MAX = 1000  # decimal; a long double reaches 4932, but Python prints no integers of that length
+
+_DECIMAL = re.compile(rb"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE]([+-]?\d+))?")
+_HEX = re.compile(rb"[+-]?0[xX](?:[\da-fA-F]+\.?[\da-fA-F]*|\.[\da-fA-F]+)(?:[pP][+-]?\d{1,3})?")
+_INFINITE = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
+
+
+def integer(word: bytes, problem: str = NOT_INTEGER, *, least: int = -INT_MAX - 1) -> int:
+    """Parse a 64-bit integer in its shortest decimal form, not below *least*. Raises CommandError with *problem*."""
+    try:
+        number = int(word[:21])
+    except ValueError:
+        raise CommandError(problem) from None
+    if not least <= number <= INT_MAX or b"%d" % number != word:
+        raise CommandError(problem)
+    return number
+
+
+def count_of(word: bytes) -> int:
+    """Parse a count that may be zero. Raises CommandError."""
+    return integer(word, "value is out of range, must be positive", least=0)
+
+
+def added(number: int, more: int) -> int:
+    """Return the sum of two integers. Raises CommandError if it does not fit 64 bits."""
+    if not -INT_MAX - 1 <= number + more <= INT_MAX:
+        raise CommandError("increment or decrement would overflow")
+    return number + more
+
+
+def span(start: int, stop: int, length: int) -> slice:
+    """Return the slice for an inclusive range of indexes, of which negative ones count from the end."""
+    return slice(max(0, start + length if start < 0 else start), max(0, (stop + length if stop < 0 else stop) + 1))
+
+
+def double(word: bytes, problem: str = NOT_FLOAT, *, lenient: bool = False) -> float:
+    """Parse a double as C's strtod does, but no NaN. Raises CommandError with *problem*.
+
+    *lenient*: as for the bounds of a range, accept leading spaces, the empty string, overflow and underflow.
+    """
+    if lenient:
+        word = word.lstrip() if word else b"0"
+    if len(word) <= FLOAT_SIZE_MAX:
+        if _DECIMAL.fullmatch(word):
+            number = float(word)
+            if lenient or (math.isfinite(number) and (number or not word.lower().partition(b"e")[0].strip(b"+-0."))):
+                return number
+        elif _INFINITE.fullmatch(word):
+            return float(word)
+        elif _HEX.fullmatch(word) and len(word) < 20:
+            return float.fromhex(word.decode())
+    raise CommandError(problem)
+
+
+def long_double(word: bytes, problem: str = NOT_FLOAT) -> Fraction | None:
+    """Parse a long double; None stands for an infinity. Raises CommandError with *problem*."""
+    match = _DECIMAL.fullmatch(word) if len(word) <= FLOAT_SIZE_MAX else None
+    if match is None:
+        number = double(word, problem)
+        return Fraction(number) if math.isfinite(number) else None
+    if abs(int(match[1] or 0)) > EXPONENT_MAX:
+        raise CommandError(problem)
+    return _rounded(Fraction(word.decode()))
+
+
+def float_sum(number: Fraction | None, more: Fraction | None) -> bytes:
+    """Return the sum of two long doubles with up to 17 decimals. Raises CommandError."""
+    if number is None or more is None:
+        raise CommandError("increment would produce NaN or Infinity")
+    scaled = round(_rounded(number + more) * 10**17)
+    text = (b"%d.%017d" % divmod(abs(scaled), 10**17)).rstrip(b"0").rstrip(b".")
+    return b"-" + text if scaled < 0 else text
+
+
+def _rounded(number: Fraction) -> Fraction:
+    """Return the nearest long double."""
+    exponent = number.numerator.bit_length() - number.denominator.bit_length()
+    exponent += abs(number) >= Fraction(2) ** exponent
+    unit = Fraction(2) ** (exponent - MANTISSA_BITS)
+    return round(number / unit) * unit

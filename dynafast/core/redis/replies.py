@@ -1,0 +1,94 @@
+"""Replies and errors of Redis commands.
+
+Handlers return replies in their RESP2 form, which can travel between nodes and into scripts. A shape then adds the
+types that only the client's connection needs.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from dynafast._ext.wire.resp import Typed
+from dynafast.errors import RefusedError
+
+SHOWN_MAX = 64  # characters of a client's word that an error message repeats
+
+Reply = Any  # None, an integer, bytes, a list of replies, or a ``str``: a status, or an error if it begins with a dash
+Shape = Callable[[Reply, list[bytes], int], Reply]  # (reply that is no error, words of the command, protocol)
+
+NULL_ARRAY = Typed(b"*", None)
+
+
+class CommandError(RefusedError):
+    """A command fails and changes nothing. *word* begins the error reply."""
+
+    def __init__(self, message: str, word: str = "ERR") -> None:
+        super().__init__(message, code=word)
+
+    @property
+    def reply(self) -> str:
+        """The error as a reply."""
+        return f"-{self.code} {self}"
+
+
+class UnsupportedError(CommandError):
+    """Redis would run the command, and dynafast refuses it. A transaction that contains it is discarded."""
+
+
+def syntax_error() -> CommandError:
+    """Return the error for options that are unknown, incomplete or contradictory."""
+    return CommandError("syntax error")
+
+
+def wrong_arity(name: str) -> CommandError:
+    """Return the error for a wrong number of arguments."""
+    return CommandError(f"wrong number of arguments for '{name.lower()}' command")
+
+
+def needs_upgrade(what: str) -> UnsupportedError:
+    """Return the error for a feature of the new data format in a cluster that has not enabled it."""
+    return UnsupportedError(f"{what} need the new data format: run 'dynafast upgrade' once all nodes have this release")
+
+
+def shown(word: bytes) -> str:
+    """Return a client's word as an error message may repeat it."""
+    return word[:SHOWN_MAX].decode(errors="replace").replace("\r", " ").replace("\n", " ")
+
+
+def is_error(reply: Reply) -> bool:
+    """Whether a reply is an error."""
+    return isinstance(reply, str) and reply.startswith("-")
+
+
+def first_error(replies: list[Reply]) -> str | None:
+    """Return the first error among *replies*, if any."""
+    return next(filter(is_error, replies), None)
+
+
+# ---- shapes
+
+
+def as_map(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:
+    """Alternating keys and values."""
+    return Typed(b"%", reply)
+
+
+def as_set(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:
+    """A list of distinct members; any other reply is left alone."""
+    return Typed(b"~", reply) if isinstance(reply, list) else reply
+
+
+def as_text(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:
+    """Text for people to read."""
+    return Typed(b"=", reply)
+
+
+def as_doubles(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:
+    """A score or a list of scores; any other reply is left alone."""
+    if isinstance(reply, list):
+        return [score and Typed(b",", score) for score in reply]
+    return Typed(b",", reply) if isinstance(reply, bytes) else reply
+
+
+def scored(flat: list[bytes]) -> list[Reply]:
+    """Return alternating members and scores as pairs."""
+    return [[member, Typed(b",", score)] for member, score in zip(flat[::2], flat[1::2], strict=True)]

@@ -1,0 +1,198 @@
+"""Commands about the node and about the commands themselves, as tools and client libraries expect them."""
+
+import re
+
+from dynafast.core.redis.connection import REDIS_VERSION
+from dynafast.core.redis.patterns import glob
+from dynafast.core.redis.replies import CommandError, Reply, as_text
+from dynafast.core.redis.session import Session
+from dynafast.core.redis.table import COMMANDS, LWW, NO_AUTH, PUBSUB, READ, WRITE, Command, Kind, Words, command, find
+from dynafast.limits import WIRE_VERSION
+
+MASTERS = (b"mymaster", b"dynafast")  # what SENTINEL MASTERS calls this node: the usual name first
+FLAG_NAMES = {READ: "readonly", WRITE: "write", PUBSUB: "pubsub", NO_AUTH: "no_auth"}
+
+
+@command("TIME", 1, LWW, kind=Kind.NODE)
+def time(session: Session, _args: Words) -> Reply:
+    """Return the time by which keys expire."""
+    return time_reply(session.now_ms)
+
+
+def time_reply(now_ms: int) -> list[bytes]:
+    """Return a time as seconds and microseconds."""
+    return [b"%d" % (now_ms // 1000), b"%d" % (now_ms % 1000 * 1000)]
+
+
+def _settings(session: Session) -> dict[str, str]:
+    settings = {}
+    for name, item in session.node.settings.items():
+        value = item["value"] if isinstance(item, dict) else item
+        settings[name] = " ".join(value) if isinstance(value, list) else "" if value is None else str(value)
+    return {
+        "appendfsync": "everysec" if settings.get("durability") == "interval" else "always",
+        "appendonly": "yes",
+        "databases": str(session.databases),
+        "maxmemory": "0",
+        "maxmemory-policy": "noeviction",
+        "save": "",
+        **settings,
+    }
+
+
+def _port(session: Session) -> str:
+    return _settings(session).get("redis" if session.all_atomic else "resp", "").rpartition(":")[2]
+
+
+@command("CONFIG|GET pattern [pattern ...]", -3, LWW, kind=Kind.NODE)
+def config(session: Session, args: Words) -> Reply:
+    """Return settings of this node."""
+    if len(args) > 20:
+        raise CommandError("CONFIG GET takes 20 patterns at most")
+    patterns = [glob(word, re.IGNORECASE) for word in args]
+    settings = ((name.encode(), value.encode()) for name, value in _settings(session).items())
+    return {name: value for name, value in settings if any(pattern.fullmatch(name) for pattern in patterns)}
+
+
+def _sections(session: Session) -> dict[str, dict[str, object]]:
+    node, cluster = session.node, session.node.cluster
+    keys, size = cluster.store.usage()
+    members, uptime_s, cached = (
+        cluster.members(),
+        (node.runner.now_ns - node.started_ns) // 10**9,
+        cluster.replica.hot.size,
+    )
+    return {
+        "Server": {
+            "redis_version": REDIS_VERSION,
+            "redis_mode": "standalone",
+            "arch_bits": 64,
+            "run_id": (cluster.own.id + cluster.own.incarnation).hex().ljust(40, "0"),
+            "tcp_port": _port(session) or 0,
+            "server_time_usec": session.now_ms * 1000,
+            "uptime_in_seconds": uptime_s,
+            "uptime_in_days": uptime_s // 86400,
+            "server_name": "dynafast",
+            "wire_version": WIRE_VERSION,
+            "node_name": cluster.own.name,
+            "node_id": cluster.own.id.hex(),
+        },
+        "Clients": {"connected_clients": len(node.connections), "blocked_clients": 0},
+        "Memory": {
+            "used_memory": cached,
+            "used_memory_human": f"{cached / 2**20:.2f}M",
+            "maxmemory": 0,
+            "maxmemory_policy": "noeviction",
+        },
+        "Persistence": {"loading": 0, "aof_enabled": 1, "appendfsync": _settings(session)["appendfsync"]},
+        "Stats": {
+            "total_connections_received": node.accepted,
+            "total_commands_processed": node.finished + sum(each.commands for each in node.connections),
+            "evicted_keys": 0,
+        },
+        "Replication": {"role": "master", "connected_slaves": 0},
+        "Cluster": {
+            "cluster_enabled": 0,
+            "cluster_id": cluster.facts.cluster.hex(),
+            "members": len(members),
+            "members_alive": sum(cluster.peers[entry.id].usable or entry.id == cluster.own.id for entry in members),
+            "replicas": cluster.facts.replicas,
+            "r": cluster.facts.read_quorum,
+            "w": cluster.facts.write_quorum,
+        },
+        "Keyspace": {"db0": f"keys={keys},expires=0,avg_ttl=0", "stored_bytes": size},
+    }
+
+
+@command("INFO [section ...]", -1, LWW, kind=Kind.NODE, shape=as_text)
+def info(session: Session, args: Words) -> Reply:
+    """Describe this node and its cluster."""
+    wanted = {word.decode(errors="replace").lower() for word in args}
+    every = not wanted or wanted & {"default", "all", "everything"}
+    return "\r\n".join(
+        f"# {name}\r\n" + "".join(f"{key}:{value}\r\n" for key, value in lines.items())
+        for name, lines in _sections(session).items()
+        if every or name.lower() in wanted
+    ).encode()
+
+
+# ---- as a sentinel whose only master is this node, so that clients continue at the next node when one dies
+
+
+@command("SENTINEL|GET-MASTER-ADDR-BY-NAME name", 3, LWW, kind=Kind.NODE)
+def master_address(session: Session, _args: Words) -> Reply:
+    """Return the address of this node."""
+    host = session.node.cluster.own.address.rpartition(":")[0].strip("[]")  # the Redis port may be on all interfaces
+    return [host.encode(), _port(session).encode()]
+
+
+@command("SENTINEL|MASTER name", 3, LWW, kind=Kind.NODE)
+def master(session: Session, args: Words) -> Reply:
+    """Describe this node as the master."""
+    host, port = master_address(session, args)
+    return {b"name": args[0], b"ip": host, b"port": port, b"flags": b"master", b"num-other-sentinels": b"0"}
+
+
+@command("SENTINEL|MASTERS", 2, LWW, kind=Kind.NODE)
+def masters(session: Session, _args: Words) -> Reply:
+    """Describe this node as the master, by the names mymaster and dynafast."""
+    return [master(session, [name]) for name in MASTERS]
+
+
+@command("SENTINEL|REPLICAS name", 3, LWW, kind=Kind.NODE)
+@command("SENTINEL|SLAVES name", 3, LWW, kind=Kind.NODE)
+@command("SENTINEL|SENTINELS name", 3, LWW, kind=Kind.NODE)
+def others(_session: Session, _args: Words) -> Reply:
+    """Return an empty list."""
+    return []
+
+
+# ---- the table
+
+
+def _described(row: Command) -> list[Reply]:
+    flags = [name for flag, name in FLAG_NAMES.items() if row.flags & flag] + ["movablekeys"] * bool(row.keys.counted)
+    keys = (0, 0, 0) if row.flags & PUBSUB else row.keys[:3]
+    subcommands = [_described(sub) for sub in row.subcommands.values()]
+    return [row.name.lower().replace(b" ", b"|"), row.arity, flags, *keys, [], [], [], subcommands]
+
+
+def _named(names: Words) -> list[Command | None]:
+    if len(names) > 2 * len(COMMANDS):
+        raise CommandError(f"COMMAND takes {2 * len(COMMANDS)} names at most")
+    return [COMMANDS.get(name.upper()) for name in names or COMMANDS]
+
+
+@command("COMMAND|INFO [name ...]", -2, LWW, kind=Kind.NODE)
+@command("COMMAND", -1, LWW, kind=Kind.NODE)
+def command_info(_session: Session, args: Words) -> Reply:
+    """Return arity, flags and key positions of commands."""
+    return [row and _described(row) for row in _named(args)]
+
+
+@command("COMMAND|COUNT", 2, LWW, kind=Kind.NODE)
+def command_count(_session: Session, _args: Words) -> Reply:
+    """Count the commands."""
+    return len(COMMANDS)
+
+
+@command("COMMAND|LIST", 2, LWW, kind=Kind.NODE)
+def command_list(_session: Session, _args: Words) -> Reply:
+    """Return the names of the commands."""
+    return [name.lower() for name in COMMANDS]
+
+
+@command("COMMAND|DOCS [name ...]", -2, LWW, kind=Kind.NODE)
+def command_docs(_session: Session, args: Words) -> Reply:
+    """Return the summaries of commands."""
+    return {row.name.lower(): {b"summary": row.summary.encode()} for row in _named(args) if row}
+
+
+@command("COMMAND|GETKEYS name arg [arg ...]", -4, LWW, kind=Kind.NODE)
+def command_keys(_session: Session, args: Words) -> Reply:
+    """Return the keys that a command names."""
+    row = find(args)
+    keys = [] if row.flags & PUBSUB else row.keys_in(args)
+    if not keys:
+        raise CommandError("The command has no key arguments")
+    return keys

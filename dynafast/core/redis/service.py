@@ -1,0 +1,192 @@
+"""The Redis front end of a node: checks each command against the table, and hands it to its handler.
+
+``_ext/wire/resp.pyx`` calls `Redis` for everything but the plain forms of the most frequent commands.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
+
+import dynafast.core.redis.keyspace
+import dynafast.core.redis.server  # noqa: F401 - importing the families fills the table
+from dynafast._ext.wire.connection import Connection
+from dynafast._ext.wire.resp import RespConnection
+from dynafast.access import Level
+from dynafast.core.background.runner import BackgroundRunner
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.access import Access
+from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.redis.channels import Channels
+from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_lww, run_single, shaped
+from dynafast.core.redis.operations import check
+from dynafast.core.redis.replies import CommandError, Reply
+from dynafast.core.redis.session import Services, Session
+from dynafast.core.redis.steps import Page, Plan, Run
+from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
+from dynafast.core.redis.transactions import enqueue
+from dynafast.core.requests.scan import cursor_at, cursor_parts
+from dynafast.errors import AccessDeniedError, RequestError
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import Op, meaning
+
+_KEY, _CONTROL, _NODE = Kind.KEY, Kind.CONTROL, Kind.NODE  # looking up a member of an enum is slow
+_WILDCARD = re.compile(rb"[*?[\\]")
+
+
+class ScriptRunner(Protocol):
+    """Runs the scripts of Redis clients, outside the thread that owns the core."""
+
+    def run(self, script: Run, now: int, done: Callable[[list[Any] | RequestError], None]) -> None:
+        """Run a script; *now* is in Unix milliseconds. Call *done* later, with the response to `Run` or an error.
+
+        Raises:
+            RequestError: the node cannot run scripts, or too many are waiting.
+        """
+
+
+class Redis:
+    """Serves the Redis connections of one node."""
+
+    def __init__(
+        self,
+        cluster: ClusterState,
+        runner: BackgroundRunner,
+        settings: Mapping[str, object],
+        script_runner: ScriptRunner | None,
+        access: Access,
+    ) -> None:
+        self._script_runner = script_runner
+        self._node = Services(
+            cluster=cluster,
+            runner=runner,
+            access=access,
+            channels=runner.task(Channels),
+            upgrade=runner.task(Upgrade),
+            settings=settings,
+        )
+
+    @property
+    def connections(self) -> Mapping[RespConnection, None]:
+        """The open connections, the oldest first."""
+        return self._node.connections
+
+    def tick(self, now_ns: int) -> None:
+        """Note when the node has started."""
+        self._node.started_ns = self._node.started_ns or now_ns
+
+    def accept(self, *, all_atomic: bool) -> RespConnection:
+        """Return the core's end of a new connection; see `Session` for *all_atomic*."""
+        node = self._node
+        connection = RespConnection(node.runner.requests, self, node.runner.random64())
+        connection.session = Session(node, connection, all_atomic=all_atomic)
+        node.access.welcome(connection)
+        node.connections[connection] = None
+        node.accepted += 1
+        return connection
+
+    def dropped(self, connection: Connection) -> None:
+        """A connection has ended."""
+        assert isinstance(connection, RespConnection)
+        self._node.connections.pop(connection, None)
+        self._node.finished += connection.commands
+        self._node.access.dropped(connection)
+        self._node.channels.forget(connection)
+        connection.session.end_transaction()
+
+    def authorize(self, connection: RespConnection, words: Words) -> None:
+        """Raise RequestError unless the rights of a client, which does not have all of them, allow a command."""
+        row = COMMANDS.get(words[0].upper())
+        if row is not None and row.flags & NO_AUTH:
+            return
+        if connection.level == Level.NONE:
+            raise AccessDeniedError("Authentication required: AUTH takes a token of this cluster.")
+        row = find(words)
+        if row.flags & WRITE and connection.level < Level.WRITE:
+            raise AccessDeniedError("this token may only read", code="forbidden")
+        names = row.keys_in(words)
+        if row.flags & PATTERNS:  # only what precedes the first wildcard is sure to be in the name of the channel
+            names = [_WILDCARD.split(name, 1)[0] for name in names]
+        if connection.prefix is not None and not all(name.startswith(connection.prefix) for name in names):
+            raise AccessDeniedError("this token is for keys and channels with another prefix", code="forbidden")
+
+    def plan(self, connection: RespConnection, words: Words) -> Plan | None:
+        """Begin a command; None: `command` answers it, once all earlier ones are answered. Raises RequestError."""
+        session: Session = connection.session
+        try:
+            row = find(words)
+        except CommandError as error:
+            if words[0].upper() != b"EXEC":
+                raise
+            session.end_transaction()
+            raise CommandError(f"Transaction discarded because of: {error}", "EXECABORT") from None
+        kind, flags = row.kind, row.flags
+        if connection.subscriptions and connection.protocol == 2 and not flags & SUBSCRIBED:
+            allowed = "only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT are allowed in this context"
+            raise CommandError(f"Can't execute '{row.name.decode().lower()}': {allowed}")
+        if not flags & LWW and not connection.atomic:
+            raise needs_atomic(f"'{row.name.decode().lower()}'")
+        if flags & NEW_FORMAT:
+            check(row, words, upgraded=self._node.upgrade.enabled)
+        if connection.in_multi and kind is not _CONTROL and row.name != b"QUIT":
+            return enqueue(session, row, words)
+        if kind is _KEY and connection.atomic:
+            key = session.stored(words[1])
+            return Plan(run_single(session, row, words, key), (key,))
+        if kind is _NODE:
+            return None
+        if kind is _CONTROL:
+            planned: Plan = row.handler(session, words[1:])
+            return planned
+        if kind is Kind.STEPS:
+            return Plan(row.handler(session, arguments(row, words)), apart=True)
+        job = job_of(session, row, words)
+        keys = list(dict.fromkeys(keys_of(job)))
+        return Plan(run_job(session, job) if connection.atomic else run_lww(session, job), keys)
+
+    def command(self, connection: RespConnection, words: Words) -> Reply:
+        """Answer a command for which `plan` has returned None. Raises RequestError."""
+        row, session = find(words), connection.session
+        return shaped(session, row, words, row.handler(session, arguments(row, words)))
+
+    # ---- steps that are not about one key
+
+    def step(self, connection: RespConnection, id: int, step: Page | Run) -> None:
+        """Do a step. The connection gets the response, now or later."""
+        if isinstance(step, Run):
+            self._run(connection, id, step)
+            return
+        try:
+            self._list(connection, id, step)
+        except RequestError as error:
+            connection.fail(id, error.code, str(error), error.details)
+
+    def _run(self, connection: RespConnection, id: int, script: Run) -> None:
+        def done(response: list[Any] | RequestError) -> None:
+            if isinstance(response, RequestError):  # the script fails, and the rest of its transaction continues
+                response = [None, f"-{meaning(response.code).word or response.code.upper()} {response}"]
+            connection.go_on(id, response)
+
+        try:
+            if self._script_runner is None:
+                done(CommandError("this node runs no scripts"))
+            else:
+                self._script_runner.run(script, connection.session.now_ms, done)
+        except RequestError as error:
+            done(error)
+
+    def _list(self, connection: RespConnection, id: int, page: Page) -> None:
+        cluster, answering = self._node.cluster, self._node.runner.answering(Op.SCAN)
+        assert answering is not None
+        cursor = None
+        if page.position:  # continue after all keys with a lower position
+            last = (page.position - 1).to_bytes(8, "big") + b"\xff" * KEY_MAX
+            cursor = cursor_at(cluster.facts.cluster, cluster.partition_of(last), last)
+        answering[1](connection, id, [{"prefix": page.prefix, "cursor": cursor}])
+
+    def listed(self, response: dict[str, Any]) -> tuple[Words, int]:
+        """Return the keys in the response to a SCAN, and the position of the next ones; 0: there are no more."""
+        if response["cursor"] is None:
+            return response["keys"], 0
+        partition, after = cursor_parts(response["cursor"])
+        start = (partition << 64) // self._node.cluster.facts.partitions
+        return response["keys"], int.from_bytes(after[:8], "big") + 1 if after else start

@@ -1,0 +1,117 @@
+"""What the commands of one connection share: its database, its transaction, and the services of the node."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from dynafast._ext.clock import to_ms
+from dynafast._ext.wire.resp import RespConnection
+from dynafast.core.background.runner import BackgroundRunner
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.access import Access
+from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.redis.channels import Channels
+from dynafast.core.redis.replies import UnsupportedError
+from dynafast.core.redis.table import Command, Words
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix
+
+
+@dataclass(slots=True, kw_only=True)
+class Services:
+    """What all Redis connections of a node share.
+
+    Attributes:
+        scripts: SHA-1 digest -> source, the most recently loaded last.
+        connections: the open connections, the oldest first.
+        accepted: how many connections were opened since the node started.
+        finished: how many commands the closed ones have sent.
+        started_ns: the time of the first tick.
+    """
+
+    cluster: ClusterState
+    runner: BackgroundRunner
+    access: Access
+    channels: Channels
+    upgrade: Upgrade
+    settings: Mapping[str, object]
+    scripts: dict[bytes, bytes] = field(default_factory=dict)
+    connections: dict[RespConnection, None] = field(default_factory=dict)
+    accepted: int = 0
+    finished: int = 0
+    started_ns: int = 0
+
+
+class Watch(NamedTuple):
+    """What WATCH saw: the stored key, whether it existed, its version, and the GC epoch before it was read."""
+
+    key: bytes
+    existed: bool
+    version: int
+    epoch: int
+
+
+class Job(NamedTuple):
+    """A command that waits in a transaction: its `Spread`, its script, its error reply, or None if it has no keys."""
+
+    row: Command
+    words: Words
+    work: Any
+
+
+class Session:
+    """The state of one connection.
+
+    Attributes:
+        all_atomic: whether the client came through the ``--redis`` port. On that of ``--resp``, the last write wins in
+            database 0, and database 1 is the atomic database 0 of the other port.
+        database: the number that the client has selected.
+        prefix: what the atomic keys of that database begin with.
+        queue: the commands since MULTI.
+        queued_size: bytes of their arguments.
+    """
+
+    __slots__ = ("all_atomic", "connection", "database", "node", "prefix", "queue", "queued_size", "watch")
+
+    def __init__(self, node: Services, connection: RespConnection, *, all_atomic: bool) -> None:
+        self.node = node
+        self.connection = connection
+        self.all_atomic = all_atomic
+        self.queue: list[Job] = []
+        self.queued_size = 0
+        self.watch: Watch | None = None
+        self.select(0)
+
+    @property
+    def databases(self) -> int:
+        """How many databases the port has."""
+        return DATABASES_COUNT if self.all_atomic else 2
+
+    @property
+    def now_ms(self) -> int:
+        """The time by which keys expire, in Unix milliseconds."""
+        return to_ms(self.node.runner.requests.time)
+
+    def select(self, database: int) -> None:
+        """Switch to a database that the port has."""
+        self.database = database
+        self.prefix = database_prefix(database) if self.all_atomic else b""
+        self.connection.atomic = self.all_atomic or database == 1
+
+    def stored(self, key: bytes) -> bytes:
+        """Return the name that the nodes know a key of this database by. Raises CommandError."""
+        most = KEY_MAX - len(ATOMIC_PREFIX) - len(self.prefix) if self.connection.atomic else KEY_MAX
+        if not 0 < len(key) <= most:
+            raise UnsupportedError(f"the key must have 1 to {most} bytes")
+        if self.prefix:
+            return self.prefix + key
+        if key.startswith(RESERVED_PREFIX) and self.node.upgrade.reserved:
+            raise UnsupportedError(f"keys that begin with {RESERVED_PREFIX.hex(' ')} are reserved")
+        return key
+
+    def end_transaction(self) -> tuple[list[Job], Watch | None]:
+        """Leave the transaction, and return its commands and its watch."""
+        ended = self.queue, self.watch
+        self.queue, self.queued_size, self.watch = [], 0, None
+        self.connection.in_multi = self.connection.multi_failed = False
+        return ended
