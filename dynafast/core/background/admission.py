@@ -35,7 +35,6 @@ SAMPLES_MIN_COUNT = 20  # a window with fewer requests has no meaningful p99
 MESSAGE_RECORDS_MAX = 16
 MESSAGE_KEYS_MAX = 64
 MESSAGE_BYTES_MAX = 64 * 1024
-RECORD = LISTED = 0
 
 
 def p99(samples: Sequence[float]) -> float:
@@ -121,9 +120,6 @@ class Admission:
             self._credit_ns = max(self._credit_ns - took_ns * (1 - self.share), -PAUSE_MAX_NS * self.share)
             self._used_ns += took_ns
             self._used_cpu_ns += cpu_ns - begun_cpu_ns
-
-    def spend(self, size: int) -> None:
-        """Do nothing: work is charged by its time."""
 
     def tick(self, _now_ns: int) -> None:
         """Set the share from the recent load."""

@@ -24,13 +24,10 @@ class Ask(NamedTuple):
     peer: Peer
     op: Op
     fields: list[Any]
-    size: int = 0
 
 
 class Rest(NamedTuple):
     """Let requests and other background work run first. Yield it before each millisecond of local work."""
-
-    size: int = 0
 
 
 class Sleep(NamedTuple):

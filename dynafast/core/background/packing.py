@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
-from dynafast.core.background.admission import MESSAGE_BYTES_MAX, MESSAGE_RECORDS_MAX, RECORD
+from dynafast.core.background.admission import MESSAGE_BYTES_MAX, MESSAGE_RECORDS_MAX
 from dynafast.errors import CorruptRecordError
 
 
@@ -25,11 +25,6 @@ class Packed(NamedTuple):
     absent: list[bytes]
     damaged: list[bytes]
     left: Sequence[bytes]
-
-    @property
-    def size(self) -> int:
-        """What the message costs, as `Admission` counts."""
-        return sum(len(data) for _, data, _ in self.items) + RECORD * len(self.items)
 
     def records(self) -> list[list[bytes]]:
         """Return the records as MERGE carries them."""

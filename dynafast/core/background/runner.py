@@ -24,7 +24,7 @@ Ops = Mapping[Op, tuple[int, Answering]]
 
 # Requests of the background work of peers. Those that only read wait for admission; the others are charged.
 BULK_READS = frozenset({Op.KEYS, Op.READ})
-BULK_OTHERS = frozenset({Op.MERGE, Op.HINT, Op.LIST})
+BULK_OTHERS = frozenset({Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
 
 _T = TypeVar("_T", bound="BackgroundTask")

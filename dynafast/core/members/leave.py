@@ -101,7 +101,7 @@ class Leave(BackgroundTask):
             if not packed.items:
                 continue
             hints = [[target, key, data] for key, data, _ in packed.items]
-            answer: Any = yield Ask(peer, Op.HINT, [packed.round, hints], packed.size)
+            answer: Any = yield Ask(peer, Op.HINT, [packed.round, hints])
             if not isinstance(answer, list) or len(answer) != len(hints):
                 raise PeerProtocolError("an answer to HINT must have one item for each record")
             for (key, _, digest), kept in zip(packed.items, answer, strict=True):

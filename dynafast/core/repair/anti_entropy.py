@@ -24,7 +24,7 @@ from typing import Any
 from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.admission import LISTED, MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX, RECORD
+from dynafast.core.background.admission import MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
@@ -180,7 +180,7 @@ class AntiEntropy(BackgroundTask):
         replica, shared = self.cluster.replica, pair.shared
         for first in range(0, len(shared), ROOTS_MAX):
             asked = shared[first : first + ROOTS_MAX]
-            answer = yield Ask(pair.peer, Op.ROOTS, [asked], 16 * len(asked))
+            answer = yield Ask(pair.peer, Op.ROOTS, [asked])
             for partition, (root, seats) in zip(asked, roots_of(answer, len(asked)), strict=True):
                 own = replica.trees.root(partition)
                 if root is None or own is None or not seats:
@@ -234,7 +234,7 @@ class AntiEntropy(BackgroundTask):
         return found
 
     def _level(self, peer: Peer, p: int, depth: int, first: int, count: int) -> "Generator[Ask, Any, list[int]]":
-        theirs = yield Ask(peer, Op.TREE, [p, depth, first, count], 8 * count)
+        theirs = yield Ask(peer, Op.TREE, [p, depth, first, count])
         ours = self.cluster.replica.trees.level(p, depth, first, count)
         if theirs is None or ours is None:
             return []  # not ready
@@ -249,10 +249,9 @@ class AntiEntropy(BackgroundTask):
         """
         after = keys.after
         while True:
-            answer = yield Ask(pair.peer, Op.KEYS, [partition, leaf, after or None, limit], RECORD)
+            answer = yield Ask(pair.peer, Op.KEYS, [partition, leaf, after or None, limit])
             theirs, theirs_over = keys_of(answer)
             page, ours_over = self.cluster.replica.trees.keys(partition, leaf, after, limit)
-            self.runner.admission.spend(LISTED * len(theirs))
             ours = dict(page)
             ends = ([] if theirs_over else [max(theirs)]) + ([] if ours_over else [max(ours)])
             ends += [] if keys.last is None else [keys.last]
@@ -277,9 +276,8 @@ class AntiEntropy(BackgroundTask):
 
     def _read(self, pair: Pair, p: int, keys: list[bytes]) -> "Generator[Ask, Any, list[tuple[bytes, Record | None]]]":
         """Return the peer's records of *keys*, perhaps only the first ones (see `records_of`)."""
-        answer = yield Ask(pair.peer, Op.READ, [p, keys, self.cluster.replica.round], RECORD * len(keys))
+        answer = yield Ask(pair.peer, Op.READ, [p, keys, self.cluster.replica.round])
         number, records = records_of(answer, keys)
-        self.runner.admission.spend(sum(len(item) for item in answer[1] if item))
         if number < self.cluster.replica.round:
             raise DynafastError(f"records of round {number}, this node is in round {self.cluster.replica.round}")
         return records
@@ -308,7 +306,7 @@ class AntiEntropy(BackgroundTask):
             packed = pack(self.cluster.replica, left, skips)
             left = packed.left
             if packed.items and self.cluster.view.own[partition]:
-                merged = yield Ask(pair.peer, Op.MERGE, [partition, packed.round, packed.records()], packed.size)
+                merged = yield Ask(pair.peer, Op.MERGE, [partition, packed.round, packed.records()])
                 pair.moved += sum(digest is not None for digest in merged) if isinstance(merged, list) else 0
 
     def _hold_back(self, pair: Pair, key: bytes) -> bool:

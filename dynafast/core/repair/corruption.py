@@ -21,7 +21,6 @@ from typing import Any
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.admission import RECORD
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.membership import NODE_ID_SIZE
@@ -123,7 +122,7 @@ class CorruptionRepair(BackgroundTask):
             if peer.me:
                 continue
             record = yield from self._copy_at(peer, partition, object_key)
-            answer = yield Ask(peer, Op.ROOTS, [[partition]], RECORD)
+            answer = yield Ask(peer, Op.ROOTS, [[partition]])
             [(_, seats)] = roots_of(answer, 1)  # asked for after the record, which speaks for these seats
             unseen &= ~seats
             if record is None:
@@ -163,7 +162,7 @@ class CorruptionRepair(BackgroundTask):
         if not peer.usable:
             raise DynafastError(f"waits for {peer.name}")
         replica = self.cluster.replica
-        answer = yield Ask(peer, Op.READ, [partition, [object_key], replica.round], RECORD)
+        answer = yield Ask(peer, Op.READ, [partition, [object_key], replica.round])
         number, [(_, record)] = records_of(answer, [object_key])
         if number < replica.round:
             raise DynafastError(f"waits for {peer.name}, which has not heard of round {replica.round}")

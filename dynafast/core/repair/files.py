@@ -21,7 +21,6 @@ from typing import Any
 
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.admission import RECORD
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster import identity
@@ -141,10 +140,8 @@ class FileRepair(BackgroundTask):
         self._giving_up = True
         served, intact = dict.fromkeys(ready, 0), set()
         for _, peer in sorted(peers.items()):
-            corrupt = _corrupt_at(peer, (yield Ask(peer, Op.STATUS, [None], RECORD)))
-            roots = roots_of(
-                (yield Ask(peer, Op.ROOTS, [ready], RECORD)), len(ready)
-            )  # after STATUS, which may be stale
+            corrupt = _corrupt_at(peer, (yield Ask(peer, Op.STATUS, [None])))
+            roots = roots_of((yield Ask(peer, Op.ROOTS, [ready])), len(ready))  # after STATUS, which may be stale
             for partition, (_, seats) in zip(ready, roots, strict=True):
                 served[partition] |= seats
                 if seats and (partition not in corrupt or "give-up-last-copy" in self.runner.broken_rules):

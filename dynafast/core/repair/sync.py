@@ -19,7 +19,7 @@ from typing import Any
 from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
-from dynafast.core.background.admission import LISTED, MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX, RECORD
+from dynafast.core.background.admission import MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundTask
@@ -62,7 +62,7 @@ def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -
     Raises:
         NotReadyError: one of the trees is not built yet. DynafastError: the peer did not answer, or refused.
     """
-    theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES], 8 * LEAVES)
+    theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES])
     ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
     if ours is None:
         raise NotReadyError("the tree of the partition is being built here")
@@ -112,7 +112,7 @@ def push(task: BackgroundTask, peer: Peer, partition: int) -> Steps:
     Raises:
         NotReadyError: one of the trees is not built yet. RefusedError: the peer could not take a record into a seat.
     """
-    theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES], 8 * LEAVES)
+    theirs = yield Ask(peer, Op.TREE, [partition, LEAF_DEPTH, 0, LEAVES])
     ours = task.cluster.replica.trees.level(partition, LEAF_DEPTH, 0, LEAVES)
     if ours is None or theirs is None:
         raise NotReadyError("a tree of the partition is being built")
@@ -145,7 +145,7 @@ def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -
             raise DynafastError("a record of this node is damaged: it is repaired first")
         left = packed.left
         if packed.items:
-            merged = yield Ask(peer, Op.MERGE, [partition, packed.round, packed.records()], packed.size)
+            merged = yield Ask(peer, Op.MERGE, [partition, packed.round, packed.records()])
             if not isinstance(merged, list) or len(merged) != len(packed.items):
                 raise PeerProtocolError("an answer to MERGE must have one item for each record")
             if None in merged:
@@ -156,9 +156,8 @@ def _list(
     task: BackgroundTask, peer: Peer, partition: int, leaf: int | None, after: bytes
 ) -> Generator[Ask, Any, tuple[dict[bytes, int], bool]]:
     """Return ``({key: digest}, whether these are the last keys)`` of *peer*'s next keys above *after*."""
-    answer = yield Ask(peer, Op.KEYS, [partition, leaf, after or None, MESSAGE_KEYS_MAX], RECORD)
+    answer = yield Ask(peer, Op.KEYS, [partition, leaf, after or None, MESSAGE_KEYS_MAX])
     page, over = keys_of(answer)
-    task.runner.admission.spend(LISTED * len(page))
     if page and (min(page) <= after or any(task.cluster.partition_of(key) != partition for key in page)):
         raise PeerProtocolError("an answer to KEYS lists keys that were not asked for")
     return page, over
@@ -178,7 +177,7 @@ def _take_page(task: BackgroundTask, peer: Peer, partition: int, page: dict[byte
     tries = 0
     while wanted:
         asked = wanted[:MESSAGE_RECORDS_MAX]
-        answer = yield Ask(peer, Op.READ, [partition, asked, replica.round], RECORD * len(asked))
+        answer = yield Ask(peer, Op.READ, [partition, asked, replica.round])
         number, records = records_of(answer, asked)
         passed.size += sum(len(item) for item in answer[1] if item)
         if number < replica.round:  # a round may have deleted these records since the peer read them

@@ -18,7 +18,7 @@ from dynafast._ext.data.listing import compare_rows, live_keys, read_rows
 from dynafast._ext.data.record import Record, seal_context
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.admission import LISTED, MESSAGE_RECORDS_MAX, RECORD
+from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
@@ -85,7 +85,7 @@ class Scans(BackgroundTask):
         return {Op.SCAN: (1, self._scan), Op.SAME: (2, self._same), Op.LIST: (3, self._list)}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
-        """Send the questions that there is room for by now."""
+        """See `BackgroundTask`."""
         self._conversations.tick()
 
     # ---- one replica
@@ -234,7 +234,7 @@ class Scans(BackgroundTask):
         most = ALONE_EXAMINED_MAX if keys_only and self.runner.admission.alone else EXAMINED_MAX
         while partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns:
             if agreed:
-                yield Rest(LISTED * answers[0][1].examined // 4)
+                yield Rest()
             answers = yield from self._ask(partition, after, prefix, need, agreed=agreed, keys_only=keys_only)
             found += answers[0][1].keys
             size += sum(map(len, answers[0][1].keys))
@@ -281,7 +281,7 @@ class Scans(BackgroundTask):
                     pass  # another replica must answer
                 else:
                     if size >= READ_SIZE:
-                        yield Rest(size)
+                        yield Rest()
                     return [(me, listed), *answers]
         return (yield from self._ask_others(partition, after, prefix, need, None))
 
@@ -301,7 +301,7 @@ class Scans(BackgroundTask):
                 same = root is not None and (yield from self._is_same(peer, partition, root))
                 if not same:
                     fields = [partition, after or None, prefix]
-                    seats, listed = _listed((yield Ask(peer, Op.LIST, fields, LISTED * READ_COUNT // 4)))
+                    seats, listed = _listed((yield Ask(peer, Op.LIST, fields)))
                     if not seats:
                         continue  # the node has given its seat away meanwhile
                     answers.append((peer, listed))
@@ -320,7 +320,7 @@ class Scans(BackgroundTask):
     def _is_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, bool]:
         """Return whether *peer* serves a seat of the partition, and its tree has the same *root*."""
         try:
-            answer = yield Ask(peer, Op.SAME, [partition, root], LISTED * READ_COUNT // 4)
+            answer = yield Ask(peer, Op.SAME, [partition, root])
         except RefusedError:  # a node of release 0.1 does not know the operation
             return False
         match answer:
@@ -364,7 +364,7 @@ class Scans(BackgroundTask):
         found: list[tuple[bytes, Record]] = []
         while keys:
             asked = keys[:MESSAGE_RECORDS_MAX]
-            answer = yield Ask(peer, Op.READ, [partition, asked, replica.round], RECORD * len(asked))
+            answer = yield Ask(peer, Op.READ, [partition, asked, replica.round])
             _, records = records_of(answer, asked)
             for key, record in records:
                 if record is None:

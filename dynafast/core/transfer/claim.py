@@ -181,7 +181,7 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
     removals = task.cluster.membership.removals()
     for id in [*needed, *others]:
         peer = cluster.peers[id]
-        answer = yield Ask(peer, Op.CLAIM, [[list(seat)], removals], 100)
+        answer = yield Ask(peer, Op.CLAIM, [[list(seat)], removals])
         match answer:
             case [[refusal, seats, bool(keeps)]] if is_uint(seats) and (refusal is None or isinstance(refusal, bytes)):
                 pass
@@ -190,7 +190,7 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
         if refusal is not None:
             if refusal not in {id, *holders} and refusal < cluster.own.id:  # of two claimants the smaller id goes first
                 for asked in needed:
-                    yield Ask(cluster.peers[asked], Op.UNCLAIM, [[[partition, seat.seat]]], 100)
+                    yield Ask(cluster.peers[asked], Op.UNCLAIM, [[[partition, seat.seat]]])
             raise WaitError(f"{peer.name} does not consent to the claim of a seat yet")
         stated |= seats
         if keeps:

@@ -152,7 +152,7 @@ class Drop(BackgroundTask):
         self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots, early)
 
     def _stated(self, peer: Peer, partitions: list[int]):  # type: ignore[no-untyped-def]  # a part of a conversation
-        answer = yield Ask(peer, Op.ROOTS, [partitions], 16 * len(partitions))
+        answer = yield Ask(peer, Op.ROOTS, [partitions])
         return dict(zip(partitions, roots_of(answer, len(partitions)), strict=True))
 
     def _clearance(self, partition: int) -> Batch:

@@ -407,7 +407,7 @@ class Take(BackgroundTask):
         return next((id for id in usable if not cluster.peers[id].suspected), usable[0] if usable else None)
 
     def _roots(self, peer: Peer, transfers: list[Transfer]) -> Conversation:
-        answer = yield Ask(peer, Op.ROOTS, [[transfer.partition for transfer in transfers]], 16 * len(transfers))
+        answer = yield Ask(peer, Op.ROOTS, [[transfer.partition for transfer in transfers]])
         for transfer, (root, _) in zip(transfers, roots_of(answer, len(transfers)), strict=True):
             ours = self.cluster.replica.trees.root(transfer.partition)
             if ours is not None and ours == root:
@@ -518,7 +518,7 @@ class Take(BackgroundTask):
 
     def _seats(self, peer: Peer, transfers: list[Transfer]) -> Conversation:
         fields = [[transfer.partition for transfer in transfers], self.cluster.membership.removals()]
-        answer = yield Ask(peer, Op.GIVE, fields, 20 * len(transfers))
+        answer = yield Ask(peer, Op.GIVE, fields)
         gifts = {seat.partition: seat for seat in reversed(seats_in(answer, self.cluster.facts))}
         for transfer in transfers:
             gift = gifts.get(transfer.partition)
