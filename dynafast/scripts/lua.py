@@ -12,11 +12,9 @@ import lupa.lua51 as lupa
 
 from dynafast.core.redis.numbers import INT_MAX
 from dynafast.core.redis.operations import check, joined, run_one, spread
-from dynafast.core.redis.replies import CommandError, Reply, is_error, shown
-from dynafast.core.redis.scripting import NOT_COMPILED
-from dynafast.core.redis.server import time_reply
-from dynafast.core.redis.steps import Run
-from dynafast.core.redis.table import WRITE, Kind, Words, find
+from dynafast.core.redis.replies import CommandError, Reply, is_error, shown, time_reply
+from dynafast.core.redis.steps import NOT_COMPILED, Run
+from dynafast.core.redis.table import COMMANDS, WRITE, Kind, Words, find
 from dynafast.core.redis.value import Value
 from dynafast.scripts.cjson import Json
 
@@ -88,15 +86,16 @@ class _Commands:
 
     def run(self, words: Words) -> Reply:
         """Return the reply to a command. Raises CommandError."""
-        script, row = self._script, find(words)
+        script, name = self._script, words[0].upper()
+        if name == b"TIME" and len(words) == 1:
+            return time_reply(self.value.now)
+        if (name, len(words)) in ((b"PING", 1), (b"PING", 2), (b"ECHO", 2)):
+            return words[1] if words[1:] else "PONG"
+        if name not in COMMANDS or COMMANDS[name].kind not in (Kind.KEY, Kind.KEYS):
+            raise CommandError(f"a script may use commands on its key, TIME, PING and ECHO, not '{shown(words[0])}'")
+        row = find(words)
         if row.flags & WRITE and script.mode == "read":
             raise CommandError("Write commands are not allowed from read-only scripts.")
-        if row.name == b"TIME":
-            return time_reply(self.value.now)
-        if row.name in (b"PING", b"ECHO") and len(words) <= 2:
-            return words[1] if words[1:] else "PONG"
-        if row.kind not in (Kind.KEY, Kind.KEYS):
-            raise CommandError(f"a script may use commands on its key, TIME, PING and ECHO, not '{shown(words[0])}'")
         check(row, words, upgraded=script.upgraded)
         plan = spread(row, words, self._seeds.__next__)
         if any([key] != script.keys for key, _ in plan.operations):

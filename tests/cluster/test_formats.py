@@ -1,6 +1,7 @@
 """``dynafast upgrade`` on real nodes, and the export and import of what the new format adds."""
 
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,13 +11,13 @@ from dynafast import RefusedError
 from dynafast.protocol import RESERVED_PREFIX
 from dynafast.storage.interface import FORMAT_KEY, Batch, Family
 from dynafast.storage.rocks import RocksStore
-from dynafast.testing import COMMAND, Cluster
+from dynafast.testing import Cluster
 
 OPTIONS = ["--redis", "127.0.0.1:0"]
 
 
 def run(cluster: Cluster, *words: object) -> subprocess.CompletedProcess[str]:
-    command = [*COMMAND, *map(str, words), "--at", cluster.addresses[0]]
+    command = [sys.executable, "-m", "dynafast", *map(str, words), "--at", cluster.addresses[0]]
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
 

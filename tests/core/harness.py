@@ -132,7 +132,7 @@ class Cluster:
         broken_rules: frozenset[str] = frozenset(),
         cache_bytes: int = DEFAULT_CACHE_BYTES,
         keys: Keys | None = None,
-        stage: Stage = Stage.ENABLED,
+        stage: Stage = Stage.OLD,
         script_runner: ScriptRunner | None = None,
     ) -> None:
         self.script_runner = script_runner

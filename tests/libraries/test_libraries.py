@@ -9,8 +9,8 @@ import re
 import subprocess
 import sys
 import tarfile
-import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -328,11 +328,8 @@ def test_rate_limits_let_in_what_they_may(three: Cluster, strategy: str) -> None
         for _ in range(25):
             admitted.append(limiter.hit(limits.parse("100/day"), strategy))
 
-    threads = [threading.Thread(target=hit, args=(addresses(three)[number % 3],)) for number in range(8)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join(60)
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(hit, [addresses(three)[number % 3] for number in range(8)]))
     assert (admitted.count(True), len(admitted)) == (100, 200)
 
 

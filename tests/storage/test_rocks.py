@@ -125,7 +125,7 @@ def test_another_format_version_is_refused_naming_both(tmp_path: Path) -> None:
     rig.open().close()
     rig.alter(Family.META, FORMAT_KEY, lambda _: seal(FORMAT_KEY, b"99"))
     for _ in range(2):  # refusing changes nothing, and leaves no lock behind
-        with pytest.raises(StoreFormatError, match=f"99.*version {FORMAT}"):
+        with pytest.raises(StoreFormatError, match=f"99.*versions {FORMAT}"):
             rig.open()
     rig.alter(Family.META, FORMAT_KEY, lambda _: seal(FORMAT_KEY, b"%d" % FORMAT))
     store = rig.open()

@@ -64,6 +64,11 @@ def first_error(replies: list[Reply]) -> str | None:
     return next(filter(is_error, replies), None)
 
 
+def time_reply(now_ms: int) -> list[bytes]:
+    """Return a time as seconds and microseconds."""
+    return [b"%d" % (now_ms // 1000), b"%d" % (now_ms % 1000 * 1000)]
+
+
 # ---- shapes
 
 

@@ -10,13 +10,12 @@ from dynafast.core.redis.numbers import integer
 from dynafast.core.redis.operations import run_one
 from dynafast.core.redis.replies import CommandError, Reply, UnsupportedError, is_error
 from dynafast.core.redis.session import Session
-from dynafast.core.redis.steps import BEATEN, TRIES_MAX, Part, Run, Steps
+from dynafast.core.redis.steps import BEATEN, NOT_COMPILED, TRIES_MAX, Part, Run, Steps
 from dynafast.core.redis.table import NO_MULTI, READ, WRITE, Kind, Positions, Words, command
 from dynafast.core.redis.value import Value
 
 SCRIPTS_MAX = 1000  # that a node remembers; clients send a forgotten one again
 SCRIPT_SIZE_MAX = 64 * 1024
-NOT_COMPILED = "-ERR Error compiling script"
 KEYS = Positions(counted=2)
 ARGUMENTS = "numkeys [key] [arg ...]"
 

@@ -4,7 +4,7 @@ import re
 
 from dynafast.core.redis.connection import REDIS_VERSION
 from dynafast.core.redis.patterns import glob
-from dynafast.core.redis.replies import CommandError, Reply, as_text
+from dynafast.core.redis.replies import CommandError, Reply, as_text, time_reply
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import COMMANDS, LWW, NO_AUTH, PUBSUB, READ, WRITE, Command, Kind, Words, command, find
 from dynafast.limits import WIRE_VERSION
@@ -17,11 +17,6 @@ FLAG_NAMES = {READ: "readonly", WRITE: "write", PUBSUB: "pubsub", NO_AUTH: "no_a
 def time(session: Session, _args: Words) -> Reply:
     """Return the time by which keys expire."""
     return time_reply(session.now_ms)
-
-
-def time_reply(now_ms: int) -> list[bytes]:
-    """Return a time as seconds and microseconds."""
-    return [b"%d" % (now_ms // 1000), b"%d" % (now_ms % 1000 * 1000)]
 
 
 def _settings(session: Session) -> dict[str, str]:

@@ -13,6 +13,7 @@ from dynafast.protocol import Op
 
 PARTS_MAX = 256  # keys that are requested at the same time
 TRIES_MAX = 100  # of a command that reads a key and then writes it, while others write it too
+NOT_COMPILED = "-ERR Error compiling script"
 BEATEN = f"-OVERLOADED others changed the key {TRIES_MAX} times meanwhile: nothing was done"
 
 
