@@ -128,8 +128,10 @@ def _command(path: str, command: click.Command) -> Iterator[tuple[str, dict[str,
                 yield f"{path} {flag}", facts
     if isinstance(command, click.Group):
         context = click.Context(command)
-        for name in command.list_commands(context):
-            found = command.get_command(context, name)
+        listed = command.list_commands(context)
+        aliases = getattr(sys.modules["dynafast.cli.main"], "_ALIASES", {})  # older names, which help does not list
+        for name in [*listed, *(alias for alias, target in aliases.items() if target in listed)]:
+            _, found, _ = command.resolve_command(context, [name])
             assert found is not None
             yield from _command(f"{path} {name}", found)
 
