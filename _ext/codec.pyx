@@ -1,4 +1,4 @@
-"""CBOR items and length-prefixed frames (docs/protocol.md; RFC 8949).
+"""CBOR items and length-prefixed frames (docs/reference/protocol.md; RFC 8949).
 
 Does: encode Python objects canonically, decode any valid encoding, cut a byte stream into frames, cut large messages
 into parts and join them. May not: know what a message means, or keep bytes beyond the limits of `dynafast.limits`.

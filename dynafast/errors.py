@@ -41,7 +41,7 @@ class HintsFullError(StoreError):
 
 
 class StoreFormatError(StoreError):
-    """The data folder cannot be used: another version or program wrote it, or another process has it open."""
+    """The data directory cannot be used: another version or program wrote it, or another process has it open."""
 
 
 class CorruptRecordError(StoreError):
@@ -52,7 +52,7 @@ class RequestError(DynafastError):
     """A request failed: a node answered it with an error, or the client found out that it cannot succeed.
 
     Attributes:
-        code: the error code; ``docs/protocol.md``, section 12, lists them all.
+        code: the error code; ``docs/reference/protocol.md``, section 12, lists them all.
         details: the numbers behind the message, as that section lists them.
     """
 
@@ -72,7 +72,7 @@ class BadRequestError(RequestError):
 
 
 class BadContextError(RequestError):
-    """The context is damaged, or belongs to another key or cluster. Nothing was written."""
+    """The context is corrupt, or belongs to another key or cluster. Nothing was written."""
 
     code = "bad-context"
 
@@ -90,7 +90,7 @@ class UnavailableError(RequestError):
 
 
 class OverloadedError(RequestError):
-    """The node has no room for the request, or its store needs a pause. Nothing was written.
+    """The node has no capacity for the request, or its store needs a pause. Nothing was written.
 
     Try again after ``details["retry_after_ms"]`` milliseconds, if a node named that time.
     """
@@ -139,7 +139,7 @@ class NotReachedError(DynafastError):
 
 
 class ExportFileError(DynafastError):
-    """The file is no export of `dynafast export`, belongs to another cluster, or is damaged or incomplete."""
+    """The file is no export of `dynafast export`, belongs to another cluster, or is corrupt or incomplete."""
 
 
 class ConflictError(DynafastError):

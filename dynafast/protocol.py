@@ -1,4 +1,4 @@
-"""Names and rules of the wire protocol (docs/protocol.md): operations, statuses, error codes, and the ring of keys."""
+"""The wire protocol (docs/reference/protocol.md): operations, statuses, error codes, and the ring of keys."""
 
 import re
 from enum import Enum, IntEnum, StrEnum, auto
@@ -134,7 +134,7 @@ class Meaning(NamedTuple):
 
 
 # The only table of what error codes mean. Clients, nodes, the simulator and the connections of redis clients use it.
-# docs/protocol.md explains each code, and `error_for` returns its exception.
+# docs/reference/protocol.md explains each code, and `error_for` returns its exception.
 ERRORS: dict[str, Meaning] = {
     "bad-request": Meaning(word="ERR"),
     "bad-context": Meaning(),

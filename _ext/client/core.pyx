@@ -370,7 +370,7 @@ cdef class Core:
         cdef Link link = self.links.get(address)
         if link is None or link.state != OPEN or link.token == self.present_token():
             return False
-        self.drop(link, NotReachedError("the token of the connection has ended"))
+        self.drop(link, NotReachedError("the connection's token has expired or was revoked"))
         return True
 
     cpdef refused(self, str address, error):

@@ -3,7 +3,7 @@
 `dynafast.protocol.ERRORS` says what an error code means. After most codes nothing was done, and another node can be
 asked. The outcome is unknown after ``timeout`` and ``uncertain``, and when a connection ends after the first byte of
 the request was handed over. Then a write is sent again, marked as a repeat, until its time is over. The nodes recognise
-the write by its write id, and it takes effect once (docs/protocol.md, section 9).
+the write by its write id, and it takes effect once (docs/reference/protocol.md, section 9).
 
 May not: touch a socket, a clock or a random source; wait.
 """

@@ -1,4 +1,4 @@
-"""Encodes the requests of a client and reads the answers (docs/protocol.md).
+"""Encodes the requests of a client and reads the answers (docs/reference/protocol.md).
 
 An answer to a get or a put becomes the result of the call at once. It keeps numbers as they came. What they mean is
 worked out when somebody looks at it: `dynafast.client.results` derives the public types from `Found` and `Written`.

@@ -1,4 +1,4 @@
-"""Finds the nodes that serve a key, from a node's answer to RING (docs/protocol.md, section 11)."""
+"""Finds the nodes that serve a key, from a node's answer to RING (docs/reference/protocol.md, section 11)."""
 
 from dynafast.errors import PeerProtocolError
 from dynafast.limits import REPLICAS_MAX_COUNT

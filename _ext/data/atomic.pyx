@@ -1,10 +1,10 @@
 """Atomic keys: what their records hold, and what a change does to them.
 
 The nodes agree on each change of an atomic key, by a variant of CASPaxos (Rystsov, 2018) whose acceptors are the seats of
-the key's partition (docs/architecture.md, "Atomic keys"). The record of such a key has at most one version. Its context
-has two entries in the place of actors: the ballot that the node has promised, and the ballot of the state that it has
-accepted. So the usual merge keeps the higher promise and the state of the higher ballot, and everything that moves,
-repairs and compares records does so for atomic keys too.
+the key's partition (docs/internals/architecture.md, "Atomic keys"). The record of such a key has at most one version.
+Its context has two entries in the place of actors: the ballot that the node has promised, and the ballot of the state
+that it has accepted. So the usual merge keeps the higher promise and the state of the higher ballot, and everything
+that moves, repairs and compares records does so for atomic keys too.
 
 A ballot is a hybrid time whose lowest byte counts the states accepted under one promise.
 

@@ -1,4 +1,4 @@
-"""What a client wants of an atomic key, and how that travels: the fields of a CHANGE (docs/protocol.md).
+"""What a client wants of an atomic key, and how that travels: the fields of a CHANGE (docs/reference/protocol.md).
 
 What becomes of it is decided in ``_ext/data/atomic.pyx``.
 """

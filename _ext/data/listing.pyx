@@ -36,7 +36,7 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
     cdef bytes key
     for key, found in page:
         if not isinstance(found, Record):
-            raise CorruptRecordError("a record of the partition is damaged")
+            raise CorruptRecordError("a record of the partition is corrupt")
         record = found
         size += record.value_bytes()
         if key.startswith(prefixes, POSITION_SIZE):

@@ -6,7 +6,7 @@ write with stale contexts in turn do not pile up siblings. A record is immutable
 A client that does not know the outcome of its write repeats it, and the copies can take effect at different nodes and
 under different dots. So each version has the names of the last writes that it replaced, and the dot of a repeat is made
 of the name of the write. By these names, a record can tell that a write was replaced, whatever dot the write got
-(docs/architecture.md, "Repeated writes").
+(docs/internals/architecture.md, "Retries").
 
 Does: merge, compare, put, encode and decode records; seal and open the contexts of clients. May not: choose actors or
 counters (the coordinator does, by the actor rule), drop context entries unasked, or read a clock.
@@ -120,8 +120,8 @@ cdef class Record:
     Attributes:
         last: the hybrid time from which on nothing that the record has ever held can be seen or take effect any more;
             0 for an empty record. It is the largest `last_of` of all versions that the record has or covers; NEVER if
-            one of them never ends. A node may drop the record then, without asking anybody (docs/architecture.md,
-            "Repair").
+            one of them never ends. A node may drop the record then, without asking anybody
+            (docs/internals/architecture.md, "Repair").
 
     Raises:
         ValueError: an entry or a version is malformed or there twice, or the context does not cover a version.
@@ -1146,9 +1146,9 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     elif size >= PLAIN_HEADER_SIZE and at[0] == PLAIN_FORMAT:
         header, entries = PLAIN_HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4)
     if header < 0 or size != header + ENTRY_SIZE * entries + NAME_SIZE * names:
-        raise BadContextError("the context is damaged: pass on exactly the bytes that a get returned")
+        raise BadContextError("the context is corrupt: pass on exactly the bytes that a get returned")
     if load_be(at + size, SEAL_SIZE) != _checksum(at, size, key, seal):
-        raise BadContextError("the context is damaged, or belongs to another key or cluster")
+        raise BadContextError("the context is corrupt, or belongs to another key or cluster")
     if names and not entries:
         raise BadContextError("the context is none that a node has made: it names writes that it has not seen")
     if entries > SEALED_MAX or names > SEALED_MAX:

@@ -223,7 +223,7 @@ cdef class ChangeRequest(Request):
 
 _PROBLEMS = {
     "conflict": "the key has another version: read it again",
-    "fenced": "a change with a higher fencing number was done before",
+    "fenced": "a change with a higher fencing token was done before",
     "not-a-number": "the value is no integer of 64 bits, or would not be any more",
     "future-time": "the time of the change is from the far future: nothing was done",
     "wrong-type": "the key holds another type of value: read hashes, sets, sorted sets and lists with a Redis client",

@@ -55,7 +55,7 @@ cdef Deferred later_put(
 
 
 cdef class Inquiry(Get):
-    """Reads what other nodes have of the key, before a repeated put begins (docs/architecture.md, "Repeated writes").
+    """Reads what other nodes have of the key, before a repeated put begins (docs/internals/architecture.md, "Retries").
 
     It needs answers from so many seats that one of them has whatever a write quorum has acknowledged, such as a put
     that replaced an earlier copy. Fallbacks do not count. With too few seats the repeat is refused, because it could

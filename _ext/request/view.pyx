@@ -1,7 +1,7 @@
 """Which nodes serve each partition, and which are its fallbacks, as one node sees it; and how seats are counted.
 
-R and W count distinct seats on distinct hosts (docs/architecture.md, "Seats"); `distinct_seats` computes that number.
-The node writes the rows of a `View` when members or seats change, and the request path reads them.
+R and W count distinct seats on distinct hosts (docs/internals/architecture.md, "Seats"); `distinct_seats` computes that
+number. The node writes the rows of a `View` when members or seats change, and the request path reads them.
 
 May not: send anything, or decide which nodes should serve a partition.
 """

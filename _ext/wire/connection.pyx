@@ -425,7 +425,7 @@ cdef class Connection:
         self.ending = True
         self.full = False
         if self.role_code != NEW and not self.outstanding:
-            self.refuse(0, "stopping", "this node stops: it has not done what it has not answered", {})
+            self.refuse(0, "stopping", "this node is stopping: unanswered requests were not executed", {})
         if self.role_code != CLIENT or self.outstanding:
             self.close()
 
@@ -710,7 +710,7 @@ cdef class Connection:
                 if memcmp(action, b"get", 3) == 0:
                     needed = MAY_READ
         if self.level == 0:
-            return _reject(why, b"unauthenticated", b"there is no valid token: none was given, or it has ended")
+            return _reject(why, b"unauthenticated", b"there is no valid token: it is missing, expired or revoked")
         if self.level < needed:
             return _reject(why, b"forbidden", b"the token does not allow this request")
         if self.prefix is not None and about_key and not (has_key and self.owns(key, size)):

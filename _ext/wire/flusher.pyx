@@ -220,10 +220,10 @@ cdef int _read_folder(Logs *logs) noexcept nogil:
     cdef char *end
     cdef uint64_t number
     if fd < 0:
-        return _fail(logs, b"open the folder")
+        return _fail(logs, b"open the directory")
     folder = fdopendir(fd)
     if folder == NULL:
-        _fail(logs, b"open the folder")
+        _fail(logs, b"open the directory")
         c_close(fd)
         return logs.error
     for i in range(logs.count):
@@ -233,7 +233,7 @@ cdef int _read_folder(Logs *logs) noexcept nogil:
         entry = readdir(folder)
         if entry == NULL:
             if errno:
-                _fail(logs, b"read the folder")
+                _fail(logs, b"read the directory")
             break
         number = strtoull(entry.d_name, &end, 10)
         if end != entry.d_name and strcmp(end, b".log") == 0:
@@ -265,7 +265,7 @@ cdef int _find(Logs *logs) noexcept nogil:
         elif errno == EAGAIN:
             break
         elif errno != EINTR:
-            return _fail(logs, b"watch the folder")
+            return _fail(logs, b"watch the directory")
     return _read_folder(logs) if logs.unread or logs.watch < 0 else 0
 
 
@@ -284,7 +284,7 @@ cdef int _sync(Logs *logs) noexcept nogil:
             logs.held[i].covered = status.st_size
     if logs.unlisted:
         if fsync(logs.folder):
-            return _fail(logs, b"sync the folder")
+            return _fail(logs, b"sync the directory")
         logs.unlisted = False
     return 0
 
@@ -397,7 +397,7 @@ cdef class LogFlusher:
         sem_post(&self.shared.wanted)
         while pthread_tryjoin_np(self.thread, NULL):
             if time.monotonic() > deadline:
-                raise StoreError(f"a flush has not ended within {JOIN_S:.0f} s")
+                raise StoreError(f"an fsync did not finish within {JOIN_S:.0f} s")
             time.sleep(0.001)
         while sem_trywait(&self.shared.wanted) == 0:
             pass                        # if a sync was under way, the thread ended without taking this one

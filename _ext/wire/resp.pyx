@@ -1,6 +1,7 @@
 """One connection of a redis client without its socket: commands in (RESP 2 and 3, or typed lines), answers out.
 
-Source: the redis protocol specification; docs/resp.md says what each command means here. Commands are parsed straight
+Source: the redis protocol specification; docs/reference/redis.md says what each command means here. Commands are parsed
+    straight
 from the received bytes, and only their keys and values become Python objects. Answers go out in the order of the
 commands. An answer that is ready before its turn waits in its slot; the next one to be sent goes straight into the
 output.

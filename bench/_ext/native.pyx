@@ -1,4 +1,4 @@
-"""The load generator's codec of dynafast's own protocol (docs/protocol.md, part one).
+"""The load generator's codec of dynafast's own protocol (docs/reference/protocol.md).
 
 It writes the requests that a load needs, and reads the answers to them. It does not read answers in parts or with
 indefinite lengths, which a node may send: the request then counts as failed.

@@ -52,7 +52,7 @@ _file_argument = click.argument("file", type=click.Path(dir_okay=False, path_typ
 def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str, timeout: float) -> None:
     """Save all keys with their values in FILE, atomic keys too.
 
-    Their contexts and times of expiry are saved too. The cluster goes on serving, and nodes may come and go. If the
+    Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
     .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
     """
@@ -143,7 +143,7 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
     archive.seek(0)
     reader = ArchiveReader(archive)
     if reader.header is None:
-        raise ExportFileError("the beginning of the file is damaged: name another file")
+        raise ExportFileError("the beginning of the file is corrupt: name another file")
     if (reader.header.cluster, reader.header.prefix) != (header.cluster, header.prefix):
         raise ExportFileError("the file has an export of another cluster or prefix: name another file")
     count, cursor, end = 0, None, archive.tell()
@@ -288,14 +288,14 @@ class _Import:
             reader = ArchiveReader(content)
             if reader.header is None and not as_new:
                 raise ExportFileError(
-                    "the beginning of the export is damaged, so nobody knows from which cluster it is:"
+                    "the beginning of the export is corrupt, so its source cluster is unknown:"
                     " --as-new brings back the rest, also keys deleted since"
                 )
             origin = None if reader.header is None else bytes.fromhex(reader.header.cluster)
             items = ((row.key, row.versions) for page in reader.pages() for row in page)
             self._load(items, show, origin=origin, replace=as_new)
         if reader.damaged:
-            text = f"the file is damaged in {count_text(reader.damaged, 'place')}: the keys there are missing"
+            text = f"the file is corrupt in {count_text(reader.damaged, 'place')}: the keys there are missing"
             self.failure = self.failure or ExportFileError(text)
         elif not reader.complete:
             self.failure = self.failure or ExportFileError(

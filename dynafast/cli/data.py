@@ -78,7 +78,7 @@ def _write_options(command: Function) -> Function:
 @click.option("--overwrite", is_flag=True, help="Replace all values of KEY, without having read them.")
 @_atomic_option
 @_if_version_option
-@click.option("--ttl", type=float, metavar="SECONDS", help="Let the value expire after so many seconds.")
+@click.option("--ttl", type=float, metavar="SECONDS", help="Let the value expire after this many seconds.")
 @json_option
 @node_options()
 def put(
@@ -123,7 +123,7 @@ def put(
 
 @click.command()
 @key_argument
-@click.option("--r", type=_QUORUM, help="Replicas that must answer. Default: the cluster's R.")
+@click.option("--r", type=_QUORUM, help="Replicas that must respond. Default: the cluster's R.")
 @click.option("--pr", type=_QUORUM, help="How many of them must be primaries: nodes that serve the key.")
 @_sloppy_option
 @_atomic_option
@@ -135,7 +135,7 @@ def get(
 ) -> None:
     """Write the value of KEY to stdout, byte for byte.
 
-    On a terminal, a line end follows. If KEY is not found (exit status 1) or has several values (exit status 3),
+    On a terminal, a newline follows. If KEY is not found (exit status 1) or has several values (exit status 3),
     nothing is written to stdout, and several values are shown on stderr, the oldest first. With --json the result is
     always written to stdout.
     """
@@ -162,7 +162,7 @@ def get(
 
 @click.command()
 @optional_key_argument
-@click.option("--prefix", metavar="P", help="Delete all keys that begin with P, after a question.")
+@click.option("--prefix", metavar="P", help="Delete all keys that begin with P, after confirmation.")
 @click.option("--yes", is_flag=True, help="With --prefix: do not ask.")
 @_context_option
 @_write_options
@@ -185,8 +185,8 @@ def delete(
 ) -> None:
     """Delete KEY. With --context, delete only what was read then.
 
-    It is no error if KEY does not exist. With --prefix, delete many keys: the command says how many it has found, and
-    asks. If it is interrupted, it can be run again.
+    It is not an error if KEY does not exist. With --prefix, delete many keys: the command says how many it has found,
+    and asks. If it is interrupted, it can be run again.
     """
     if (key is None) == (prefix is None) or (prefix is not None and context is not None):
         raise click.UsageError("give KEY, perhaps with --context, or --prefix")

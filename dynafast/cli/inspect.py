@@ -30,7 +30,7 @@ _WORK = {
 def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: float) -> None:
     """Show the cluster and its members, as one node sees them.
 
-    Warnings come last: nodes that do not answer, full disks, old copies of a node's folder. Names and addresses that
+    Warnings come last: unresponsive nodes, full disks, old copies of a node's directory. Names and addresses that
     are too long for the screen are shortened; --json shows them in full.
     """
     with open_client(at, timeout) as client:
@@ -144,6 +144,6 @@ def _warnings(status: dict[str, Any]) -> Iterator[str]:
     for member in status["members"]:
         name = member["name"]
         if not member["alive"]:
-            yield f"{name} does not answer. If it is lost for good: dynafast serve --replace {name}"
+            yield f"{name} is not responding. If it is lost: dynafast serve --replace {name}"
         yield from (f"{name}: {warning}" for warning in member["warnings"])
     yield from status["cluster"]["warnings"]

@@ -15,7 +15,7 @@ prefix_option = click.option(
     "--prefix", metavar="P", default="", help="Only keys that begin with P. Default: all keys."
 )
 
-atomic_option = click.option("--atomic", is_flag=True, help="Atomic keys in place of the others.")
+atomic_option = click.option("--atomic", is_flag=True, help="Atomic keys instead of ordinary ones.")
 
 
 @click.command()
@@ -24,9 +24,9 @@ atomic_option = click.option("--atomic", is_flag=True, help="Atomic keys in plac
 @click.option("--values", is_flag=True, help="Show the values too: one JSON object per key, in one line.")
 @node_options()
 def scan(*, prefix: str, atomic: bool, values: bool, at: str, timeout: float) -> None:
-    """List the keys of the cluster, one in each line.
+    """List the keys of the cluster, one per line.
 
-    They come in no useful order. Keys that contain a line end can be told apart with --values alone, which writes keys
+    They are not sorted. Keys that contain a newline are unambiguous only with --values, which writes keys
     and values in base64.
     """
     with open_client(at, timeout) as client, open_stdout() as out:

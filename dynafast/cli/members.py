@@ -32,7 +32,7 @@ _DIGITS = re.compile(f"[0-9a-f]{{{SHORT_ID_MIN},}}")
 _name = click.argument("name")
 _weight = click.IntRange(1, WEIGHT_MAX)
 _wait_option = click.option(
-    "--wait", is_flag=True, help="Wait until the change is done. Ctrl-C ends the waiting, not the change."
+    "--wait", is_flag=True, help="Wait until the change is done. Ctrl-C stops waiting, not the change."
 )
 
 
@@ -42,7 +42,7 @@ _wait_option = click.option(
 @json_option
 @node_options()
 def leave(*, name: str, wait: bool, as_json: bool, at: str, timeout: float) -> None:
-    """Tell node NAME to hand over its data and leave the cluster.
+    """Decommission node NAME: it hands over its data and leaves.
 
     Its process ends with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
     be left, unless another node stays on the host of this one. NAME may be the node's id, as `status` shows it.
@@ -62,7 +62,7 @@ def leave(*, name: str, wait: bool, as_json: bool, at: str, timeout: float) -> N
 @json_option
 @node_options()
 def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: str, timeout: float) -> None:
-    """Remove the dead node NAME from the cluster for ever.
+    """Remove the dead node NAME from the cluster permanently.
 
     Other nodes take over what it served, and it can never come back. The cluster refuses the change while the node
     answers: use `leave` then. It also refuses while the node may have the only copy of records, for example because
@@ -156,8 +156,8 @@ def plan_weight(*, name: str, share: int, as_json: bool, at: str, timeout: float
 def check(ctx: click.Context, *, as_json: bool, at: str, timeout: float) -> None:
     """Compare the replicas of every partition on the running cluster.
 
-    Exit status: 0: all replicas agree, and no write waits for its node. 1: all nodes answer, but replicas differ or are
-    not complete yet, or writes still wait for their node. 6: a node does not answer.
+    Exit status: 0: all replicas agree, and no write waits for its node. 1: all nodes are up, but replicas differ or are
+    not complete yet, or writes still wait for their node. 6: a node is unreachable.
     """
     with open_client(at, timeout) as client:
         found = client.check(at=at)
@@ -226,7 +226,7 @@ def _is_settled(check: dict[str, Any]) -> bool:
 def _findings(check: dict[str, Any]) -> Iterator[str]:
     """Yield the results of a `check` as sentences."""
     for name in check["unreachable"]:
-        yield f"{name} does not answer: its replicas were not compared"
+        yield f"{name} is not responding: its replicas were not compared"
     if check["divergent"]:
         count = f"{len(check['divergent'])} of {check['partitions']} partitions"
         yield f"replicas differ, or are not complete yet, in {count}: {some_of(check['divergent'])}"

@@ -58,7 +58,7 @@ def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
         envvar="DYNAFAST_AT",
         default=str(DEFAULT_ADDRESS),
         show_default=True,
-        help="The node to ask. DYNAFAST_AT in the environment sets it too.",
+        help="The node to ask. DYNAFAST_AT also sets it.",
     )
     timeout = click.option(
         "--timeout",
@@ -69,8 +69,8 @@ def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
         show_default=True,
         help=f"Time after which to give up, at most {TIMEOUT_MAX_S}.",
     )
-    ca = _key_option("ca", "FILE", "its authority.crt")
-    token = _key_option("token", "TOKEN|@FILE", "what dynafast keys token has printed")
+    ca = _key_option("ca", "FILE", "the CA's authority.crt")
+    token = _key_option("token", "TOKEN|@FILE", "a token from dynafast certs token")
     return lambda command: at(timeout(ca(token(command))))
 
 
@@ -87,7 +87,7 @@ def _key_option(name: str, form: str, what: str) -> Callable[[Function], Functio
         envvar=variable,
         expose_value=False,
         callback=keep,
-        help=f"For a cluster with keys: {what}. {variable} sets it too.",
+        help=f"With TLS: {what}. {variable} also sets it.",
     )
 
 

@@ -31,8 +31,8 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
     """Run a node, or with --workers several, until SIGTERM or Ctrl-C.
 
-    With a new folder the node creates a cluster, or enters one with --join. The folder remembers the cluster, so a
-    restart needs no --join, unless all nodes have new addresses: then --join says where to find one of them.
+    With a new directory the node creates a cluster, or enters one with --join. The directory remembers the cluster, so
+    a restart needs no --join, unless all nodes have new addresses: then --join says where to find one of them.
 
     Each setting comes from the first of these that has it: the flag, an environment variable (DYNAFAST_ZONE for
     --zone), the file of --config, the default.

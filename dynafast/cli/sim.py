@@ -39,9 +39,7 @@ TELL_S = 60.0  # between two lines that say how far a long run is
 @click.option(
     "--faults", default="all", show_default=True, help="all, none, or names of faults and groups, with commas between."
 )
-@click.option(
-    "--break", "broken_rules", metavar="NAME", multiple=True, help="Leave this safeguard of the nodes out; repeatable."
-)
+@click.option("--break", "broken_rules", metavar="NAME", multiple=True, help="Inject this bug; repeatable.")
 @click.option("--trace", type=click.Path(path_type=Path, dir_okay=False), help="Write every event to this file.")
 @click.option(
     "--html", type=click.Path(path_type=Path, dir_okay=False), help="Write a page to this file that plays the run."
@@ -49,9 +47,7 @@ TELL_S = 60.0  # between two lines that say how far a long run is
 @click.option("--count", type=click.IntRange(1), help="Run this many seeds, from --seed on, and print those that fail.")
 @click.option("--minutes", type=click.FloatRange(0), help="Run new seeds for this time, and print those that fail.")
 @click.option("--failures", type=click.Path(path_type=Path, dir_okay=False), help="Append failing seeds to this file.")
-@click.option(
-    "--broken-rules", "hunts", is_flag=True, help="Leave out each safeguard in turn, and print whether it is noticed."
-)
+@click.option("--broken-rules", "hunts", is_flag=True, help="Inject each bug in turn, and print whether it is caught.")
 @click.option("--plant", "plants", multiple=True, hidden=True)  # an alias of --break
 @click.option("--canaries", is_flag=True, hidden=True)  # an alias of --broken-rules
 @click.option("--scenario", type=click.Choice([*SCENARIOS, "all"]), help="Play one scripted scenario, or all of them.")
@@ -78,14 +74,14 @@ def sim(
 ) -> None:
     """Run a cluster under faults in virtual time, and check it.
 
-    Runs with the same seed are equal to the last event. Exit status 1 means that an invariant is broken. The output
+    Runs with the same seed are identical. Exit status 1 means that an invariant is broken. The output
     then names the invariant, shows the history of the key, and ends with the command that repeats the run.
     """
     broken_rules = tuple(RULE_ALIASES.get(name, name) for name in (*broken_rules, *plants))
     hunts = hunts or canaries
     for path in (trace, html):
         if path is not None and not path.parent.is_dir():
-            raise click.UsageError(f"{str(path)!r} cannot be written: there is no folder {str(path.parent)!r}")
+            raise click.UsageError(f"{str(path)!r} cannot be written: there is no directory {str(path.parent)!r}")
     for name in broken_rules:
         if name not in BROKEN_RULES:
             raise ConfigError(f"--break must be one of {', '.join(BROKEN_RULES)}, got {name!r}")
@@ -124,7 +120,7 @@ def _show(
     if film is not None and html is not None:
         without = ", ".join(sorted(broken_rules))
         html.write_text(
-            player(film.cut(title + (f", broken rule: {without}" if without else ""), violation, command)), "utf-8"
+            player(film.cut(title + (f", injected bug: {without}" if without else ""), violation, command)), "utf-8"
         )
 
 

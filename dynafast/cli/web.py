@@ -21,7 +21,7 @@ MISSING = "dynafast web needs packages that are not installed: pip install prome
     multiple=True,
     default=[str(DEFAULT_ADDRESS)],
     show_default=True,
-    help="A node of the cluster; repeatable. It tells of the others. DYNAFAST_AT in the environment sets it too.",
+    help="A node of the cluster; repeatable. The others are discovered. DYNAFAST_AT also sets it.",
 )
 @click.option(
     "--listen",
@@ -35,7 +35,7 @@ MISSING = "dynafast web needs packages that are not installed: pip install prome
     metavar="FILE",
     type=click.Path(path_type=Path),
     envvar="DYNAFAST_CA",
-    help="For a cluster with keys: its authority.crt. Visitors then need a token. DYNAFAST_CA sets it too.",
+    help="With TLS: the CA's authority.crt. Visitors then need a token. DYNAFAST_CA also sets it.",
 )
 @click.option(
     "--certs",
@@ -48,15 +48,15 @@ MISSING = "dynafast web needs packages that are not installed: pip install prome
 @click.option(
     "--trusted-network",
     is_flag=True,
-    help="For a cluster without keys: let everybody who reaches the page read and write all data.",
+    help="Without TLS: let anyone who reaches the page read and write all data.",
 )
 @click.pass_context
 def web(
     ctx: click.Context, *, at: tuple[str, ...], listen: str, ca: Path | None, keys: Path | None, trusted_network: bool
 ) -> None:
-    """Show the cluster live in a browser, until SIGTERM or Ctrl-C.
+    """Serve the dashboard, until SIGTERM or Ctrl-C.
 
-    The page shows the ring, the nodes, their latencies, and what waits and why. The same address has /metrics for
+    The page shows the ring, the nodes, their latencies, and pending work. The same address has /metrics for
     Prometheus, /ready for load balancers, and the keys: curl -X PUT http://127.0.0.1:7480/keys/cart -d milk
     """
     for address in at:

@@ -125,7 +125,7 @@ def _integer(name: str, number: object) -> int:
 def _number(name: str, value: object) -> int:
     number = _integer(name, value)
     if not 0 <= number < 2**63:
-        raise BadRequestError(f"{name} must be a version or a fencing number, got {number}")
+        raise BadRequestError(f"{name} must be a version or a fencing token, got {number}")
     return number
 
 
@@ -148,7 +148,7 @@ class Atomic:
     Each call takes effect once, and sees all that was done before it began. The methods raise these errors:
 
     - `RefusedError` with the code ``conflict``: the key has another version than `if_version`, or it has a value and
-      `if_absent` was given. With the code ``fenced``: somebody has used a higher fencing number. With the code
+      `if_absent` was given. With the code ``fenced``: somebody has used a higher fencing token. With the code
       ``not-a-number``: the value cannot be incremented.
     - `WriteUncertainError`: the change may have been done, or may still be.
     - `UnavailableError`, and those that `Client` lists: nothing was changed.
@@ -230,7 +230,7 @@ class Atomic:
         return self._run(lambda call: update(call, key, function, ttl=ttl, timeout=timeout))
 
     def items(self, prefix: bytes = b"", *, timeout: float | None = None) -> Iterator[tuple[bytes, AtomicValue]]:
-        """Yield the atomic keys that begin with *prefix*, in no useful order, each with what `get` returns for it.
+        """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it.
 
         A key that has a value from beginning to end comes exactly once. *timeout*: seconds for each page of keys.
         """
@@ -246,7 +246,7 @@ class Atomic:
 
     @contextmanager
     def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> Iterator[int]:
-        """Hold a lock in a ``with`` block. The block gets a fencing number, which is higher for each holder.
+        """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
 
         The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So
         pass the number as *fence* to each `put` that the lock protects: then a late holder changes nothing.
@@ -290,7 +290,7 @@ class AsyncAtomic:
     Each call takes effect once, and sees all that was done before it began. The methods raise these errors:
 
     - `RefusedError` with the code ``conflict``: the key has another version than `if_version`, or it has a value and
-      `if_absent` was given. With the code ``fenced``: somebody has used a higher fencing number. With the code
+      `if_absent` was given. With the code ``fenced``: somebody has used a higher fencing token. With the code
       ``not-a-number``: the value cannot be incremented.
     - `WriteUncertainError`: the change may have been done, or may still be.
     - `UnavailableError`, and those that `Client` lists: nothing was changed.
@@ -377,7 +377,7 @@ class AsyncAtomic:
     async def items(
         self, prefix: bytes = b"", *, timeout: float | None = None
     ) -> AsyncIterator[tuple[bytes, AtomicValue]]:
-        """Yield the atomic keys that begin with *prefix*, in no useful order, each with what `get` returns for it.
+        """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it.
 
         A key that has a value from beginning to end comes exactly once. *timeout*: seconds for each page of keys.
         """
@@ -393,7 +393,7 @@ class AsyncAtomic:
 
     @asynccontextmanager
     async def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> AsyncIterator[int]:
-        """Hold a lock in a ``with`` block. The block gets a fencing number, which is higher for each holder.
+        """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
 
         The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So
         pass the number as *fence* to each `put` that the lock protects: then a late holder changes nothing.

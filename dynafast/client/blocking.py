@@ -26,13 +26,13 @@ class Client:
 
     Args:
         addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or a sequence of addresses. The client learns
-            those of the other nodes from the cluster. A cluster with keys needs "tls://HOST:PORT".
+            those of the other nodes from the cluster. A cluster with TLS needs "tls://HOST:PORT".
         timeout: seconds in which a call answers or raises, retries included; more than 0, at most 60. Of very many
-            calls at once, some wait in a queue. Their time begins when they leave it (docs/client.md).
+            calls at once, some wait in a queue. Their time begins when they leave it (docs/guide/client.md).
         resolver: makes one value of several, which it gets as a list, the oldest first: `dynafast.lww` or a function of
             yours. None: several values raise `ConflictError`.
-        ca: for ``tls://`` addresses: the file ``authority.crt`` of the cluster's keys.
-        token: for ``tls://`` addresses: what gives the client its rights; ``dynafast keys token`` makes one. If tokens
+        ca: for ``tls://`` addresses: the file ``authority.crt`` of the cluster's CA.
+        token: for ``tls://`` addresses: what gives the client its rights; ``dynafast certs token`` makes one. If tokens
             are replaced before they expire: a function that returns the present one, and takes no time.
 
     Attributes:
@@ -86,7 +86,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close all connections. Calls under way in other threads raise, and so do all later calls."""
+        """Close all connections. Calls in progress in other threads raise, and so do all later calls."""
         self._sockets.close()
 
     # ---- keys
@@ -104,7 +104,7 @@ class Client:
 
         Args:
             key: 1 to 4096 bytes.
-            r: replicas that must answer; None: as many as the cluster's setting says.
+            r: replicas that must respond; None: as many as the cluster's setting says.
             pr: how many of them must be primaries, the nodes that serve the key; None: any number.
             timeout: seconds for this call; None: the timeout of the client.
             sloppy: whether a fallback may answer in place of a primary that cannot be reached; None: yes.
@@ -260,7 +260,7 @@ class Client:
     ) -> Iterator[tuple[bytes, GetResult | DynafastError]]:
         """Read many keys, of an iterable of any length; yield each with its result, or with the error of its read.
 
-        The requests travel together, which takes less time than a `get` for each key. The options are those of `get`.
+        The requests are pipelined, which is faster than a `get` for each key. The options are those of `get`.
         """
         for batch, _ in batches(keys):
             begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy)
@@ -280,7 +280,7 @@ class Client:
     ) -> dict[bytes, DynafastError]:
         """Write many pairs of key and value, of an iterable of any length. Return the error of each key that failed.
 
-        An empty result says that all is written. The requests travel together, which takes less time than a `put` for
+        An empty result says that all is written. The requests are pipelined, which is faster than a `put` for
         each key. The options are those of `put`; without *overwrite* the keys keep their other values too.
 
         Raises:
@@ -338,7 +338,7 @@ class Client:
             yield from self._run(begin, size=size)
 
     def scan(self, prefix: bytes = b"", *, r: int | None = None, timeout: float | None = None) -> Iterator[bytes]:
-        """Yield all keys that begin with *prefix*, in no useful order.
+        """Yield all keys that begin with *prefix*, unsorted.
 
         A key that is there from beginning to end comes exactly once, also while nodes come and go. A key that is
         written or deleted meanwhile may come or not. The keys are read page by page, and the cluster lists them in the
@@ -346,7 +346,7 @@ class Client:
 
         Args:
             prefix: the beginning of the keys; empty: all keys.
-            r: replicas that must answer for each key; None: as many as the cluster's setting says.
+            r: replicas that must respond for each key; None: as many as the cluster's setting says.
             timeout: seconds for each page; None: the timeout of the client.
         """
         cursor = None
@@ -372,10 +372,11 @@ class Client:
         r: int | None = None,
         timeout: float | None = None,
     ) -> Iterator[tuple[list[tuple[bytes, GetResult]], bytes | None]]:
-        """Yield what `items` yields page by page, each page with the cursor behind it; None: this is the last page.
+        """Yield what `items` yields page by page, each page with the next cursor, which is None on the last page.
 
-        With a *cursor* of an earlier scan with the same prefix, go on behind it. Any node takes it, at any later time,
-        also when nodes have come or gone. With *atomic*, atomic keys come too, by names that `restore_many` takes.
+        With a *cursor* of an earlier scan with the same prefix, resume from there. Any node takes it, at any later
+        time, also when nodes have come or gone. With *atomic*, atomic keys come too, by names that `restore_many`
+        takes.
         """
         while True:
             begin = partial(Call.items, prefix=prefix, cursor=cursor, atomic=atomic, r=r, timeout=timeout)
@@ -385,7 +386,7 @@ class Client:
                 return
 
     def status(self, *, at: str | None = None, config: bool = False) -> dict[str, Any]:
-        """Return the state of the cluster and its members, as one node sees it (docs/protocol.md, section 5).
+        """Return the state of the cluster and its members, as one node sees it (docs/reference/protocol.md, section 5).
 
         Args:
             at: the address of the node to ask; None: any node.
@@ -396,7 +397,8 @@ class Client:
     def ring(self, key: bytes | None = None, *, at: str | None = None) -> dict[str, Any]:
         """Return the position, the partition and the preference list of *key*; without a key, the whole ring.
 
-        *at* is the address of the node to ask; None: any node. The ring is described in docs/protocol.md, section 11.
+        *at* is the address of the node to ask; None: any node. The ring is described in docs/reference/protocol.md,
+        section 11.
         """
         return self._run(lambda call: call.ring(key, at=at))
 
@@ -420,7 +422,7 @@ class Client:
         return self._run(lambda call: call.leave(name))
 
     def remove(self, name: str, *, accept_loss: bool = False) -> dict[str, Any]:
-        """Remove the dead member *name* from the cluster for ever. Other nodes take over what it served.
+        """Remove the dead member *name* from the cluster permanently. Other nodes take over what it served.
 
         With *accept_loss*, remove it even if no copy of some partitions is left. The result lists them under "lost".
         """

@@ -24,10 +24,10 @@ class Version(NamedTuple):
 
     Attributes:
         actor, counter: the dot, which identifies the version.
-        time: hybrid logical time of the write, ``unix milliseconds << 16 | counter``.
+        time: HLC timestamp of the write, ``unix milliseconds << 16 | counter``.
         write_id: 16 random bytes that the client chose for the write.
         value: the value.
-        end: hybrid time at which the value expires; 0: never.
+        end: HLC timestamp at which the value expires; 0: never.
     """
 
     actor: int
@@ -229,7 +229,7 @@ class PutResult(_Fields, Written):
 
     Attributes:
         dot: (actor, counter) of the version written.
-        time: hybrid logical time of the write.
+        time: HLC timestamp of the write.
         live: how many values the key has now. More than 1 after a put, or more than 0 after a delete: there are values
             that this write did not replace.
         context: pass it to the next put of this key, which then replaces this write. None if the key has other values:

@@ -39,7 +39,7 @@ def read_addresses(
             raise ConfigError(f"ca and token need encryption: write the addresses as {SCHEME}HOST:PORT")
         return given, None
     if ca is None:
-        raise ConfigError(f"ca must be given for {SCHEME} addresses: the file authority.crt of the cluster's keys")
+        raise ConfigError(f"ca must be given for {SCHEME} addresses: the file authority.crt of the cluster's CA")
     from dynafast.security.tls import Tls, dialling_context  # here: most clients of a trusted network need no ssl
 
     plain = [address.strip().removeprefix(SCHEME) for address in given]

@@ -56,7 +56,7 @@ def collect(root: Path) -> Corpus:
         try:
             entries = list(os.scandir(folder))
         except OSError:  # no permission, or the folder is gone since it was listed
-            left_out["unreadable folders"] += 1
+            left_out["unreadable directories"] += 1
             continue
         for entry in entries:
             if entry.is_dir(follow_symlinks=False):

@@ -31,8 +31,8 @@ def initialise(settings: Settings) -> bytes:
     # `serve` tolerates an open address that the data directory remembers, so it would not raise this later.
     if node.keys is None and not node.trusted_network and not is_loopback((node.advertise or node.listen).host):
         raise ConfigError(
-            f"everybody who reaches {(node.advertise or node.listen).host} could read and write all data.\n"
-            "Give the node certificates (dynafast keys create, then --keys DIR), or add --trusted-network"
+            f"anyone who reaches {(node.advertise or node.listen).host} could read and write all data.\n"
+            "Give the node certificates (dynafast certs create, then --certs DIR), or add --trusted-network"
         )
     if node.workers is None:
         refuse_workers_folder(node.data)

@@ -75,7 +75,7 @@ class Roster:
             roster = cls(folder=folder, name=fields["name"], host=fields["host"], members=members)
             known = fields["format"] == _FORMAT
         except (ValueError, TypeError, KeyError, AttributeError) as error:
-            raise ConfigError(f"data: {folder / FILE} is damaged: restore it, or serve each folder alone") from error
+            raise ConfigError(f"data: {folder / FILE} is corrupt: restore it, or serve each directory alone") from error
         if not known:
             raise ConfigError(f"data: {folder / FILE} has format {fields['format']}, this program reads {_FORMAT}")
         return roster
@@ -112,7 +112,7 @@ def refuse_workers_folder(folder: Path) -> None:
     """Raise `ConfigError` if *folder* belongs to workers: a single node would begin an empty store beside theirs."""
     if (folder / FILE).exists():
         raise ConfigError(
-            f"data: {folder} was made by serve --workers: give --workers, or the folder of one of them, "
+            f"data: {folder} was made by serve --workers: give --workers, or the directory of one of them, "
             f"as in --data {folder / '0'}"
         )
 
@@ -120,7 +120,7 @@ def refuse_workers_folder(folder: Path) -> None:
 def _check_empty(folder: Path, found: set[str]) -> None:
     if "CURRENT" in found:
         raise ConfigError(
-            f"data: {folder} has the data of one node: leave --workers out, or choose another folder for workers"
+            f"data: {folder} has the data of one node: leave --workers out, or choose another directory for workers"
         )
     if found:
-        raise ConfigError(f"data: {folder} holds {min(found)}, so it is no folder of workers: choose an empty one")
+        raise ConfigError(f"data: {folder} holds {min(found)}, so it is not for workers: choose an empty one")

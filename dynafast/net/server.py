@@ -55,8 +55,8 @@ GC_COUNT = 50_000  # allocations between two passes of the garbage collector
 # `Node.ended` -> error code and sentence, for nodes that may not go on. A node that has left in good order is not here.
 _ENDS = {
     "removed": ("removed", "this node was removed from its cluster, and others serve what it held"),
-    "stale": ("stale-generation", "this folder is an old copy: its node has run on since it was made{at}"),
-    "copy": ("alive", "this folder is a copy: its node still runs{at}"),
+    "stale": ("stale-generation", "this directory is an old copy: its node has run since it was made{at}"),
+    "copy": ("alive", "this directory is a copy: its node still runs{at}"),
 }
 
 _OLD = frozenset({"stale", "copy"})
@@ -114,7 +114,7 @@ def run(settings: Settings) -> bool:
     if ended in _ENDS:
         code, why = _ENDS[ended]
         why = why.format(at=f", at {server.rival}" if server.rival else "")
-        raise RefusedError(f"{why}. To enter the cluster a node needs an empty folder", code=code)
+        raise RefusedError(f"{why}. To join the cluster, a node needs an empty directory", code=code)
     return ended is not None
 
 
@@ -197,7 +197,7 @@ class _Server:
         self._node.close()  # only now: tasks that were cancelled may have run once more, and written something
         self.rival = self._node.rival
         if self._node.ended in _OLD:
-            print(f"refused {start.own.name} {address}: its folder is an old copy", flush=True)  # noqa: T201
+            print(f"refused {start.own.name} {address}: its directory is an old copy", flush=True)  # noqa: T201
         return self._node.ended
 
     async def _serve(self, start: Start, address: Address) -> None:
@@ -250,7 +250,7 @@ class _Server:
         try:
             self._keys.reload()
         except ConfigError as error:
-            log.warning("keys.unusable", error=str(error), hint="the node goes on with the old ones")
+            log.warning("keys.unusable", error=str(error), hint="the node keeps its old certificates")
         else:
             log.info("keys.read", days=self._days_left())
 
@@ -285,8 +285,8 @@ class _Server:
             return
         if identity.is_protected(self._store):
             raise ConfigError(
-                "the data of this folder was protected by keys, and would not be any more.\n"
-                "Give the node its keys again with --keys DIR, or say --trusted-network"
+                "this data directory was protected by TLS, and would now be open.\n"
+                "Pass --certs DIR again, or --trusted-network"
             )
         last = identity.last_address(self._store)
         known = last is not None and not is_loopback(parse_address(last).host)
@@ -296,11 +296,11 @@ class _Server:
                 continue
             if not known:
                 raise ConfigError(
-                    f"everybody who reaches {host} could read and write all data.\n"
-                    "Give the node keys (dynafast keys create, then --keys DIR), or say --trusted-network"
+                    f"anyone who reaches {host} could read and write all data.\n"
+                    "Give the node certificates (dynafast certs create, then --certs DIR), or pass --trusted-network"
                 )
             log.warning(
-                "access.open", address=host, hint="--keys DIR protects the data, --trusted-network accepts this"
+                "access.open", address=host, hint="--certs DIR protects the data, --trusted-network accepts this"
             )
             return
 
@@ -398,9 +398,7 @@ class _Server:
         """Warn once a day if the certificate expires soon."""
         while self._keys is not None:
             if self._days_left() < WARN_DAYS:
-                log.warning(
-                    "keys.expire", days=self._days_left(), hint="dynafast keys node makes new ones, then SIGHUP"
-                )
+                log.warning("keys.expire", days=self._days_left(), hint="renew with dynafast certs node, then SIGHUP")
             await trio.sleep(DAY_S)
 
     async def _announce(self, start: Start, address: Address) -> None:

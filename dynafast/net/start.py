@@ -150,7 +150,8 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
     last = next(entry for entry in entries if entry.id == known.node)
     if last.status in GONE:
         raise RefusedError(
-            f"the node of this folder, {last.name}, has left its cluster for ever: use an empty folder", code="removed"
+            f"the node of this directory, {last.name}, has left its cluster permanently: use an empty directory",
+            code="removed",
         )
     facts = known.facts
     difference = settings.cluster.difference(
@@ -160,7 +161,7 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
         raise ConfigError(difference)
     if settings.node.name is not None and settings.node.name != last.name:
         raise ConfigError(
-            f"name must stay {last.name!r}, which this folder belongs to, got {settings.node.name!r}: leave it out"
+            f"name must stay {last.name!r}, which this directory belongs to, got {settings.node.name!r}: leave it out"
         )
     given = {name for name, setting in settings.sources.items() if setting.source != "default"}
     entry = started_again(
@@ -185,8 +186,8 @@ async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: NodeKeys 
             other = (await _ask(seed, _greeting(), keys, hello_in)).get("cluster")
             if isinstance(other, bytes) and other != cluster:
                 raise ConfigError(
-                    f"the node of this folder has a cluster of its own, and {seed} belongs to another one. "
-                    "To join that, start with an empty folder. To go on alone, leave --join out"
+                    f"the node of this directory has a cluster of its own, and {seed} belongs to another one. "
+                    "To join that, start with an empty directory. To stay alone, omit --join"
                 )
 
 

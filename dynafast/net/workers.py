@@ -92,7 +92,7 @@ def open_roster(settings: Settings) -> Roster:
         return Roster(folder=node.data, name=name, host=node.host or name)
     if node.name is not None and node.name != roster.name:
         raise ConfigError(
-            f"name must stay {roster.name!r}, which the workers of this folder are called after, got {node.name!r}: "
+            f"name must stay {roster.name!r}, which the workers of this directory are called after, got {node.name!r}: "
             "leave it out"
         )
     roster.host = node.host or roster.host
@@ -212,7 +212,9 @@ class Supervisor:
             where = self._roster.folder / str(index)
             log.info("worker.gone", worker=f"{self._roster.name}-{index}", hint=f"remove {where} to have a new one")
         if not self._workers:
-            raise RefusedError("all workers of this folder have left their cluster for ever: use an empty folder")
+            raise RefusedError(
+                "all workers of this directory have left their cluster permanently: use an empty directory"
+            )
         with trio.open_signal_receiver(*handled(self._settings.node.keys)) as signals:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._await_signal, signals)

@@ -54,16 +54,16 @@ class Authority:
             key = serialization.load_pem_private_key((folder / SECRET).read_bytes(), password=None)
             self._certificate = x509.load_pem_x509_certificate((folder / AUTHORITY).read_bytes())
         except (OSError, ValueError) as error:
-            raise ConfigError(f"{folder} has no keys of a cluster: dynafast keys create {folder} makes them") from error
+            raise ConfigError(f"{folder} holds no CA: create one with dynafast certs create {folder}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ConfigError(f"{folder / SECRET} is no key that dynafast keys has made")
+            raise ConfigError(f"{folder / SECRET} is not a key from dynafast certs")
         self._key = key
 
     @classmethod
     def create(cls, folder: Path) -> "Authority":
         """Make the keys of a new cluster in *folder*. Raises ConfigError if it has some already."""
         if (folder / SECRET).exists():
-            raise ConfigError(f"{folder} has the keys of a cluster already: choose another folder")
+            raise ConfigError(f"{folder} already holds a CA: choose another directory")
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"dynafast {secrets.token_hex(4)}")])
         certificate = (
@@ -177,9 +177,9 @@ def read_withdrawn(path: Path) -> list[str]:
     try:
         lines = path.read_text().splitlines()
     except (OSError, ValueError) as error:
-        raise ConfigError(f"{path}, the list of what was withdrawn, cannot be read: {error}") from error
+        raise ConfigError(f"{path}, the revocation list, cannot be read: {error}") from error
     if lines[:1] != [_WITHDRAWN_BEGIN] or lines[-1] != _WITHDRAWN_END:
-        raise ConfigError(f"{path}, the list of what was withdrawn, is not whole: copy it from the authority's folder")
+        raise ConfigError(f"{path}, the revocation list, is incomplete: copy it from the CA directory")
     return lines[1:-1]
 
 

@@ -66,10 +66,10 @@ class NodeKeys:
             withdrawn = frozenset(read_withdrawn(self.folder / WITHDRAWN))
         except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
             raise ConfigError(
-                f"{self.folder} must have {', '.join(files)} and {AUTHORITY}, as dynafast keys node makes them: {error}"
+                f"{self.folder} must have {', '.join(files)} and {AUTHORITY}, from dynafast certs node: {error}"
             ) from error
         if not isinstance(authority, ec.EllipticCurvePublicKey):
-            raise ConfigError(f"{self.folder / AUTHORITY} is no certificate that dynafast keys has made")
+            raise ConfigError(f"{self.folder / AUTHORITY} is not a certificate from dynafast certs")
         self._dialling, self._accepting, self._authority = dialling, accepting, authority
         self._withdrawn = withdrawn
         self.ends_ms = _ends_ms(own)

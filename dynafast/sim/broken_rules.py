@@ -71,7 +71,7 @@ BROKEN_RULES = {
     # A node does not notice that it runs on an old copy of its folder. The simulator waits in vain for it to end.
     "count-starts": BrokenRule((*LOST, *BACK, "comes-to-rest: a change is under way"), 30),
     "send-before-write": BrokenRule(SAME_DOT, 20),
-    # The next rules concern writes that a client sends again (docs/architecture.md, "Repeated writes").
+    # The next rules concern writes that a client sends again (docs/internals/architecture.md, "Retries").
     "unmarked-repeat": BrokenRule((*BACK, *SAME_DOT), 8),
     "ask-nobody": BrokenRule((*BACK, "story: the last value"), "repeated-where-nothing-is-known"),
     "new-dot": BrokenRule(BACK, 8),

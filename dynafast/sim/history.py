@@ -320,7 +320,7 @@ class KeyHistory:
         *known* is the set of the later writes that must be there by now.
 
         That can happen if the node that executed the repeat was cut off at once, and so many writes followed elsewhere
-        that the latest ones do not name this write any more (docs/architecture.md, "Repeated writes").
+        that the latest ones do not name this write any more (docs/internals/architecture.md, "Retries").
         """
         if dot[0] != name_of(write.id):
             return False

@@ -1,6 +1,6 @@
 """Checks invariants that the history of a key cannot: of receipts, of the nodes' views, and of what the disks hold.
 
-Each check raises `ViolationError` with the name of the invariant. docs/simulation.md lists all invariants.
+Each check raises `ViolationError` with the name of the invariant. docs/internals/simulation.md lists all invariants.
 """
 
 from typing import Any

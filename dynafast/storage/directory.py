@@ -22,7 +22,7 @@ _OWN_FILE = re.compile(
     r"|rocksdict-config\.json|lost\+found"  # the root folder of a disk has a "lost+found"
 )
 _LOCKED = re.compile(r"lock hold by current process|While lock file")
-_IN_USE = "{} is open in another process: stop that one, or choose another folder"
+_IN_USE = "{} is open in another process: stop that one, or choose another directory"
 _OPENING_BYTES = 16 * 1024 * 1024  # free on the disk, before the database is opened again
 _OPENING_FILES = 32  # free file descriptors, the same
 
@@ -49,8 +49,8 @@ def opening_error(path: Path, error: Exception) -> StoreError:
         return StoreFormatError(_IN_USE.format(path))
     if isinstance(mapped, CorruptRecordError):
         return CorruptRecordError(
-            f"{path} is damaged and may lack acknowledged writes, so it is not opened ({error}): "
-            "move it away and let the node join again with an empty folder"
+            f"{path} is corrupt and may lack acknowledged writes, so it is not opened ({error}): "
+            "move it away and let the node join again with an empty directory"
         )
     return type(mapped)(f"cannot open {path}: {error}")
 
@@ -65,10 +65,10 @@ def prepare(path: Path) -> None:
         try:
             _make_folder(path)
         except FileNotFoundError as error:  # no folder can be made there, as in /proc
-            raise StoreError(f"cannot make {path}: choose another folder") from error
+            raise StoreError(f"cannot make {path}: choose another directory") from error
         sizes = {entry.name: entry.stat(follow_symlinks=False).st_size for entry in os.scandir(path)}
     except (FileExistsError, NotADirectoryError) as error:
-        raise StoreFormatError(f"{path} is not a folder: choose another") from error
+        raise StoreFormatError(f"{path} is not a directory: choose another") from error
     except FileNotFoundError as error:  # a file vanished after it was listed, so another process works here
         raise StoreFormatError(_IN_USE.format(path)) from error
     except OSError as error:
@@ -77,7 +77,7 @@ def prepare(path: Path) -> None:
     has_data = any(size and _DATA_FILE.fullmatch(name) for name, size in sizes.items())
     if "CURRENT" not in sizes:
         if foreign:
-            raise StoreFormatError(f"{path} holds {foreign[0]}, so it is no store: choose an empty or new folder")
+            raise StoreFormatError(f"{path} holds {foreign[0]}, so it is not a store: choose an empty or new directory")
         if has_data:  # RocksDB would take this for a new database, and delete the files
             raise StoreFormatError(f"{path} holds data but lacks its file CURRENT: put it back, or choose another")
         return
@@ -93,8 +93,8 @@ def prepare(path: Path) -> None:
     if families != _FAMILIES and (has_data or not families < _FAMILIES):
         raise StoreFormatError(
             f"{path} has the column families {', '.join(sorted(families))}, format version {FORMAT} has "
-            f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is damaged; "
-            "choose another folder"
+            f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is corrupt; "
+            "choose another directory"
         )
     try:
         for name, tail in tails.items():

@@ -71,7 +71,7 @@ class ThreadFlusher:
         self._wanted.release()
         self._thread.join(JOIN_S)
         if self._thread.is_alive():
-            raise StoreError(f"a flush has not ended within {JOIN_S:.0f} s")
+            raise StoreError(f"an fsync did not finish within {JOIN_S:.0f} s")
         self._near.close()
         self._far.close()
 

@@ -79,7 +79,7 @@ class Reader:
         for thread in self._threads:
             thread.join(JOIN_S)
         if any(thread.is_alive() for thread in self._threads):
-            raise StoreError(f"a read has not ended within {JOIN_S:.0f} s")
+            raise StoreError(f"a read did not finish within {JOIN_S:.0f} s")
         self._near.close()
         self._far.close()
 

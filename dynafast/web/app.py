@@ -104,7 +104,7 @@ class Guard:
                     await self._app(scope, receive, send_guarded)
                 return
             if not begun:
-                await problem("overloaded", f"no room for the request within {KEYS_S:.0f} s")(
+                await problem("overloaded", f"no capacity for the request within {KEYS_S:.0f} s")(
                     scope, receive, send_guarded
                 )
         else:

@@ -124,7 +124,7 @@ def _context(request: Request) -> bytes | None:
     try:
         return base64.b64decode(text, validate=True)
     except ValueError:
-        raise BadContextError(f"the header {CONTEXT} is not what a read has answered") from None
+        raise BadContextError(f"the header {CONTEXT} did not come from a read") from None
 
 
 def _context_header(context: bytes | None) -> dict[str, str]:

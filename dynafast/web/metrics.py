@@ -110,7 +110,7 @@ class _States(Collector):
 
     def collect(self) -> Iterator[Metric]:
         state = self._state
-        reached = GaugeMetricFamily("dynafast_reached", "Whether any node answers.")
+        reached = GaugeMetricFamily("dynafast_reached", "Whether any node responds.")
         reached.add_metric([], float(state is not None))
         yield reached
         if state is None:
@@ -118,7 +118,7 @@ class _States(Collector):
         ready = GaugeMetricFamily("dynafast_ready", "Whether the cluster can serve reads and writes with its quorums.")
         ready.add_metric([], float(state.problem() is None))
         yield ready
-        up = GaugeMetricFamily("dynafast_up", "Whether the node answers.", labels=["node"])
+        up = GaugeMetricFamily("dynafast_up", "Whether the node responds.", labels=["node"])
         for member in state.members:
             up.add_metric([member["name"]], float(member["name"] in state.told))
         yield up
@@ -147,7 +147,7 @@ def _hints(state: State) -> Iterator[Metric]:
 def _requests(state: State) -> Iterator[Metric]:
     latency = HistogramMetricFamily(
         "dynafast_request_duration_seconds",
-        "From the arrival of a client's request at the node to its answer. Failed ones are in the errors.",
+        "From the arrival of a client's request at the node to its response. Failed ones are in the errors.",
         labels=["node", "kind"],
     )
     errors = CounterMetricFamily(

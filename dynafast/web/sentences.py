@@ -34,12 +34,12 @@ def _bad(members: Sequence[Mapping[str, Any]], told: Mapping[str, Mapping[str, A
     for member in members:
         name = member["name"]
         if name not in told:
-            yield f"{name} does not answer. Other nodes keep the writes for it until it is back."
+            yield f"{name} is not responding. Other nodes keep hints for it until it is back."
     for name, status in told.items():
         own = next((row for row in status["members"] if row["name"] == name), None)
         yield from (f"{name}: {warning}." for warning in (own["warnings"] if own else ()))
         if damaged := status.get("damaged"):
-            yield f"{name} has {count(damaged, 'damaged record')}, to be repaired from other replicas."
+            yield f"{name} has {count(damaged, 'corrupt record')}, to be repaired from other replicas."
 
 
 def _waiting(told: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
@@ -58,12 +58,12 @@ def _waiting(told: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
         if progress := streaming_text(status):
             yield f"Streaming to {name}: {progress}."
         if dropping := status.get("dropping"):
-            yield f"{name} will delete {count(dropping, 'partition')} that it serves no more, once others have them."
+            yield f"{name} will delete {count(dropping, 'partition')} once their new owners have them."
         if differ := status.get("differ"):
             yield f"In {count(len(differ), 'partition')} a replica differed from that of {name}, and is being repaired."
     tombstones = [status["tombstones"] for status in told.values() if "tombstones" in status]
     if why := _why(row["reason"] for row in tombstones):
-        yield f"{count(max(row['waiting'] for row in tombstones), 'deleted key')} cannot be forgotten yet{why}."
+        yield f"{count(max(row['waiting'] for row in tombstones), 'deleted key')} cannot be garbage collected yet{why}."
 
 
 def _why(reasons: Iterable[str | None]) -> str:

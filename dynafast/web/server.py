@@ -61,12 +61,12 @@ def serve(
     loopback = is_loopback(str(bound[0]))
     if ca is not None and keys is None and not loopback:
         raise ConfigError(
-            f"--listen {listen}: tokens would travel in plain. Give --keys DIR, of dynafast keys node web --web"
+            f"--listen {listen}: tokens would be sent unencrypted. Pass --certs DIR, from dynafast certs node web --web"
         )
     if ca is None and not loopback and not trusted:
         raise ConfigError(
-            f"everybody who reaches {bound[0]} could read and write all data.\n"
-            "Give the cluster keys (docs/keys.md), or say --trusted-network"
+            f"anyone who reaches {bound[0]} could read and write all data.\n"
+            "Enable TLS (docs/operations/security.md), or pass --trusted-network"
         )
     address = Address(listen.host, listener.getsockname()[1])
     config = uvicorn.Config(
@@ -81,7 +81,7 @@ def serve(
     try:
         config.load()
     except OSError as error:
-        raise ConfigError(f"--keys {keys}: {error.strerror or error}") from error
+        raise ConfigError(f"--certs {keys}: {error.strerror or error}") from error
     if keys is not None:
         signal.signal(signal.SIGHUP, lambda *_: _read_again(config))
     for number in (signal.SIGINT, signal.SIGTERM):  # uvicorn stops in good order, and then sends the signal once more

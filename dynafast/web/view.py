@@ -34,7 +34,7 @@ class Ring:
 
     @classmethod
     def read(cls, ring: dict[str, Any]) -> Self:
-        """Return the ring from an answer to RING (docs/protocol.md, section 11)."""
+        """Return the ring from an answer to RING (docs/reference/protocol.md, section 11)."""
         names = [node["name"] for node in ring["nodes"]]
         table, width = ring["table"], ring["replicas"]
         indexes = [int.from_bytes(table[i : i + 2], "big") for i in range(0, len(table), 2)]
@@ -67,7 +67,7 @@ class State:
         if len(hosts) < need:
             return f"a quorum needs {need} hosts, and {len(hosts)} answer"
         dark = sum(not any(name in self.told for name in row) for row in self.ring.holders)
-        return f"no node that serves them answers, for {dark} partitions" if dark else None
+        return f"no replica responds for {dark} partitions" if dark else None
 
     def shown(self, known_ring: str) -> dict[str, Any]:
         """Return what the page shows. It knows the ring of the version *known_ring* already."""

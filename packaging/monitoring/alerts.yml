@@ -1,4 +1,4 @@
-# Alerts for Prometheus: name this file under `rule_files`. docs/web.md explains the metrics.
+# Alerts for Prometheus: name this file under `rule_files`. docs/reference/metrics.md explains the metrics.
 groups:
   - name: dynafast
     rules:
@@ -21,9 +21,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} does not answer."
+          summary: "{{ $labels.node }} is not responding."
           description: >-
-            Other nodes keep its writes meanwhile. If it is lost for good, start a new one with
+            Other nodes keep its writes meanwhile. If it is permanently lost, start a new one with
             `dynafast serve --replace {{ $labels.node }}`.
       - alert: DynafastWarning
         expr: dynafast_warnings > 0

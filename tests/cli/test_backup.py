@@ -148,7 +148,7 @@ def test_a_damaged_export_is_imported_where_it_is_whole(
     done = run("import", str(file), "--json", "--as-new", "--at", two)
     assert done.status == Exit.REFUSED
     assert 0 < json.loads(done.out)["written"] < whole
-    assert "damaged in 1 place:" in done.err
+    assert "corrupt in 1 place:" in done.err
 
 
 def test_own_data_is_loaded_from_csv_and_jsonl(clusters: tuple[str, str], run: Command, tmp_path: Path) -> None:

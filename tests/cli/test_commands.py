@@ -361,7 +361,7 @@ def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(nod
         "n1    00010203c       1  default  n1",
         "n2    00010203d       1  default  n1",
         "",
-        "warning: n2 does not answer. If it is lost for good: dynafast serve --replace n2",
+        "warning: n2 is not responding. If it is lost: dynafast serve --replace n2",
     ]
 
 

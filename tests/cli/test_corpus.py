@@ -86,4 +86,4 @@ def test_collect_leaves_out_what_vanishes_meanwhile(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(os, "scandir", vanishing)
     corpus = collect(tmp_path)
     assert [item.key for item in corpus.items] == [b"kept"]
-    assert corpus.left_out == {"gone": 1, "unreadable folders": 1}
+    assert corpus.left_out == {"gone": 1, "unreadable directories": 1}

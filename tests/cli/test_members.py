@@ -157,7 +157,7 @@ def test_check_tells_a_node_that_is_down_from_replicas_that_differ(
     assert text.status == expected
     said = text.out.decode()
     assert ("and 10 more" in said) == (len(found["divergent"]) == 30)
-    assert ("n2 does not answer" in said) == bool(found["unreachable"])
+    assert ("n2 is not responding" in said) == bool(found["unreachable"])
     assert ("replicas differ" in said) == bool(found["divergent"])
 
 

@@ -79,9 +79,9 @@ def test_a_node_that_is_down_is_told_from_replicas_that_differ(cluster: Cluster)
     dead.kill()
     check = run("check", "--at", at)
     assert check.returncode == 6
-    assert f"{dead.name} does not answer" in check.stdout.decode()
+    assert f"{dead.name} is not responding" in check.stdout.decode()
     assert "differ" not in check.stdout.decode()
-    assert f"warning: {dead.name} does not answer" in run("status", "--at", at).stdout.decode()
+    assert f"warning: {dead.name} is not responding" in run("status", "--at", at).stdout.decode()
     dead.start()
     cluster.wait_until_clean()
 

@@ -96,7 +96,7 @@ with testing.Cluster(): pass
         finally:
             process.send_signal(number)
     wait_until(lambda: not any(map(is_alive, nodes)), "the nodes are gone")
-    wait_until(lambda: list(folders.iterdir()) == [], "the folder is gone")
+    wait_until(lambda: list(folders.iterdir()) == [], "the directory is gone")
 
 
 @pytest.mark.parametrize("place", ["first", "last"])

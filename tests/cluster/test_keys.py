@@ -209,7 +209,7 @@ def test_what_is_withdrawn_ends_on_open_connections_and_nothing_else_does() -> N
             for node in cluster.nodes:
                 node.reload()
             eventually(lambda: outcome(gone.get, b"k") == "unauthenticated", "the client is refused")
-            eventually(lambda: outcome(listener.ping) == "unauthenticated", "the redis client is refused")
+            eventually(lambda: outcome(listener.ping) == "unauthenticated", "the Redis client is refused")
             assert outcome(messages.get_message, timeout=5) != "done", "a subscriber is cut off"
             for _ in range(20):
                 assert kept.get(b"k").value == b"v"
@@ -313,7 +313,7 @@ def test_what_was_protected_is_not_served_without_keys_by_mistake(tmp_path: Path
         (node,) = cluster.nodes
         node.stop()
         node.options = tuple(word for word in node.options if word != "--keys" and "/keys/" not in word)
-        with pytest.raises(ClusterError, match="protected by keys"):
+        with pytest.raises(ClusterError, match="protected by TLS"):
             node.start()
 
 
@@ -346,7 +346,7 @@ def test_a_new_node_serves_other_machines_only_with_keys_or_when_told_so(tmp_pat
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 2
     assert "--trusted-network" in done.stderr
-    assert "dynafast keys create" in done.stderr
+    assert "dynafast certs create" in done.stderr
     process = subprocess.Popen([*command, "--trusted-network"], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:
         assert process.stdout is not None

@@ -58,7 +58,7 @@ def test_an_old_copy_of_a_folder_is_told_of_by_those_who_refused_it() -> None:
     cluster.run_until(lambda: third.node.ended == "stale")
     run_ms(cluster, 1_000)
     told = [sentence for row in rows(cluster, 1).values() for sentence in row["warnings"]]
-    assert "refused n2, which was started on a copy of its folder" in told
+    assert "refused n2, which was started on a copy of its data directory" in told
     cluster.now_ns += REMEMBER_NS
     run_ms(cluster, 2_000)
     assert not any(member.node.runner.task(Alarms).sentences() for member in (first, second))

@@ -14,7 +14,7 @@ from tests.core.test_requests import CODE, W1, W2, pipe, values
 
 
 def forged(cluster: bytes, key: bytes, entries: list[tuple[int, int, int]], names: int = 0, *, form: int = 4) -> bytes:
-    """Return a context of *entries* ``(actor, counter, time)`` and some names, with its checksum (docs/protocol.md)."""
+    """Return a context of *entries* ``(actor, counter, time)`` and some names, with its checksum."""
     body = struct.pack(">BI", form, len(entries)) + (struct.pack(">IQ", names, NEVER) if form == 4 else b"")
     body += b"".join(struct.pack(">QQQ", *entry) for entry in entries) + bytes(8 * names)
     seed = xxhash.xxh3_64_intdigest(key, seed=xxhash.xxh3_64_intdigest(b"dynafast-context" + cluster))

@@ -36,7 +36,7 @@ def test_a_damaged_record_is_healed_while_one_copy_is_intact(count: int) -> None
     assert {held(member, b"key") for member in where} == {record(1).digest()}
     run_ms(cluster, 5_000)
     roots = {member.node.cluster.replica.trees.root(partition(cluster, b"key")) for member in where}
-    assert len(roots) == 1, "its leaf was summed up anew"
+    assert len(roots) == 1, "its leaf was summed up again"
 
 
 def partition(cluster: Cluster, key: bytes) -> int:
@@ -186,7 +186,7 @@ def broken_range(cluster: Cluster, member: Member, number: int) -> None:
 
     def scanning(family: Family, first: bytes, end: bytes | None, *, limit: int) -> Any:
         if state["damaged"] and family is Family.OBJECTS and first[:2] == start[:2] and first >= start:
-            raise CorruptRecordError("a file is damaged")
+            raise CorruptRecordError("a file is corrupt")
         return scan(family, first, end, limit=limit)
 
     def writing(batch: Batch) -> int:

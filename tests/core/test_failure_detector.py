@@ -92,7 +92,7 @@ def test_a_connection_on_which_no_hello_is_answered_is_given_up_and_made_anew() 
     run_ms(cluster, 500)
     assert near.node.cluster.peers[far.node.cluster.own.id].link is None
     stuck = cluster.held.pop((near.name, far.name))
-    assert stuck, "a hello is under way, and never arrives"
+    assert stuck, "a hello is in progress, and never arrives"
     cluster.run_until(lambda: near.node.cluster.peers[far.node.cluster.own.id].link is not None, limit_ms=4_000)
 
 

@@ -48,7 +48,7 @@ def test_errors_are_counted_by_code_and_not_as_answered() -> None:
 
 
 def begin_of(bucket: int) -> int:
-    """When a range of latencies begins, in nanoseconds: the formula of docs/protocol.md."""
+    """When a range of latencies begins, in nanoseconds: the formula of docs/reference/protocol.md."""
     return 0 if bucket == 0 else (4 + (bucket - 1) % 4) * 2 ** (11 + (bucket - 1) // 4)
 
 

@@ -218,5 +218,5 @@ def test_a_cursor_of_another_cluster_is_refused() -> None:
     answer = ours.client(0).ask(Op.SCAN, {CURSOR: cursor})
     assert answer[2:4] == [
         "bad-request",
-        "the cursor is damaged, or belongs to another cluster: scan from the beginning",
+        "the cursor is corrupt, or belongs to another cluster: scan from the beginning",
     ]

@@ -121,7 +121,7 @@ def test_many_tombstones_go_in_a_few_rounds_and_then_all_is_quiet() -> None:
         assert client.ask(Op.PUT, key, None, context, b"-%015d" % number, {"w": 3})[0] == Op.WRITTEN
     cluster.run_until(lambda: all(nowhere(cluster, key) for key in keys), limit_ms=LONG_MS)
     number = cluster.members[0].node.cluster.replica.round
-    assert number <= cluster.members[0].node.coordinator.time, "the number is a hybrid time"
+    assert number <= cluster.members[0].node.coordinator.time, "the number is an HLC timestamp"
     cluster.run_until(lambda: all(waits(member)[0] == 0 for member in cluster.members))
     run(cluster, 5000)
     assert cluster.members[0].node.cluster.replica.round == number
@@ -281,7 +281,7 @@ def test_nothing_goes_while_a_request_for_the_key_is_under_way() -> None:
     assert KEY in second.node.coordinator.busy_keys(), "its answers are lost"
     run(cluster, 6000)
     assert stored(first, b"k") is not None
-    assert waits(first) == (1, f"{second.name} has a request under way")
+    assert waits(first) == (1, f"{second.name} has a request in progress")
     cluster.run_until(lambda: nowhere(cluster), limit_ms=LONG_MS)
 
 
@@ -505,7 +505,7 @@ def test_the_leader_repeats_the_end_of_a_round_until_all_have_heard_it(monkeypat
     cluster.run_until(lambda: stored(first, b"k") is None)
     run(cluster, 3000)
     assert stored(second, b"k") is not None
-    assert waits(first)[1] == f"{second.name} has not heard the end of the last round"
+    assert waits(first)[1] == f"{second.name} has not confirmed the last garbage collection"
     cluster.restart(second)
     cluster.run_until(lambda: nowhere(cluster), limit_ms=5000)
 

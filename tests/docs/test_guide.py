@@ -45,7 +45,7 @@ def test_the_first_steps_end_with_three_nodes_and_a_page(tmp_path: Path) -> None
     assert set(re.findall(r'^dynafast_up\{node="(\w+)"\} 1', metrics, re.M)) == {"n1", "n2", "n3"}
     assert said["dynafast get cart --at 127.0.0.1:7413"].startswith("milk")  # then bash says that n2 was killed
     assert said["dynafast get cart --at 127.0.0.1:7412"].startswith("bread")
-    assert "n2 does not answer" in said["dynafast status"]
+    assert "n2 is not responding" in said["dynafast status"]
 
 
 def test_the_readme_starts_a_node_and_runs_its_program(tmp_path: Path) -> None:

@@ -219,7 +219,7 @@ def test_a_library_goes_on_at_the_next_node_when_its_node_dies(library: Callable
             try:
                 store.put(str(number), f"value {number}")
             except (redis.RedisError, OSError, AssertionError, limits.errors.StorageError):
-                assert BEFORE <= number < BEFORE + 3, "only calls under way may fail"
+                assert BEFORE <= number < BEFORE + 3, "only calls in progress may fail"
             else:
                 written.append(number)
         for number in written:

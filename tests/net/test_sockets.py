@@ -423,7 +423,7 @@ async def test_closing_waits_for_a_read_of_a_disk_that_hangs_and_not_for_ever(
             servers.append(server)
             await begin_a_read(server)
 
-    with pytest.raises(StoreError, match="a read has not ended"):
+    with pytest.raises(StoreError, match="a read did not finish"):
         await end_during_a_read()
     servers[0].may_read.set()
 

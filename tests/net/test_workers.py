@@ -204,7 +204,7 @@ def test_when_all_have_left_it_ends_well_and_the_next_start_says_so(tmp_path: Pa
     run(crew)
     assert crew.error is None
     again = supervisor({key: ["ready wait"] for key in ("w-0", "w-1")}, tmp_path)
-    with pytest.raises(RefusedError, match="all workers of this folder have left"):
+    with pytest.raises(RefusedError, match="all workers of this directory have left"):
         trio.run(again.run)
 
 
@@ -253,16 +253,16 @@ def test_the_roster_comes_back_as_it_was_saved(tmp_path: Path) -> None:
     (folder / "3").rmdir()
     found = Roster.load(folder)
     assert found is not None
-    assert list(found.members) == [0], "whose folder is gone is a member no more"
+    assert list(found.members) == [0], "whose directory is gone is a member no more"
 
 
 @pytest.mark.parametrize(
     ("name", "content", "sentence"),
     [
         ("CURRENT", "x", "has the data of one node: leave --workers out"),
-        ("notes.txt", "x", "holds notes.txt, so it is no folder of workers"),
-        (FILE, "{}", "is damaged"),
-        (FILE, "\0", "is damaged"),
+        ("notes.txt", "x", "holds notes.txt, so it is not for workers"),
+        (FILE, "{}", "is corrupt"),
+        (FILE, "\0", "is corrupt"),
         (FILE, '{"format": 9, "name": "n", "host": "h", "members": {}}', "has format 9, this program reads 1"),
     ],
 )
@@ -276,7 +276,9 @@ def test_a_folder_that_is_none_of_workers_is_refused(tmp_path: Path, name: str, 
 def test_one_node_does_not_begin_in_the_folder_of_workers(tmp_path: Path) -> None:
     refuse_workers_folder(tmp_path)
     Roster(folder=tmp_path, name="n", host="h").save()
-    with pytest.raises(ConfigError, match=f"give --workers, or the folder of one of them, as in --data {tmp_path}/0"):
+    with pytest.raises(
+        ConfigError, match=f"give --workers, or the directory of one of them, as in --data {tmp_path}/0"
+    ):
         refuse_workers_folder(tmp_path)
 
 

@@ -87,7 +87,7 @@ def test_a_folder_that_is_no_store_is_refused_and_left_alone(
 
 
 def test_a_folder_that_cannot_be_made_is_refused() -> None:
-    with pytest.raises(StoreError, match="cannot make /proc/folder: choose another folder"):
+    with pytest.raises(StoreError, match="cannot make /proc/folder: choose another directory"):
         RocksStore(Path("/proc/folder"))
 
 
@@ -95,7 +95,7 @@ def test_a_path_that_is_a_file_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("text")
     for unusable in (path, path / "below"):
-        with pytest.raises(StoreFormatError, match="not a folder"):
+        with pytest.raises(StoreFormatError, match="not a directory"):
             RocksStore(unusable)
     assert path.read_text() == "text"
 

@@ -73,8 +73,8 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, last_release:
         cluster.wait_until_clean()
         assert (old["version"], new["version"]) == (LAST, __version__)
         assert load.failures + old["failures"] + new["failures"] == []
-        # Where a node or a client of 0.1 takes part, an update may end as unknown (docs/upgrade.md), but not between a
-        # node and a client of this release.
+        # Where a node or a client of 0.1 takes part, an update may end as unknown (docs/operations/upgrade.md), but not
+        # between a node and a client of this release.
         assert all(max(stop for stop in stops if stop[0] < at)[1] for at in new["unknown"])
         load.assert_nothing_lost()
         with cluster.client() as client:

@@ -43,7 +43,7 @@ def tab(browser: Browser, page: str) -> Iterator[Page]:
 
 
 def test_the_page_shows_every_node_and_fits_on_a_phone(tab: Page) -> None:
-    expect(tab.locator("#health")).to_have_text("All nodes answer", timeout=WAIT_MS)
+    expect(tab.locator("#health")).to_have_text("All nodes are up", timeout=WAIT_MS)
     assert tab.locator("#nodes h3").all_inner_texts() == [f"n{number}\nup" for number in (1, 2, 3, 4)]
     assert tab.locator("#ring .node.up").count() == 4
     assert tab.locator("#ring .bands path").count() == 4
@@ -100,13 +100,13 @@ def test_a_key_is_shown_on_each_of_its_replicas_and_kept_for_one_that_is_down(cl
             client.put(b"cart", b"<b>bread</b>", overwrite=True)
         expect(tab.locator("#found .replicas .fallback")).to_contain_text(f"kept for {victim.name}", timeout=WAIT_MS)
         expect(tab.locator("#found .values code")).to_have_text("<b>bread</b>")  # a value is text, never markup
-        expect(tab.locator("#waits")).to_contain_text(f"{victim.name} does not answer")
+        expect(tab.locator("#waits")).to_contain_text(f"{victim.name} is not responding")
         expect(tab.locator("#waits")).to_contain_text(f"write for {victim.name} waits at {fourth}")
         expect(tab.locator("#ring .node.down")).to_have_count(1)
     finally:
         victim.start()
     expect(tab.locator("#found .replicas .same b")).to_have_text([first, second, third], timeout=WAIT_MS)
-    expect(tab.locator("#waits")).to_have_text("Nothing waits: all replicas are complete and equal.", timeout=WAIT_MS)
+    expect(tab.locator("#waits")).to_have_text("Nothing pending: all replicas are in sync.", timeout=WAIT_MS)
 
 
 def test_a_film_of_a_failed_run_plays_in_one_file(browser: Browser, tmp_path: Path) -> None:

@@ -52,12 +52,12 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
     }
     full = state(**told)
     assert [(row["level"], row["text"]) for row in sentences(MEMBERS, full.told, CLUSTER)] == [
-        ("bad", "n3 does not answer. Other nodes keep the writes for it until it is back."),
-        ("bad", "n1 has 1 damaged record, to be repaired from other replicas."),
+        ("bad", "n3 is not responding. Other nodes keep hints for it until it is back."),
+        ("bad", "n1 has 1 corrupt record, to be repaired from other replicas."),
         ("wait", "4 writes for n3 wait at n1 and n2 (not connected)."),
         ("wait", "1 partition is on the way to n1."),
         ("wait", "Streaming to n1: 2.0 MB of about 8.0 MB received, 500 kB/s, 12 s left."),
         ("wait", "In 2 partitions a replica differed from that of n2, and is being repaired."),
-        ("wait", "1,500 deleted keys cannot be forgotten yet (n3 is down)."),
+        ("wait", "1,500 deleted keys cannot be garbage collected yet (n3 is down)."),
         ("note", "there are fewer zones than replicas"),
     ]

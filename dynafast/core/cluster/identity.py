@@ -95,7 +95,7 @@ def load(store: Store) -> Identity | None:
         fields = loads(data)
         return Identity(node=fields["node"], facts=ClusterFacts.from_wire(fields))
     except (ValueError, KeyError, TypeError, PeerProtocolError) as error:
-        raise StoreFormatError(f"the folder's identity cannot be read: {error}") from error
+        raise StoreFormatError(f"the directory's identity cannot be read: {error}") from error
 
 
 def save(store: Store, identity: Identity, known: Iterable[Entry], *, number: int = 0) -> None:

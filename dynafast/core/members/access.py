@@ -50,7 +50,7 @@ class Access:
         if connection.caller is not None and connection.caller.level is Level.ADMIN:
             self._give(connection, connection.caller, now_ms)
         elif not self._keys.trusted:
-            raise AccessDeniedError("a node needs a certificate of this cluster: dynafast serve --keys DIR")
+            raise AccessDeniedError("a node needs a certificate of this cluster: dynafast serve --certs DIR")
 
     def admit_client(self, connection: Connection, token: object, now_ms: int) -> None:
         """Give a client the rights of its token, or those of its certificate. Raises AccessDeniedError."""
@@ -70,7 +70,7 @@ class Access:
 
     def _give(self, connection: Connection, given: Pass, now_ms: int) -> None:
         if self._has_ended(given, now_ms):
-            raise AccessDeniedError(f"what was made for {given.name} has expired or was withdrawn")
+            raise AccessDeniedError(f"the credentials of {given.name} have expired or were revoked")
         connection.level, connection.prefix = given.level, given.prefix
         self._given[connection] = given
 

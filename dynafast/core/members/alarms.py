@@ -29,7 +29,7 @@ STRANGER_NS = 60_000_000_000  # another cluster is reported this long after its 
 TOLD_MAX = 8  # sentences of one node
 TOLD_SIZE = 300  # characters of one sentence
 
-FULL = "the disk is full: this node stores nothing until there is room again"
+FULL = "the disk is full: this node rejects writes until space is freed"
 UNWRITABLE = "this node refuses writes: check its disk. It retries every few seconds ({})"
 STALLED = "writes are stalled: the disk is too slow, or hangs"
 
@@ -64,7 +64,7 @@ class Alarms(BackgroundTask):
         told += self.runner.task(Timekeeper).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
-        told += [f"refused {name}, which was started on a copy of its folder" for name in copies]
+        told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
     def refused(self, id: bytes, refusal: RefusedError) -> None:

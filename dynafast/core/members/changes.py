@@ -292,7 +292,7 @@ class Changes(BackgroundTask):
                         serves, {cluster.partition_of(key) for key in cluster.replica.damaged} | cluster.replica.broken
                     )
                 ),
-                f"have damaged records at {cluster.own.name}",
+                f"have corrupt records at {cluster.own.name}",
             ),
         ):
             if partitions:
@@ -428,7 +428,7 @@ class Changes(BackgroundTask):
         self.tick(self.runner.now_ns)
         entry = cluster.own if subject == cluster.own.id else cluster.membership.entries.get(subject)
         if self._permit not in (None, (asker, subject)):
-            raise RefusedError("another change of the members is under way: try again", code="change-in-progress")
+            raise RefusedError("another change of the members is in progress: try again", code="change-in-progress")
         if entry is None or not entry.member:
             if kind == "leave":
                 raise RefusedError("the node is not known everywhere yet: try again", code="change-in-progress")

@@ -154,7 +154,7 @@ class JoinServer(BackgroundTask):
         if kept or self._member(name, asker) is not None:
             raise RefusedError(
                 f"the cluster has a node named {name!r}: give this one another --name, or --replace {name}"
-                " if that one is gone for good",
+                " if that one is permanently lost",
                 {"name": name},
                 code="name-taken",
             )

@@ -204,7 +204,7 @@ class Starts(BackgroundTask):
         called = self._called.get(known.id)
         if self._is_old(start, known.start) or (called is not None and self._is_old(start, called)):
             raise RefusedError(
-                f"{known.name} has run at {known.address} since this folder was copied: the folder is an old copy",
+                f"{known.name} has run at {known.address} since this directory was copied: it is an old copy",
                 {"entries": [known.to_wire()]},
                 code="stale-generation",
             )
@@ -239,7 +239,7 @@ class Starts(BackgroundTask):
     @staticmethod
     def _still_runs(entry: Entry) -> RefusedError:
         return RefusedError(
-            f"{entry.name} runs at {entry.address}: the folder of the caller is a copy of its folder",
+            f"{entry.name} runs at {entry.address}: the caller runs on a copy of its data directory",
             {"name": entry.name, "address": entry.address},
             code="alive",
         )

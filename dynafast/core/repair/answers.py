@@ -63,7 +63,7 @@ def _record(item: object) -> Record | None:
                 return Record.decode(data)
             except ValueError as error:
                 raise PeerProtocolError(f"a record that cannot be read: {error}") from error
-    raise PeerProtocolError("a record must be bytes, null (nothing there) or false (damaged)")
+    raise PeerProtocolError("a record must be bytes, null (nothing there) or false (corrupt)")
 
 
 def follow_refusal(cluster: ClusterState, error: DynafastError | None, before: int) -> int:

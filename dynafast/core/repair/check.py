@@ -169,6 +169,6 @@ class Checks(BackgroundTask):
 
     def _check(self, connection: Connection, id: int, _fields: list[Any]) -> None:
         if len(self._checks) >= CHECKS_MAX:
-            raise OverloadedError("too many checks are under way", {"retry_after_ms": 1000})
+            raise OverloadedError("too many checks are in progress", {"retry_after_ms": 1000})
         until_ns = self.runner.now_ns + TIME_NS
         self._checks.append(Check(self.cluster, self.runner, until_ns, lambda result: connection.reply(id, result)))

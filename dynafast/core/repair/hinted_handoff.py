@@ -154,7 +154,7 @@ class HintedHandoff(BackgroundTask):
         for key in packed.absent:
             replica.hints.end(target, key, 0)  # a pointer without a record
         if packed.damaged:
-            self._note(delivery, "a record is damaged", len(packed.damaged))
+            self._note(delivery, "a record is corrupt", len(packed.damaged))
         if packed.items:
             self._send(delivery, peer, partition, packed)
 
@@ -208,7 +208,7 @@ class HintedHandoff(BackgroundTask):
             try:
                 self.cluster.replica.hints.redirect(key, delivery.target, others)
             except CorruptRecordError:
-                self._note(delivery, "a record is damaged", 1)
+                self._note(delivery, "a record is corrupt", 1)
             else:
                 passed += 1
         if passed:

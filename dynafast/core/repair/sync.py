@@ -142,7 +142,7 @@ def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -
     while left:
         packed = pack(task.cluster.replica, left)
         if packed.damaged:
-            raise DynafastError("a record of this node is damaged: it is repaired first")
+            raise DynafastError("a record of this node is corrupt: it is repaired first")
         left = packed.left
         if packed.items:
             merged = yield Ask(peer, Op.MERGE, [partition, packed.round, packed.records()])

@@ -63,7 +63,7 @@ _WHY = {
     HOLDS_NOTHING: "has nothing yet",
     HOLDS_OTHER: "has another record",
     HOLDS_HINT: "keeps a hint",
-    HOLDS_BUSY: "has a request under way",
+    HOLDS_BUSY: "has a request in progress",
 }
 
 
@@ -411,7 +411,7 @@ class TombstoneCollection(BackgroundTask):
                 this.unreaped.discard(id)
                 self._finish(this)
             else:
-                self._reason = f"{self.cluster.peers[id].name} has not heard the end of the last round"
+                self._reason = f"{self.cluster.peers[id].name} has not confirmed the last garbage collection"
 
         return done
 

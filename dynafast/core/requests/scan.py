@@ -102,7 +102,7 @@ class Scans(BackgroundTask):
         connection.reply(id, [self.cluster.replica.trees.root(partition) == root, self.cluster.view.own[partition]])
 
     def _list(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """LIST [partition, after or null, prefix] -> [seats, last or null, examined, rows], see docs/protocol.md."""
+        """LIST [partition, after or null, prefix] -> [seats, last or null, examined, rows]."""
         match fields:
             case [partition, None | bytes() as after, bytes(prefix)] if (
                 is_uint(partition) and partition < self.cluster.facts.partitions
@@ -164,7 +164,7 @@ class Scans(BackgroundTask):
             prefix = narrowed(prefix, connection.prefix)
         partition, after = self._place(cursor)
         if self._conversations.full or connection.unsent > SIZE_MAX:
-            raise OverloadedError("too many scans are under way", {"retry_after_ms": RETRY_AFTER_MS})
+            raise OverloadedError("too many scans are in progress", {"retry_after_ms": RETRY_AFTER_MS})
         answer: dict[str, object] = {}
         arrived_ns = self.runner.now_ns
 
@@ -194,7 +194,7 @@ class Scans(BackgroundTask):
                 not after or (len(after) > 8 and self.cluster.partition_of(after) == partition)
             ):
                 return partition, after
-        raise BadRequestError("the cursor is damaged, or belongs to another cluster: scan from the beginning")
+        raise BadRequestError("the cursor is corrupt, or belongs to another cluster: scan from the beginning")
 
     def _page(
         self,
@@ -368,7 +368,7 @@ class Scans(BackgroundTask):
             _, records = records_of(answer, asked)
             for key, record in records:
                 if record is None:
-                    raise CorruptRecordError(f"a record of {peer.name} is damaged")
+                    raise CorruptRecordError(f"a record of {peer.name} is corrupt")
                 found.append((key, record))
             keys = keys[len(records) :]
         return found

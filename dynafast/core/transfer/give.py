@@ -1,6 +1,6 @@
 """Gives seats away: the owner's side of a hand-over. The other side is `Take`: a target asks for a seat.
 
-Rules that this file owns (docs/architecture.md, "Seats"):
+Rules that this file owns (docs/internals/architecture.md, "Seats"):
 
 * The owner first writes ``given to X`` and stops serving the seat. X hears of the gift only after a flush. X then pulls
   what the owner has received meanwhile, and only then takes the seat, with k one higher. So no two nodes ever serve the

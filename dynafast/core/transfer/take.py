@@ -351,7 +351,7 @@ class Take(BackgroundTask):
                 try:
                     cluster.replica.put_clearance(clearance, partition)
                 except CorruptRecordError:  # the hints, whose records must survive, cannot be read
-                    self._wait(transfer, "a record is damaged")
+                    self._wait(transfer, "a record is corrupt")
                     continue
                 batch.ops.extend(clearance.ops)
                 emptied.append(transfer)
@@ -489,7 +489,7 @@ class Take(BackgroundTask):
         for transfer in transfers:
             if self.runner.task(CorruptionRepair).heals(transfer.partition):
                 # The owner's copy may be the last one. It is asked only as long as the owner has the seat.
-                self._wait(transfer, "a damaged record of this node must be repaired first")
+                self._wait(transfer, "a corrupt record of this node must be repaired first")
                 continue
             lost = self._lost_seat(transfer.partition)
             if transfer.claimed not in (None, lost):

@@ -16,7 +16,7 @@ export function gained(now, before) {
 
 export const total = (buckets) => buckets.reduce((sum, count) => sum + count, 0);
 
-/** Return when a range of latencies begins, in seconds (docs/protocol.md, STATUS). */
+/** Return when a range of latencies begins, in seconds (docs/reference/protocol.md, STATUS). */
 const beginOf = (i) => (i === 0 ? 0 : ((4 + ((i - 1) % 4)) * 2 ** (11 + Math.floor((i - 1) / 4))) / 1e9);
 
 /** Return the latency that a share of the requests did not exceed, in seconds; null if there were none. */

@@ -40,20 +40,20 @@ function show(state) {
   $("facts").textContent = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"} · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
   const down = nodes.filter((node) => !node.answers).length;
   $("health").className = state.problem ? "bad" : down ? "wait" : "good";
-  const healthy = down ? `${down} of ${nodes.length} nodes down, all keys are served` : "All nodes answer";
+  const healthy = down ? `${down} of ${nodes.length} nodes down, all keys are served` : "All nodes are up";
   setText($("health"), state.problem ? `Not all keys are served: ${state.problem}` : healthy);
 
   ring.showNodes(nodes.map((node) => ({ name: node.name, up: node.answers, title: `${node.name}: ${word(node)}` })));
   ring.showPartitions(holders, (name) => nodes.find((node) => node.name === name)?.answers);
   ring.showLinks(
     nodes.flatMap((node) => node.hints.map((hint) => ({
-      from: node.name, to: hint.target, kind: "hint", title: `${node.name} keeps ${hint.count} writes for ${hint.target}`,
+      from: node.name, to: hint.target, kind: "hint", title: `${node.name} holds ${hint.count} hints for ${hint.target}`,
     }))),
   );
 
   const legend = ["Each colour is a node. The outer band is the first replica of each partition."];
-  if (down) legend.push("Pale pieces belong to a node that does not answer.");
-  if (nodes.some((node) => node.hints.length)) legend.push("Dotted lines lead from nodes that keep writes to those that will get them.");
+  if (down) legend.push("Pale segments belong to a node that is not responding.");
+  if (nodes.some((node) => node.hints.length)) legend.push("Dotted lines lead from nodes that hold hints to their targets.");
   setText($("ring-text"), legend.join(" "));
 
   const seconds = last ? state.time - last.time : 0;
@@ -67,11 +67,11 @@ function show(state) {
   }
   showNodes(state, last, first, seconds);
   const waits = state.sentences.map(({ level, text }) => make("li", { class: level }, text));
-  const quiet = make("li", { class: "good" }, "Nothing waits: all replicas are complete and equal.");
+  const quiet = make("li", { class: "good" }, "Nothing pending: all replicas are in sync.");
   fill($("waits"), ...(waits.length ? waits : [quiet]));
 }
 
-const word = (node) => (node.answers ? node.status : "does not answer");
+const word = (node) => (node.answers ? node.status : "not responding");
 
 /** Change a text only if it is another one: screen readers read changes aloud. */
 function setText(element, text) {
@@ -100,7 +100,7 @@ function showRequests(state, first, names) {
     }
   }
   const said = [...errors].map(([code, count]) => `${count} × ${code}`).join(", ");
-  $("errors").textContent = said ? `Errors in the last ${Math.round(seconds)} s: ${said}` : "No errors in the last seconds.";
+  $("errors").textContent = said ? `Errors in the last ${Math.round(seconds)} s: ${said}` : "No recent errors.";
 }
 
 function showNodes(state, last, first, seconds) {
@@ -133,7 +133,7 @@ function showNodes(state, last, first, seconds) {
             make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart([rows.rates], "Requests per second in the last minute")),
             make("div", {}, make("dt", {}, "p50 / p99"), make("dd", {}, `${duration(p50)} / ${duration(p99)}`), chart([rows.p99s, rows.p50s], "Latencies in the last minute"))),
           make("p", { class: "stored" }, stored));
-      } else card.append(make("p", { class: "stored" }, `Other nodes keep ${waiting} writes for it.`));
+      } else card.append(make("p", { class: "stored" }, `Other nodes hold ${waiting} hints for it.`));
       return card;
     }),
   );
@@ -157,12 +157,12 @@ function text(version) {
 
 /** Say what a node has of the key: a sentence, and whether it is the same as what a read finds. */
 function has(here, current) {
-  if (here === undefined) return ["does not answer", "down"];
-  if (here === null) return ["its release does not tell, or its copy is damaged", "other"];
+  if (here === undefined) return ["not responding", "down"];
+  if (here === null) return ["unknown: an older release, or a corrupt copy", "other"];
   const ids = here.versions.filter((version) => version.size !== null).map((version) => version.id);
   const same = ids.length === current.length && ids.every((id) => current.includes(id));
   if (here.versions.length === 0) return current.length ? ["has nothing yet", "other"] : ["has nothing", "same"];
-  if (ids.length === 0) return [current.length ? "has it as deleted" : "deleted", same ? "same" : "other"];
+  if (ids.length === 0) return [current.length ? "has a tombstone" : "deleted", same ? "same" : "other"];
   if (same) return [ids.length > 1 ? `the same ${ids.length} versions` : "the same version", "same"];
   return [ids.some((id) => current.includes(id)) ? "has some of the versions" : "has an older version", "other"];
 }
@@ -193,7 +193,7 @@ function describe(found, atomic) {
   );
   const note = (version) => (atomic ? `version ${version.version}` : `written ${new Date(version.time * 1000).toLocaleString()}`);
   const values = (found.versions ?? []).map((version) => make("li", {}, make("code", {}, text(version)), make("small", {}, note(version))));
-  let title = values.length > 1 ? `${values.length} versions, written without knowing of each other` : values.length ? "Value" : "No value";
+  let title = values.length > 1 ? `${values.length} concurrent versions (siblings)` : values.length ? "Value" : "No value";
   if (atomic) title = "Atomic value";
   if (found.error) title = `${atomic ? "The atomic key cannot" : "Cannot"} be read now: ${found.error}`;
   return [
@@ -236,7 +236,7 @@ $("key").addEventListener("input", () => {
 
 function complain(error) {
   $("health").className = "bad";
-  setText($("health"), error.said ?? "dynafast web does not answer. Trying again …");
+  setText($("health"), error.said ?? "dynafast web is not responding. Retrying …");
 }
 
 async function look() {
