@@ -323,7 +323,7 @@ def test_rate_limits_let_in_what_they_may(three: Cluster, strategy: str) -> None
     admitted: list[bool] = []
 
     def hit(address: Address) -> None:
-        storage = limits.storage.storage_from_string(f"redis://{address[0]}:{address[1]}")
+        storage = limits.storage.storage_from_string(f"redis://{address[0]}:{address[1]}", socket_timeout=60)
         limiter = limits.strategies.STRATEGIES[strategy](storage)
         for _ in range(25):
             admitted.append(limiter.hit(limits.parse("100/day"), strategy))

@@ -30,7 +30,8 @@ def _text(score: float | None) -> bytes | None:
 
 
 def _with_scores(members: list[bytes], scores: Scores) -> list[bytes]:
-    return flattened(members, [b"%.17g" % scores[member] for member in members])
+    texts = b"%.17g " * len(members) % tuple(map(scores.__getitem__, members))
+    return flattened(members, texts.split())
 
 
 def _ordered(scores: Scores) -> Scores:
