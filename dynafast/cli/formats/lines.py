@@ -19,6 +19,7 @@ from dynafast.cli.formats.objects import Item, read_objects
 from dynafast.cli.formats.rows import Row, excerpt, find_name, name_list, version_of
 from dynafast.cli.formats.source import Source
 from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VALUE_MAX, VERSIONS_MAX_COUNT
+from dynafast.protocol import ATOMIC_PREFIX
 
 OBJECT_MAX = 4 * VALUE_MAX  # characters of a user's object; leaves room for indentation
 EXPORT_LINE_MAX = 7 * RECORD_MAX  # a control character takes six characters in JSON
@@ -81,7 +82,7 @@ def _exported_row(item: Item, *, own: bool) -> Row:
     values = item.fields.get("values", [item.fields])
     if not isinstance(values, list) or not all(isinstance(value, dict) for value in values):
         raise TypeError("the field 'values' must be a list of objects. For other data, name the key with --key FIELD")
-    versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default))) for value in values]
+    versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
     if len(versions) > VERSIONS_MAX_COUNT:
         raise ValueError(f"a key can have {VERSIONS_MAX_COUNT} values, and this one has {len(versions)}: merge some")
     return Row(item.line, key, versions, own)
@@ -97,9 +98,11 @@ def _missing(name: str, fields: dict[str, Any], remedy: str) -> ValueError:
     return ValueError(f"there is no field {name!r}. The fields are {name_list(list(fields))}: {remedy}")
 
 
-def _expiry(expires: object) -> int:
+def _expiry(expires: object, key: bytes) -> int:
     """Return the timestamp for a time in Unix seconds; 0: never."""
-    if not isinstance(expires, int | float) or not 0 <= expires < time.time() + TTL_MAX_MS / 1000:
+    # A Redis client can give an atomic key any expiry that a timestamp holds.
+    latest = to_seconds(2**64 - 1) if key.startswith(ATOMIC_PREFIX) else time.time() + TTL_MAX_MS / 1000
+    if not isinstance(expires, int | float) or not 0 <= expires < latest:
         raise ValueError(
             f"expires must be Unix seconds, at most 100 years ahead, got {excerpt(_as_json(expires))}:"
             " correct it, or leave it out for a value that never expires"
