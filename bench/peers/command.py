@@ -135,6 +135,8 @@ def _prepare(running: Running, system: System) -> None:
         fill(running.target, Workload(records=system.keys), depth=16)
     else:
         redis_benchmark.fill(_resp(running), system.keys)
+        if any(MEASURES[name].hashes for name in system.measures):
+            redis_benchmark.fill(_resp(running), system.keys, hashes=True)
     settle(running.pids, SETTLE_S)
     if len(running.pids) == 1:
         pin(running.pids[0])
@@ -170,7 +172,8 @@ def _measure_resp(
     running: Running, measure: Measure, keys: int, seconds: float, rate: float | None
 ) -> dict[str, float | None]:
     """Run redis-benchmark for about so many *seconds*, given the *rate* of the previous round."""
-    shape = redis_benchmark.Shape("get" if measure.reads else "set", measure.connections, measure.depth, keys)
+    test = "h" * measure.hashes + ("get" if measure.reads else "set")
+    shape = redis_benchmark.Shape(test, measure.connections, measure.depth, keys)
     requests = redis_benchmark.requests_for(_resp(running), shape, seconds, rate)
     used = cpu_s(running.pids)
     found = redis_benchmark.run(_resp(running), shape, requests)

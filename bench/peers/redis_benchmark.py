@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from bench.load import LoadError
 
 VALUE_SIZE = 100
+FIELDS_COUNT, FIELD_SIZE = 20, 20  # of a hash; bytes of the value of a field
 TRY_REQUESTS = 2_000
 TIMEOUT_S = 120.0
 FILL_BATCH = 500
@@ -24,7 +25,7 @@ class Shape:
     """A load of redis-benchmark.
 
     Attributes:
-        test: "set" or "get".
+        test: "set", "get", "hset" or "hget".
         connections: the number of connections.
         depth: requests in flight on each connection.
         keys: the number of keys, from which each request draws one uniformly.
@@ -48,19 +49,27 @@ class Found:
     client_cores: float
 
 
-def fill(address: str, keys: int) -> None:
+def _filling(number: int, *, hashes: bool) -> bytes:
+    """Return the command that writes the string, or the hash, with this number."""
+    words = [b"SET", b"key:%012d" % number, os.urandom(VALUE_SIZE)]
+    if hashes:
+        fields = [word for field in range(FIELDS_COUNT) for word in (b"field:%d" % field, os.urandom(FIELD_SIZE))]
+        words = [b"HMSET", b"hash:%012d" % number, *fields]
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+
+
+def fill(address: str, keys: int, *, hashes: bool = False) -> None:
     """Give each key that redis-benchmark can draw a random value, so that no GET misses.
 
     Raises:
         LoadError: the connection broke, or the server refused a batch for `TIMEOUT_S`.
     """
     host, _, port = address.rpartition(":")
-    template = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%b\r\n"
     try:
         with socket.create_connection((host, int(port)), TIMEOUT_S) as link, link.makefile("rb") as replies:
             for first in range(0, keys, FILL_BATCH):
                 numbers = range(first, min(first + FILL_BATCH, keys))
-                batch = b"".join(template % (number, VALUE_SIZE, os.urandom(VALUE_SIZE)) for number in numbers)
+                batch = b"".join(_filling(number, hashes=hashes) for number in numbers)
                 deadline = time.monotonic() + TIMEOUT_S
                 while True:
                     link.sendall(batch)
@@ -83,15 +92,22 @@ def run(address: str, shape: Shape, requests: int) -> Found:
     if shutil.which("redis-benchmark") is None:
         raise LoadError("redis-benchmark is not installed: see bench/peers/README.md")
     host, _, port = address.rpartition(":")
-    command = ["redis-benchmark", "-h", host, "-p", port, "-t", shape.test, "-d", str(VALUE_SIZE), "--csv"]
+    command = ["redis-benchmark", "-h", host, "-p", port, "-d", str(VALUE_SIZE), "--csv"]
     command += ["-r", str(shape.keys), "-c", str(shape.connections), "-P", str(shape.depth), "-n", str(requests)]
+    field = ["hash:__rand_int__", "field:7"]
+    value = "v" * (FIELD_SIZE - 12) + "__rand_int__"  # 12 random digits, so that each write changes the field
+    command += {"hset": ["hset", *field, value], "hget": ["hget", *field]}.get(shape.test, ["-t", shape.test])
     used, begun = _children_s(), time.monotonic()
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     except subprocess.TimeoutExpired:
         raise LoadError(f"redis-benchmark did not finish within {TIMEOUT_S:.0f} s") from None
     used, elapsed = _children_s() - used, time.monotonic() - begun
-    rows = [row for row in csv.reader(io.StringIO(done.stdout)) if len(row) == 8 and row[0].lower() == shape.test]
+    rows = [
+        row
+        for row in csv.reader(io.StringIO(done.stdout))
+        if len(row) == 8 and row[0].lower().partition(" ")[0] == shape.test
+    ]
     if done.returncode or not rows:  # redis-benchmark ends at the first error
         raise LoadError(f"redis-benchmark: {(done.stderr or done.stdout).strip()[:500]}")
     _, rate, mean, _, p50, _, p99, _ = rows[0]

@@ -111,6 +111,14 @@ def dynafast(*, nodes: int, replicas: int, durability: str, workload: Workload |
         )
 
 
+@contextmanager
+def dynafast_atomic() -> Iterator[Running]:
+    """Run one node whose Redis clients use atomic keys."""
+    with Cluster(1, replicas=1, durability="interval", partitions=256, options=["--redis", "127.0.0.1:0"]) as cluster:
+        [node] = cluster.nodes
+        yield Running(pids=(node.pid,) if node.pid else (), target=native(cluster.addresses), resp=node.redis)
+
+
 # ---- Redis, Valkey and Kvrocks
 
 

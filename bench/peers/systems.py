@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.load import Workload
-from bench.peers.servers import Running, dynafast, etcd_nodes, kvrocks, nats_nodes, redis
+from bench.peers.servers import Running, dynafast, dynafast_atomic, etcd_nodes, kvrocks, nats_nodes, redis
 
 SIZES = (100_000, 3_000_000)  # keys of a single node
 WORKLOAD = Workload(records=10_000)  # of the clusters
@@ -19,12 +19,14 @@ class Measure:
     Attributes:
         client: "own" (the load generator of `bench.load`) or "redis-benchmark".
         reads: whether it sends gets; otherwise it sends updates.
+        hashes: whether it reads or writes one field of a hash with 20, instead of a string.
         connections: the number of connections.
         depth: requests in flight on each connection.
     """
 
     client: str = "own"
     reads: bool = False
+    hashes: bool = False
     connections: int = 50
     depth: int = 1
 
@@ -34,11 +36,14 @@ MEASURES: Mapping[str, Measure] = {
     "resp-get": Measure(client="redis-benchmark", reads=True),
     "resp-set-16": Measure(client="redis-benchmark", depth=16),
     "resp-get-16": Measure(client="redis-benchmark", depth=16, reads=True),
+    "resp-hset": Measure(client="redis-benchmark", hashes=True),
+    "resp-hget": Measure(client="redis-benchmark", hashes=True, reads=True),
     "put": Measure(),
     "get": Measure(reads=True),
     "put-one": Measure(connections=1),
 }
 RESP = ("resp-set", "resp-get", "resp-set-16", "resp-get-16")
+HASHES = ("resp-set", "resp-get", "resp-hset", "resp-hget")
 OWN = ("put", "get", "put-one")
 
 
@@ -62,6 +67,7 @@ class System:
 
 
 ONE, KVROCKS, VALKEY = "dynafast, N=1, interval", "kvrocks", "valkey everysec"
+ONE_HASHES, KVROCKS_HASHES = "dynafast, N=1, --redis, hashes", "kvrocks, hashes"
 ONE_SYNCED, ALWAYS = "dynafast, N=1, group", "redis always"
 THREE, WAIT = "dynafast, 3 nodes, interval", "redis + 2, WAIT 1"
 THREE_SYNCED, ATOMIC = "dynafast, 3 nodes, group", "dynafast, 3 nodes, atomic keys"
@@ -85,6 +91,13 @@ SYSTEMS: Mapping[str, System] = {
         loses=f"the last second or two in a power cut, {KILL}",
         measures=RESP,
         program="valkey-server",
+    ),
+    ONE_HASHES: System(start=dynafast_atomic, loses=f"the last second in a power cut, {KILL}", measures=HASHES),
+    KVROCKS_HASHES: System(
+        start=kvrocks,
+        loses=f"whatever the kernel has not written back in a power cut, {KILL}",
+        measures=HASHES,
+        program="kvrocks",
     ),
     ONE_SYNCED: System(
         start=partial(dynafast, nodes=1, replicas=1, durability="group"),
@@ -142,6 +155,6 @@ def groups(sizes: Sequence[int], wanted: Callable[[str], bool]) -> list[Group]:
         {sized(name, keys): replace(SYSTEMS[name], keys=keys) for name in names if wanted(name)}
         for names, keys in single
     ]
-    clusters = ((THREE, WAIT), (THREE_SYNCED, ATOMIC, ETCD, NATS))
-    found += [{name: SYSTEMS[name] for name in names if wanted(name)} for names in clusters]
+    others = ((ONE_HASHES, KVROCKS_HASHES), (THREE, WAIT), (THREE_SYNCED, ATOMIC, ETCD, NATS))
+    found += [{name: SYSTEMS[name] for name in names if wanted(name)} for names in others]
     return [group for group in found if group]

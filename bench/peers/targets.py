@@ -9,8 +9,10 @@ from bench.peers.systems import (
     ATOMIC,
     ETCD,
     KVROCKS,
+    KVROCKS_HASHES,
     NATS,
     ONE,
+    ONE_HASHES,
     ONE_SYNCED,
     RESP,
     THREE,
@@ -94,6 +96,12 @@ def ratios(sizes: Sequence[int]) -> Iterator[Ratio]:
         for measure, command in COMMANDS.items():
             huge, large = (Side(sized(ONE, keys), measure, "server_us") for keys in (HUGE, LARGE))
             yield Ratio(f"{command}: CPU time with {HUGE:,} keys against {LARGE:,}", huge, large, 1.5, at_least=False)
+    for plain in ("set", "get"):
+        what, measure = f"H{plain.upper()} on a hash of 20 fields", f"resp-h{plain}"
+        field, string = (Side(ONE_HASHES, name, "server_us") for name in (measure, f"resp-{plain}"))
+        yield Ratio(f"{what}: CPU time against an atomic {plain.upper()}", field, string, 2.0, at_least=False)
+        ours, theirs = (Side(name, measure, "per_cpu_s") for name in (ONE_HASHES, KVROCKS_HASHES))
+        yield Ratio(f"{what}: requests per CPU second against Kvrocks", ours, theirs)
     ours, theirs = (Side(sized(name, min(sizes)), "resp-set") for name in (ONE_SYNCED, ALWAYS))
     yield Ratio("one node, group: SETs per second against Redis with appendfsync always", ours, theirs)
     for what, our, their, measure, target in (

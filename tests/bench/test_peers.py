@@ -29,7 +29,7 @@ def test_ratios_name_what_is_measured() -> None:
         named = getattr(ratio, side)
         assert named.measure in measured[named.system].measures, ratio
         assert named.field in FIELDS, ratio
-    assert sum(ratio.target is not None for ratio in ratios(sizes)) == 16
+    assert sum(ratio.target is not None for ratio in ratios(sizes)) == 18
     for name, system in SYSTEMS.items():
         assert len({MEASURES[measure].client for measure in system.measures}) == 1, name
 
