@@ -285,7 +285,7 @@ def test_native_modules_import_only_base_and_each_other_downwards(name: str) -> 
 def test_public_import_and_blocking_client_stay_light() -> None:
     """Names in the client's rooms that would load a heavy package at import."""
     heavy = {"trio", "anyio", "structlog", "rocksdict", "click", "rich", "ssl", "cryptography", "jwt"}
-    for path in [ROOT / "dynafast/__init__.py", *(ROOT / "dynafast/client").glob("*.py")]:
+    for path in [ROOT / "dynafast/__init__.py", *(ROOT / "dynafast/client").rglob("*.py")]:
         if path.stem == "streams":  # only `AsyncClient` imports it
             continue
         top = {module.split(".")[0] for module in python_imports(path)}

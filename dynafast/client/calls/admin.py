@@ -1,0 +1,106 @@
+"""Calls that inspect the cluster or change its members."""
+
+from collections.abc import Generator
+from typing import Any
+
+from dynafast._ext.client.arguments import (
+    check_key,
+    check_name,
+    check_weight,
+)
+from dynafast._ext.client.messages import Request
+from dynafast.client.calls.base import Step
+from dynafast.client.calls.scan import ScanCalls
+from dynafast.errors import (
+    BadRequestError,
+    RefusedError,
+)
+from dynafast.protocol import RESERVED_PREFIX, Op
+
+RESERVED_KEYS_MAX = 1000  # that `Call.upgrade` lists
+CHECK_S = 12.0  # a node takes up to 10 s to compare all replicas
+CHANGES = ("join", "leave", "remove", "weight")  # the changes that `Call.plan` knows
+
+
+class AdminCalls(ScanCalls):
+    """Status, ring, check, and changes of membership."""
+
+    __slots__ = ()
+
+    def ring(self, key: bytes | None, *, at: str | None) -> Generator[Step, Any, dict[str, Any]]:
+        """Return the ring, or the place of *key* in it, as the node at the address *at* sees it; None: any node."""
+        if key is not None:
+            check_key(key)
+        return (yield from self._done(at, Request(Op.RING, (key,))))
+
+    def status(self, *, at: str | None, config: bool) -> Generator[Step, Any, dict[str, Any]]:
+        """Return the status of the cluster as the node at the address *at* sees it; None: any node."""
+        return (yield from self._done(at, Request(Op.STATUS, (), {"config": True} if config else {})))
+
+    def leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
+        """Tell a member to hand over its data and leave the cluster."""
+        return (yield from self._changed(Request(Op.LEAVE, (check_name(name),))))
+
+    def remove(self, name: str, *, accept_loss: bool = False) -> Generator[Step, Any, dict[str, Any]]:
+        """Remove a dead member from the cluster for ever."""
+        if not isinstance(accept_loss, bool):
+            raise TypeError(f"accept_loss must be a boolean, not {type(accept_loss).__name__}")
+        return (yield from self._changed(Request(Op.REMOVE, (check_name(name), accept_loss))))
+
+    def weight(self, name: str, weight: int) -> Generator[Step, Any, dict[str, Any]]:
+        """Change the weight of a member."""
+        return (yield from self._changed(Request(Op.WEIGHT, (check_name(name), check_weight(weight)))))
+
+    def plan(
+        self, change: str, *, name: str | None, weight: int | None, at: str | None
+    ) -> Generator[Step, Any, dict[str, Any]]:
+        """Return what a change of the members would move."""
+        if change not in CHANGES:
+            raise BadRequestError(f"a plan is for one of {', '.join(CHANGES)}, got {change!r}")
+        wish: dict[str, object] = {"change": change}
+        if change != "join":
+            wish["name"] = check_name(name)
+        if change in ("join", "weight"):
+            wish["weight"] = check_weight(weight)
+        return (yield from self._done(at, Request(Op.PLAN, (wish,))))
+
+    def check(self, *, at: str | None, timeout: float | None) -> Generator[Step, Any, dict[str, Any]]:
+        """Compare the replicas of every partition."""
+        self._limit(max(self._core.timeout_s, CHECK_S) if timeout is None else timeout)
+        return (yield from self._done(at, Request(Op.CHECK)))
+
+    def compact(self, *, at: str, start: bool) -> Generator[Step, Any, dict[str, Any]]:
+        """Start a compaction of the node at the address *at*, or only ask for its progress."""
+        return (yield from self._done(at, Request(Op.COMPACT, (start,))))
+
+    def upgrade(self) -> Generator[Step, Any, bool]:
+        """Switch the cluster to the new data format; return False if it has switched already."""
+
+        def step(name: str) -> Generator[Step, Any, object]:
+            self._limit_anew(None)
+            return (yield from self._done(None, Request(Op.UPGRADE, (name, True)))).get("stage")
+
+        stage = yield from step("reserve")
+        found, cursor, more = [], None, stage == "reserved"
+        while more:
+            self._limit_anew(None)
+            keys, cursor, _ = yield from self.keys(RESERVED_PREFIX, cursor, r=None, timeout=None, atomic=True)
+            found += keys
+            more = cursor is not None and len(found) < RESERVED_KEYS_MAX
+        if found:
+            yield from step("release")
+            message = f"keys begin with the prefix that the new format reserves, {RESERVED_PREFIX!r}"
+            raise RefusedError(message, {"keys": found[:RESERVED_KEYS_MAX]}, code="conflict")
+        yield from step("switch")
+        return stage != "enabled"
+
+    def _changed(self, request: Request) -> Generator[Step, Any, dict[str, Any]]:
+        """Ask for a change of the members.
+
+        Asking again does no harm, but a later refusal does not tell whether an earlier try took effect.
+
+        If possible, another node than the one concerned is asked. Other nodes notice when that one hangs. If it were
+        asked itself, it might make the change much later, when it runs again.
+        """
+        self._core.spare(str(request.fields[0]))
+        return (yield from self._done(None, request, effect=True))

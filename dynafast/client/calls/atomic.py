@@ -1,0 +1,79 @@
+"""The requests behind atomic keys. `dynafast.client.atomic` builds its operations on them."""
+
+from collections.abc import Generator, Sequence
+from typing import Any
+
+from dynafast._ext.client.arguments import (
+    check_key,
+)
+from dynafast._ext.client.exchange import Exchange
+from dynafast._ext.client.messages import Done, Request
+from dynafast.client.calls.base import BaseCalls, Step
+from dynafast.errors import (
+    DynafastError,
+    PeerProtocolError,
+    RefusedError,
+)
+from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+
+TOGETHER_COUNT = 16  # atomic keys of a page that are read first; how many follow depends on their size
+
+
+class AtomicCalls(BaseCalls):
+    """Changes and reads of atomic keys."""
+
+    __slots__ = ()
+
+    def change(
+        self, key: bytes, action: str, argument: object, options: dict[str, object], *, timeout: float | None
+    ) -> Generator[Step, Any, list[Any]]:
+        """Ask for one change of an atomic key, which takes effect once; or read it, with the action ``get``.
+
+        Return what the nodes answer: the result of the change, or the value; the version of the key; and when its value
+        ends, as a hybrid time.
+        """
+        self._limit(timeout)
+        return self._changed_to((yield from self._changing(key, action, argument, options)))
+
+    def _read_atomic(
+        self, keys: Sequence[bytes], timeout: float | None, *, collections: bool = False
+    ) -> Generator[Step, Any, list[list[Any] | None]]:
+        """Return what `change` would read of each atomic key. Raises the first error.
+
+        None: the key holds a collection of Redis clients; or, if *collections* are asked for, a string.
+        """
+        found = yield from self._try_atomic(keys, timeout, collections=collections)
+        for answer in found:
+            if isinstance(answer, DynafastError) and not is_wrong_type(answer):
+                raise answer
+        return [None if isinstance(answer, DynafastError) else answer for answer in found]
+
+    def _try_atomic(
+        self, keys: Sequence[bytes], timeout: float | None, *, collections: bool = False
+    ) -> Generator[Step, Any, list[list[Any] | DynafastError]]:
+        """Return what `change` would read of each atomic key, or the error of its read."""
+        requests: list[tuple[Any, ...]] = [
+            (key, "get", None, {"collection": True} if collections else {}) for key in keys
+        ]
+        found = yield from self._in_parts(
+            self._changing, requests, lambda done: len(self._changed_to(done)[0] or b""), timeout, count=TOGETHER_COUNT
+        )
+        return [answer if isinstance(answer, DynafastError) else self._changed_to(answer) for answer in found]
+
+    def _changing(self, key: bytes, action: str, argument: object, options: dict[str, object]) -> "Exchange[Done]":
+        check_key(key)
+        id = None if action == "get" else self._core.random.randbytes(16)
+        request = Request(Op.CHANGE, (key, action, argument, id), options, timed=True)
+        where = ATOMIC_PREFIX + key
+        return Exchange(self._core, request, self._deadline, self._owner, key=where, effect=id is not None)
+
+    def _changed_to(self, answer: Done) -> list[Any]:
+        match answer.result:
+            case [_, version, end, time] if is_uint(version) and is_uint(end) and is_uint(time):
+                return list(answer.result)
+        raise PeerProtocolError("an answer to CHANGE must be [result, version, end, time]")
+
+
+def is_wrong_type(error: DynafastError) -> bool:
+    """Whether an atomic key holds a Redis collection where a plain value was expected."""
+    return isinstance(error, RefusedError) and error.code == "wrong-type"

@@ -1,0 +1,121 @@
+"""What all kinds of calls share: their steps, their deadline, and requests to a chosen node."""
+
+from collections.abc import Callable, Generator, Sequence
+from typing import Any, Generic, TypeVar, final
+
+from dynafast._ext.client.caller import Caller
+from dynafast._ext.client.exchange import Exchange, Steps, Wait
+from dynafast._ext.client.messages import Done, Request
+from dynafast.address import parse_address
+from dynafast.client.results import GetResult
+from dynafast.client.secure import SCHEME
+from dynafast.errors import (
+    DynafastError,
+    PeerProtocolError,
+)
+
+BATCH_COUNT = 128  # keys of one bulk call
+TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
+_A = TypeVar("_A")
+_T = TypeVar("_T")
+_Read = TypeVar("_Read", Done, GetResult)
+
+
+@final
+class Run(Generic[_T]):
+    """A function of the user, to be called before the call goes on. `asked` yields it."""
+
+    __slots__ = ("_argument", "_error", "_function", "_result")
+
+    _result: _T
+
+    def __init__(self, function: Callable[[_A], _T], argument: _A) -> None:
+        self._function: Callable[[Any], _T] = function
+        self._argument = argument
+        self._error: BaseException | None = None
+
+    def call(self) -> None:
+        """Call the function, and keep what it returns or raises for the call that has yielded this."""
+        try:
+            self._result = self._function(self._argument)
+        except BaseException as error:  # noqa: BLE001 - whatever the user's function raises belongs to the call
+            self._error = error
+
+    @property
+    def result(self) -> _T:
+        """What the function has returned. Raises what it has raised."""
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+
+Step = Wait | Run[Any]
+CallSteps = Generator[Step, Any, _T] | Steps[_T]
+
+
+def asked(function: Callable[[_A], _T], argument: _A) -> Generator[Step, Any, _T]:
+    """Have the shell call a function of the user, and return its result."""
+    run = Run(function, argument)
+    yield run
+    return run.result
+
+
+class BaseCalls(Caller):
+    """The helpers of all kinds of calls. `Caller` describes the arguments."""
+
+    __slots__ = ()
+
+    def after(self, pause_s: float) -> float:
+        """Return the time on the core's clock after a pause."""
+        return self._core.clock() + pause_s
+
+    def has_time(self, pause_s: float) -> bool:
+        """Whether there is time left after a pause."""
+        return self.after(pause_s) < self._deadline
+
+    def random(self, most: float) -> float:
+        """Return a random number up to *most*."""
+        return self._core.random.uniform(0.0, most)
+
+    def _limit_anew(self, timeout: float | None) -> None:
+        """Let a part of this call have *timeout* seconds of its own; None: the timeout of the client."""
+        self._limit(self._core.timeout_s if timeout is None else timeout)
+
+    def _in_parts(
+        self,
+        begin: Callable[..., Exchange[_Read]],
+        requests: Sequence[tuple[Any, ...]],
+        size_of: Callable[[_Read], int],
+        timeout: float | None,
+        *,
+        count: int = BATCH_COUNT,
+    ) -> Generator[Step, Any, list[_Read | DynafastError]]:
+        """Read values of unknown size: *count* at first, then about `TOGETHER_SIZE` bytes at a time.
+
+        Each part has *timeout*. What failed while large values took the time is read again, with the next part.
+        """
+        found: dict[int, _Read | DynafastError] = {}
+        waiting = list(range(len(requests)))
+        while waiting:
+            some, waiting = waiting[:count], waiting[count:]
+            self._limit_anew(timeout)
+            size, failed = 1, []
+            answers = yield from self._together(begin, [requests[number] for number in some])
+            for number, answer in zip(some, answers, strict=True):
+                found[number] = answer
+                if isinstance(answer, DynafastError):
+                    failed.append(number)
+                else:
+                    size += size_of(answer)
+            if size > TOGETHER_SIZE:
+                waiting = failed + waiting
+            count = max(1, min(BATCH_COUNT, len(some) * TOGETHER_SIZE // size))
+        return [found[number] for number in range(len(requests))]
+
+    def _done(self, at: str | None, request: Request, *, effect: bool = False) -> Generator[Step, Any, dict[str, Any]]:
+        only = None if at is None else str(parse_address(at.strip().removeprefix(SCHEME)))
+        exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
+        answer = yield from exchange
+        if not isinstance(answer.result, dict):
+            raise PeerProtocolError("a request was not answered with a map")
+        return answer.result

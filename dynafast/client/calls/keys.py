@@ -1,0 +1,187 @@
+"""Calls that read or write one key."""
+
+from collections.abc import Callable, Generator
+from typing import Any
+
+from dynafast._ext.client.arguments import (
+    check_key,
+    check_value,
+    read_options,
+    ttl_ms,
+    write_options,
+)
+from dynafast._ext.client.exchange import Wait
+from dynafast.client.calls.base import BaseCalls, CallSteps, Step, asked
+from dynafast.client.results import GetResult, PutResult, lww
+from dynafast.errors import (
+    BadRequestError,
+    OverloadedError,
+    RefusedError,
+)
+
+CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
+
+
+class KeyCalls(BaseCalls):
+    """Get, put, delete, and the updates that consist of them."""
+
+    __slots__ = ()
+
+    def get(
+        self,
+        key: bytes,
+        *,
+        r: int | None = None,
+        pr: int | None = None,
+        timeout: float | None = None,
+        sloppy: bool | None = None,
+    ) -> CallSteps[GetResult]:
+        """Read a key."""
+        self._limit(timeout)
+        options = read_options(r, pr, sloppy, newest=self._resolver is lww)
+        return self._reading(GetResult, key, options)
+
+    def put(
+        self,
+        key: bytes,
+        value: bytes,
+        *,
+        context: bytes | None = None,
+        w: int | None = None,
+        pw: int | None = None,
+        dw: int | None = None,
+        timeout: float | None = None,
+        sloppy: bool | None = None,
+        overwrite: bool = False,
+        ttl: float | None = None,
+    ) -> CallSteps[PutResult]:
+        """Write a key. The write takes effect once, however often it must be sent."""
+        check_value(value)
+        options = write_options(w, pw, dw, sloppy, overwrite, ttl)
+        self._limit(timeout)
+        return self._writing(PutResult, key, value, context, options, None)
+
+    def delete(
+        self,
+        key: bytes,
+        *,
+        context: bytes | None = None,
+        r: int | None = None,
+        pr: int | None = None,
+        w: int | None = None,
+        pw: int | None = None,
+        dw: int | None = None,
+        timeout: float | None = None,
+        sloppy: bool | None = None,
+    ) -> Generator[Step, Any, PutResult | None]:
+        """Delete what *context* covers; without one, all values. Return None if there was nothing to delete.
+
+        Without a context the delete is an overwrite, so it also takes what is written between its read and its write.
+        """
+        options = write_options(w, pw, dw, sloppy, overwrite=context is None)
+        self._limit(timeout)
+        if context is None:
+            found = yield from self._reading(GetResult, key, read_options(r, pr, sloppy))
+            if not found.found:
+                return None
+            context = found.context
+        return (yield from self._writing(PutResult, key, None, context, options, None))
+
+    def update(
+        self,
+        key: bytes,
+        function: Callable[[bytes | None], bytes],
+        *,
+        r: int | None = None,
+        pr: int | None = None,
+        w: int | None = None,
+        pw: int | None = None,
+        dw: int | None = None,
+        timeout: float | None = None,
+        sloppy: bool | None = None,
+        ttl: float | None = None,
+        keep_ttl: bool = False,
+    ) -> Generator[Step, Any, PutResult]:
+        """Read the key, let *function* make the new value, and write that if nobody else wrote meanwhile; else retry.
+
+        After an unknown outcome *function* is not called again, so each update takes effect once at most.
+        """
+        if keep_ttl and ttl is not None:
+            raise BadRequestError("keep_ttl keeps the old end of the value and ttl sets a new one: give one of them")
+        options = write_options(w, pw, dw, sloppy)
+        written = yield from self._replace(
+            key, function, options, {"r": r, "pr": pr, "sloppy": sloppy}, timeout=timeout, ttl=ttl, keep_ttl=keep_ttl
+        )
+        assert written is not None
+        return written
+
+    def touch(
+        self,
+        key: bytes,
+        ttl: float | None,
+        *,
+        r: int | None = None,
+        pr: int | None = None,
+        w: int | None = None,
+        pw: int | None = None,
+        dw: int | None = None,
+        timeout: float | None = None,
+        sloppy: bool | None = None,
+    ) -> Generator[Step, Any, PutResult | None]:
+        """Write the value of the key again with another end, as an update does. Return None if there is no value."""
+        options = write_options(w, pw, dw, sloppy)
+        reads = {"r": r, "pr": pr, "sloppy": sloppy}
+        return (yield from self._replace(key, None, options, reads, timeout=timeout, ttl=ttl, keep_ttl=False))
+
+    def _replace(
+        self,
+        key: bytes,
+        function: Callable[[bytes | None], bytes] | None,
+        options: dict[str, object],
+        reads: dict[str, Any],
+        *,
+        timeout: float | None,
+        ttl: float | None,
+        keep_ttl: bool,
+    ) -> Generator[Step, Any, PutResult | None]:
+        """Replace the value of a key by what *function* makes of it; None: by itself, unless there is no value."""
+        options["only"] = True
+        if ttl is not None:
+            options["ttl"] = ttl_ms(ttl)
+        check_key(key)
+        self._limit(timeout)
+        turn = self._core.take_turn(key, self._owner)
+        try:
+            while not turn.settled and self.has_time(0.0) and not self._core.closed:
+                yield Wait(self._deadline, turn)
+            if not turn.settled and not self._core.closed:
+                raise OverloadedError(
+                    "earlier updates of the key by this client took all the time: nothing was written"
+                )
+            while True:
+                found = yield from self.get(key, **reads)
+                if function is None and not found.found:
+                    return None
+                value = yield from asked(_resolved, found)
+                new = value if function is None else (yield from asked(function, value))
+                if not isinstance(new, bytes):
+                    raise TypeError(f"the function of an update must return bytes, not {type(new).__name__}")
+                check_value(new)
+                if keep_ttl:
+                    options.pop("ttl", None)
+                    if found.expires is not None:
+                        end = max(version.end for version in found.versions)
+                        options["ttl"] = max(1, (end - self._core.time) >> 16)
+                try:
+                    return (yield from self._writing(PutResult, key, new, found.context, options, None))
+                except RefusedError as error:
+                    pause_s = self.random(CONFLICT_PAUSE_S)
+                    if error.code != "conflict" or not self.has_time(pause_s):
+                        raise
+                    yield Wait(self.after(pause_s), None)
+        finally:
+            self._core.end_turn(key, turn)
+
+
+def _resolved(found: GetResult) -> bytes | None:
+    return found.value
