@@ -101,7 +101,7 @@ def _one_of(known: tuple[str, ...]) -> Callable[[str, object], str]:
 
 def _folder(setting: str, value: object) -> Path:
     if not isinstance(value, str | Path) or not str(value) or "\0" in str(value):
-        raise ConfigError(f"{setting} must be the path of a folder, got {value!r}")
+        raise ConfigError(f"{setting} must be the path of a directory, got {value!r}")
     return Path(value)
 
 
@@ -151,7 +151,7 @@ class Option(NamedTuple):
 
 
 OPTIONS = {
-    "data": Option(_folder, "DIR", "Folder for the node's data; made if it does not exist.", "none, must be given"),
+    "data": Option(_folder, "DIR", "Data directory; created if it does not exist.", "none (required)"),
     "listen": Option(_open_address, "HOST:PORT", "Address to listen on; port 0: any free port."),
     "redis": Option(
         _open_address,
@@ -168,20 +168,20 @@ OPTIONS = {
     "workers": Option(
         _workers,
         "N|auto",
-        "Run N nodes, with data in DIR/0, DIR/1, ... and on consecutive ports; auto: one node per processor.",
+        "Run N nodes, with data in DIR/0, DIR/1, ... and on consecutive ports; auto: one node per core.",
         "one node, with its data in DIR",
     ),
-    "join": Option(_addresses, "HOST:PORT", "A node of the cluster to enter, or to find again; repeatable.", "none"),
+    "join": Option(_addresses, "HOST:PORT", "A seed node of the cluster to join or rediscover; repeatable.", "none"),
     "replace": Option(_label, "NAME", "With --join: replace the dead node NAME, under the same name.", "none"),
     "name": Option(_label, "NAME", "Name of the node.", "the machine's name and the port"),
     "weight": Option(_weight, "INTEGER", "Share of the data, relative to other nodes."),
     "zone": Option(_label, "NAME", "Zone of the node: replicas are spread over zones."),
-    "host": Option(_label, "NAME", "Nodes with the same host count as one replica.", "the node's name"),
+    "host": Option(_label, "NAME", "Machine label: nodes that share it count as one replica.", "the node's name"),
     "advertise": Option(_open_address, "HOST:PORT", "Address that others connect to.", "as --listen"),
     "durability": Option(
         _one_of(DURABILITIES),
         "|".join(DURABILITIES),
-        "group: a write counts once it is synced to disk; interval: at once, synced every second.",
+        "group: acknowledge after an fsync; interval: acknowledge at once, fsync every second.",
     ),
     "memory": Option(
         _memory,
@@ -198,7 +198,7 @@ OPTIONS = {
     "sockets": Option(
         _one_of(SOCKETS),
         "|".join(SOCKETS),
-        "How to move bytes. The reactor is faster, and for Linux only; auto: the fastest there is.",
+        "Network I/O. The reactor is faster but Linux-only; auto: the fastest available.",
     ),
     "keys": Option(
         _folder,
@@ -207,11 +207,11 @@ OPTIONS = {
         "no access control",
     ),
     "trusted_network": Option(
-        _yes_or_no, "yes|no", "Whoever reaches the node may do everything; with --certs: also those who have none yet."
+        _yes_or_no, "yes|no", "Give full access to anyone who reaches the node; with --certs, also without a token."
     ),
     "partitions": Option(_partitions, "Q", "For a new cluster: number of partitions, a power of two."),
     "replicas": Option(_replicas, "N", "For a new cluster: replicas of each key."),
-    "r": Option(_replicas, "R", "For a new cluster: replicas that must answer a get.", "a majority"),
+    "r": Option(_replicas, "R", "For a new cluster: replicas that must respond a get.", "a majority"),
     "w": Option(_replicas, "W", "For a new cluster: replicas that must store a put.", "a majority"),
 }
 SETTINGS = tuple(OPTIONS)

@@ -70,8 +70,8 @@ class Node:
         name: the node's name in the cluster.
         address: "HOST:PORT" for clients; empty until the node has been ready once.
         redis: "HOST:PORT" for Redis clients, if the node runs with the option ``--redis``; else None.
-        resp: "HOST:PORT" for redis clients, if the node runs with the option ``--resp``; else None.
-        folder: the folder with the node's data and its log.
+        resp: "HOST:PORT" for Redis clients, if the node runs with the option ``--resp``; else None.
+        folder: the directory with the node's data and its log.
         options: more arguments of ``dynafast serve``, from the next start on.
         command: the program of the node with its first arguments, from the next start on.
     """
@@ -106,8 +106,8 @@ class Node:
     def start(self) -> None:
         """Start the node, for the first time or again, and return when it is ready.
 
-        The other nodes refuse a node whose folder is an old copy. This method returns in that case too, so that a test
-        can start such a copy. The process then ends by itself: see `running` and `wait`.
+        The other nodes refuse a node whose directory is an old copy. This method returns in that case too, so that a
+        test can start such a copy. The process then ends by itself: see `running` and `wait`.
 
         Raises:
             ClusterError: the node runs already, its process ended, or it was not ready in time.
@@ -161,7 +161,7 @@ class Node:
                 said += piece
 
     def stop(self) -> None:
-        """End the node in good order (SIGTERM): it answers the requests under way and flushes its store.
+        """End the node cleanly (SIGTERM): it answers the requests in progress and flushes its store.
 
         Raises:
             ClusterError: the node did not end in time and was killed.
@@ -203,7 +203,7 @@ class Node:
         self._reap()
 
     def reload(self) -> None:
-        """Let the node read its keys again (SIGHUP)."""
+        """Let the node reload its certificates (SIGHUP)."""
         self._signal(signal.SIGHUP)
 
     def pause(self) -> None:
@@ -238,12 +238,12 @@ class Cluster:
         nodes: the number of nodes at the start. They are called n1, n2, ...
         replicas: N of the cluster: replicas of each key.
         partitions: Q of the cluster; the default is small, so that the cluster starts quickly.
-        r, w: replicas that must answer a get, and that must store a put; None: a majority of N.
+        r, w: replicas that must respond a get, and that must store a put; None: a majority of N.
         durability: "group" (a write counts once it is synced to disk) or "interval" (synced once a second).
         options: more arguments of ``dynafast serve``, for all nodes.
         start_timeout_s: seconds for one node to become ready, and for all nodes to see each other.
-        folder: a folder for data and logs, which stays; None: a temporary folder, which is removed at the end.
-        keys: whether the nodes have keys, so that all connections are encrypted and clients need a token.
+        folder: a directory for data and logs, which stays; None: a temporary directory, which is removed at the end.
+        keys: whether the nodes use TLS, so that all connections are encrypted and clients need a token.
 
     Attributes:
         nodes: the present nodes, a list of `Node`.
@@ -300,7 +300,7 @@ class Cluster:
 
     @property
     def folder(self) -> Path:
-        """The folder in which the nodes keep their data and logs."""
+        """The directory in which the nodes keep their data and logs."""
         if self._folder is None:
             raise ClusterError("the cluster was not started: use it in a with statement")
         return self._folder
@@ -313,7 +313,7 @@ class Cluster:
     def client(self, *, timeout: float = 5.0, resolver: Resolver | None = None, token: str | None = None) -> Client:
         """Return a blocking client that knows all nodes; use it in a ``with`` statement, or close it after use.
 
-        If the nodes have keys, the client has *token*; None: one with all rights.
+        If the nodes use TLS, the client has *token*; None: one with all rights.
         """
         return self._client_of(self.addresses, timeout=timeout, resolver=resolver, token=token)
 
@@ -341,8 +341,8 @@ class Cluster:
 
         Args:
             options: more arguments of ``dynafast serve`` for this node.
-            replace: the name of a node that does not run any more. The new node starts with an empty folder and takes
-                the name and the place of that node, also in `nodes`.
+            replace: the name of a node that does not run any more. The new node starts with an empty directory and
+                takes the name and the place of that node, also in `nodes`.
 
         Raises:
             ClusterError: the new node was not ready in time, or the node to replace is unknown or still runs.

@@ -47,10 +47,21 @@ TELL_S = 60.0  # between two lines that say how far a long run is
 @click.option("--count", type=click.IntRange(1), help="Run this many seeds, from --seed on, and print those that fail.")
 @click.option("--minutes", type=click.FloatRange(0), help="Run new seeds for this time, and print those that fail.")
 @click.option("--failures", type=click.Path(path_type=Path, dir_okay=False), help="Append failing seeds to this file.")
-@click.option("--broken-rules", "hunts", is_flag=True, help="Inject each bug in turn, and print whether it is caught.")
+@click.option(
+    "--injected-bugs",
+    "--broken-rules",
+    "hunts",
+    is_flag=True,
+    help="Inject each bug in turn, and print whether it is caught.",
+)
 @click.option("--plant", "plants", multiple=True, hidden=True)  # an alias of --break
 @click.option("--canaries", is_flag=True, hidden=True)  # an alias of --broken-rules
-@click.option("--scenario", type=click.Choice([*SCENARIOS, "all"]), help="Play one scripted scenario, or all of them.")
+@click.option(
+    "--scenario",
+    type=click.Choice([*SCENARIOS, "all"]),
+    metavar="NAME|all",
+    help="Play one scripted scenario, or all of them. An unknown name lists them.",
+)
 @json_option
 @click.pass_context
 def sim(

@@ -7,7 +7,8 @@ from dynafast.errors import StoreFormatError
 from dynafast.storage.interface import FORMAT_KEY, NEW_FORMAT, Batch, Family, Store
 
 # Version of keys, checksums and column families; all later versions can read this entry of META. A release with a new
-# format must read the old one too, and write it until the operator switches on the new one: see docs/upgrade.md.
+# format must read the old one too, and write it until the operator switches on the new one: see
+# docs/operations/upgrade.md.
 FORMAT = 2
 
 BOOT_KEY = b"store.boot"
@@ -26,18 +27,20 @@ def begin(store: Store) -> tuple[int, bool]:
     found = store.read(Family.META, FORMAT_KEY)
     if found is None:
         if any(store.scan(family, b"", None, limit=1) for family in Family):
-            raise StoreFormatError("data without a format version: this is no dynafast store; choose another folder")
+            raise StoreFormatError(
+                "data without a format version: this is not a dynafast store; choose another directory"
+            )
         boot, was_clean = 1, True
     elif found not in (b"%d" % FORMAT, b"%d" % NEW_FORMAT):
         raise StoreFormatError(
             f"the store has format version {found.decode('ascii', 'replace')}, this program reads and writes "
             f"versions {FORMAT} and {NEW_FORMAT}: use the dynafast that wrote it, or let the node join again with an"
-            " empty folder"
+            " empty directory"
         )
     else:
         last = store.read(Family.META, BOOT_KEY)
         if last is None:
-            raise StoreFormatError("the store has no boot counter: let the node join again with an empty folder")
+            raise StoreFormatError("the store has no boot counter: let the node join again with an empty directory")
         boot, was_clean = int(last) + 1, store.read(Family.META, CLEAN_KEY) is not None
     batch = Batch()
     batch.put(Family.META, FORMAT_KEY, found or b"%d" % FORMAT)

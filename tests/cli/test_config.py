@@ -64,7 +64,7 @@ def test_load_environment_names_the_file_and_lists_addresses_by_comma(tmp_path: 
         ("durability", "fast", "durability must be one of group, interval, got 'fast'"),
         ("listen", "7411", "listen must be HOST:PORT, or [ADDRESS]:PORT for IPv6, got '7411'"),
         ("join", ("a:0",), "join must have a port in 1..65535, got 'a:0'"),
-        ("data", "a\0b", "data must be the path of a folder, got 'a\\x00b'"),
+        ("data", "a\0b", "data must be the path of a directory, got 'a\\x00b'"),
         *(
             (
                 name,

@@ -140,7 +140,7 @@ def test_data_without_a_format_version_is_refused(tmp_path: Path) -> None:
     batch.delete(Family.META, FORMAT_KEY)
     store.write(batch)
     store.close()
-    with pytest.raises(StoreFormatError, match="no dynafast store"):
+    with pytest.raises(StoreFormatError, match="not a dynafast store"):
         rig.open()
 
 

@@ -1,4 +1,4 @@
-"""The Redis front end: what each command means (docs/resp.md). ``_ext/wire/resp.pyx`` parses and pipelines them.
+"""The Redis front end: what each command means. ``_ext/wire/resp.pyx`` parses and pipelines them.
 
 `table` is the command table. Each family of commands adds its rows next to its handlers: `strings`, `keys`, `hashes`,
 `sets`, `zsets` and `lists` work on the `value` of one key, and `operations` runs them at the node that coordinates the

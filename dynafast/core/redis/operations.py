@@ -1,7 +1,7 @@
 """Runs operations on the value of one key. An operation is a command without its key.
 
-The replicas agree on the result as a whole (docs/architecture.md, "Atomic keys"), so the operations of a transaction
-on one key take effect together. May not: know nodes, or read a clock.
+The replicas agree on the result as a whole (docs/internals/architecture.md, "Atomic keys"), so the operations of a
+transaction on one key take effect together. May not: know nodes, or read a clock.
 """
 
 from collections.abc import Callable, Sequence
