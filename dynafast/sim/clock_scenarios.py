@@ -16,7 +16,7 @@ from dynafast.sim.stage import Stage
 from dynafast.sim.world import EPOCH_MS, MS
 
 KEY = b"session"
-HALF_HOUR = {"ttl": 1_800_000}
+HALF_HOUR: dict[str, Any] = {"ttl": 1_800_000}
 
 
 class _User(Client):
