@@ -151,6 +151,8 @@ cdef class Agreement(Ballot):
         return self.ask_all(None)
 
     cdef int arrived(self, object error) except -1:
+        if self.phase == ACCEPTING:
+            return self.ask_all(self.proposal)
         return self.prepare() if self.phase == PREPARING else self.again()
 
     cdef int propose(self, Register register, uint64_t ballot) except -1:
@@ -202,6 +204,9 @@ cdef class Agreement(Ballot):
         try:
             if cast_vote(table, vote, self.partition, self.ballot, self.round, proposal):
                 return table.commits.bound_staged()
+            if self.count <= self.need:     # the record has left the cache, and there is no majority without this vote
+                table.backlog.check_deferred(0)
+                return table.backlog.await_read(self)
         except (RequestError, StoreError) as error:
             if isinstance(error, RequestError):
                 self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))

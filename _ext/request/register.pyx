@@ -9,7 +9,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
 from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
-from dynafast._ext.data.change cimport RUN, Change
+from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
@@ -46,8 +46,6 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         conn.fail(id, "too-large", f"the key of an atomic value must have 1 to {_ATOMIC_KEY_MAX} bytes")
         return 0
     table.clock.observe(change.sent)
-    if change.action == RUN:                # a Redis client never retries: its time only says what it has seen
-        change.sent = 0
     key = _ATOMIC + key
     position = hash_bytes(key, 0)
     object_key = object_key_of(position, key)
