@@ -198,7 +198,7 @@ cdef class Register:
         cdef str code = None
         if change.name == 0:
             if change.action == RUN:
-                return self._run(held, change, now, stamp, floor)
+                return self._run(held, change, now, stamp)
             if held.value is not None and held.collection != (change.argument is True):
                 code = "wrong-type"
             return _outcome(held, None, code)
@@ -221,11 +221,11 @@ cdef class Register:
             return _unchanged(held, change, stamp, None, code)
         if not known and (change.ttl_ms or not (change.bound and change.version)):     # a version comes only once
             return _outcome(held, None, "uncertain" if tried else "late")
-        return self._done(held, change, now, stamp, floor)
+        return self._done(held, change, now, stamp)
 
-    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp, uint64_t floor):
+    cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
         cdef Register after
-        changed, replies = change.function(held, time_to_ms(now), floor, change.argument)
+        changed, replies = change.function(held, time_to_ms(now), change.argument)
         if change.name == 0:
             return _outcome(held, replies, None)
         if changed is None:
@@ -238,12 +238,12 @@ cdef class Register:
         change.replies[after.version] = replies
         return _outcome(after, replies, None)
 
-    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp, uint64_t floor):
+    cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
         cdef uint64_t end = min(change.sent, now) + ms_to_time(change.ttl_ms) if change.ttl_ms else 0
         cdef Register after
         cdef int64_t number
         if change.action == RUN:
-            return self._run(held, change, now, stamp, floor)
+            return self._run(held, change, now, stamp)
         if change.action == SET:
             after = _noted(held.with_value(change.argument, end, stamp), change, 0)
             return _outcome(after, after.version, None)

@@ -57,7 +57,7 @@ cdef class Change:
         version: the change is done only if the key has this version; 0: only if it has no value; None: in any case.
         fence: the change is done only if none with a higher number was done before; 0: in any case.
         repeat: an earlier copy has an unknown outcome.
-        function: for RUN, ``function(register, now, GC epoch, commands)`` returns the new ``(value, whether it is a
+        function: for RUN, ``function(register, now, commands)`` returns the new ``(value, whether it is a
             collection, expiry)`` or None, and the replies. The times are Unix milliseconds.
     """
 

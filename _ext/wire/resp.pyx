@@ -63,7 +63,6 @@ cdef enum:
     SLOT_MASK = WINDOW - 1
     INDEX_SHIFT = 16                # the id of a request is: slot | number within the batch << INDEX_SHIFT
     BUCKETS = 256
-    RESENDS_MAX = 8                 # of a change that came too late, for example because a GC epoch began meanwhile
     WORDS_MAX = 100000              # of a command: more would take too long at once
     NO_STEPS = 2                    # the node answers the command at once
     NOT_PLAIN = 2                   # the command is not one of the forms that are handled here
@@ -236,9 +235,6 @@ cdef class Script:
     cdef object keys                # on which later commands must wait
     cdef bint apart                 # all later commands must wait
     cdef bint single                # the present step is one request to the node, not a list of requests for keys
-    cdef list parts                 # the present step, if it is a list
-    cdef Py_ssize_t resends         # of its changes
-    cdef uint64_t resend_time       # the timestamp that the last ``late`` has told
     cdef object answers             # of the present step: a list, or with `single` the one answer
     cdef Py_ssize_t left            # answers that have not come
     cdef bint sending               # the requests of the present step are being sent
@@ -692,7 +688,6 @@ cdef class RespConnection(Connection):
                     self.outstanding += 1
                     self.node.step(self, script.slot, step)
                 else:
-                    script.parts, script.resends = step, 0
                     script.answers = [None] * len(step)
                     script.left = len(step)
                     for i, part in enumerate(step):
@@ -719,7 +714,7 @@ cdef class RespConnection(Connection):
 
     cdef int _ask_for(self, Script script, Py_ssize_t i, part) except -1:
         """Send the request for part *i* of a step."""
-        cdef uint64_t id = script.slot | <uint64_t>i << INDEX_SHIFT, sent
+        cdef uint64_t id = script.slot | <uint64_t>i << INDEX_SHIFT
         cdef uint8_t[16] write_id
         cdef Options options
         self.outstanding += 1
@@ -740,10 +735,8 @@ cdef class RespConnection(Connection):
         if not part.reads:
             self._new_write(write_id)
             name = PyBytes_FromStringAndSize(<const char *>write_id, 16)
-        sent = max(self.time, self.handler.hybrid_now(), script.resend_time)
-        return self.handler.change(
-            self, id, part.key, Change(RUN, part.commands, write_id=name, sent=sent, version=part.version)
-        )
+        # Without a time, the coordinator takes the change for the only copy, which is never late.
+        return self.handler.change(self, id, part.key, Change(RUN, part.commands, write_id=name, version=part.version))
 
     cdef int _part_answered(self, uint64_t id, object answer) except -1:
         cdef Script script = self.objects[id & SLOT_MASK]
@@ -1112,10 +1105,6 @@ cdef class RespConnection(Connection):
             return 0
         if self.kinds[slot] == STEPS:
             script = self.objects[slot]
-            if code == "late" and script.resends < RESENDS_MAX * len(script.parts):     # nothing was done
-                script.resends += 1
-                script.resend_time = (details or {}).get("time", 0)
-                return self._ask_for(script, i, script.parts[i])
             if code != "conflict":          # else the key has changed, and the script goes on with None
                 script.error = script.error or _error_line(code, message, details or {}, script.changes)
             return self._part_answered(id, None)

@@ -132,7 +132,7 @@ class Node:
             write_quorum=facts.write_quorum,
             group=group,
             clock=clock,
-            commands=lambda held, now, _floor, commands: run(
+            commands=lambda held, now, commands: run(
                 held, now, self.cluster.replica.round, commands, upgraded=self.coordinator.new_format
             ),
             broken_rules=broken_rules,
