@@ -96,14 +96,33 @@ class RocksStore(Database):
 
     def commit(self) -> None:
         """See `Store`."""
-        if self.staged:
-            try:
+        if not self.staged:
+            return
+        journal = self.journal
+        try:
+            if len(self.staged) == 1 and self._handles and journal is not None and (entry := journal.entry()):
+                self._commit_one(entry)
+                journal.accepted()
+            else:
                 self._submit(_NOTHING)
-            except BaseException:
-                self.staged.clear()
-                if self.journal is not None:
-                    self.journal.refused()
-                raise
+        except BaseException:
+            self.staged.clear()
+            if journal is not None:
+                journal.refused()
+            raise
+
+    def _commit_one(self, entry: tuple[bytes, bytes]) -> None:
+        """Write the only staged write and its journal entry, with less overhead than `_submit` has."""
+        (key, sealed), (number, items) = self.staged.popitem(), entry
+        changes = WriteBatch(raw_mode=True)
+        changes.put(key, sealed, self._handles[_OBJECTS])
+        changes.put(number, items, self._handles[_MERKLE])
+        try:
+            self._database.write(changes)
+        except Exception as error:
+            raise self._refused(error) from error
+        self._accepted_bytes += len(key) + len(sealed) + len(number) + len(items) - 2 * SEAL_SIZE
+        self.sequence += 1
 
     def put(self, key: bytes, value: bytes) -> int:
         """See `Store`."""

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from dynafast._ext.data.pages import PageMerger, PageReader
 from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.data.replica import Replica
 from dynafast.errors import StoreError
@@ -84,6 +85,29 @@ def test_a_killed_node_recovers_trees_and_index_from_rocksdb_without_reading_a_r
         assert not replica.trees.build(100)
         assert replica.records_read == 0
         assert set(replica.gc.index.items()) == {key(1000), key(1001)}
+    finally:
+        store.close()
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_commit_to_rocksdb_carries_one_journal_entry(tmp_path: Path, count: int) -> None:
+    donor = filled(Disk(), count)
+    store = RocksStore(tmp_path)
+    try:
+        replica = Replica(store, partitions=1)
+        replica.start(b"\1")
+        reader = PageReader(donor, 0, b"", b"\xff" * 9)
+        reader.read(count)
+        before = replica.journal.last
+        PageMerger(replica, 0, b"", reader.take()).merge(count)  # stages the records, as puts do
+        assert replica.journal.last == before + 1
+        root = replica.trees.root(0)
+        store.close(clean=False)
+        store = RocksStore(tmp_path)
+        replica = Replica(store, partitions=1)
+        replica.start(b"\1")
+        assert replica.trees.root(0) == root
+        assert len(replica.scan(0, b"", 10)) == count
     finally:
         store.close()
 
