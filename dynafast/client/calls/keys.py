@@ -11,6 +11,7 @@ from dynafast._ext.client.arguments import (
     write_options,
 )
 from dynafast._ext.client.exchange import Wait
+from dynafast._ext.clock import to_ms
 from dynafast.client.calls.base import BaseCalls, CallSteps, Step, asked
 from dynafast.client.results import GetResult, PutResult, lww
 from dynafast.errors import (
@@ -171,7 +172,7 @@ class KeyCalls(BaseCalls):
                     options.pop("ttl", None)
                     if found.expires is not None:
                         end = max(version.end for version in found.versions)
-                        options["ttl"] = max(1, (end - self._core.time) >> 16)
+                        options["ttl"] = max(1, to_ms(end - self._core.time))
                 try:
                     return (yield from self._writing(PutResult, key, new, found.context, options, None))
                 except RefusedError as error:

@@ -9,6 +9,7 @@ from dynafast._ext.client.arguments import (
     read_options,
 )
 from dynafast._ext.client.messages import Request
+from dynafast._ext.clock import to_ms
 from dynafast.client.calls.atomic import AtomicCalls, is_wrong_type
 from dynafast.client.calls.base import Step
 from dynafast.client.calls.bulk import BulkCalls
@@ -57,7 +58,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
             return {key: _compared(found) for key, found in there}
         now = self._core.time
         left = {
-            key: [version for version in versions if not version.end or version.end - now >> 16 > 0]
+            key: [version for version in versions if not version.end or to_ms(version.end - now) > 0]
             for key, versions in items
         }
         outcomes: dict[bytes, Restored | DynafastError] = {key: "written" if left[key] else "left" for key in left}
@@ -84,7 +85,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 version = left[key].pop(0)
                 options = {} if key in begun else first  # the others go beside the first
                 if version.end:
-                    options = {**options, "ttl": version.end - now >> 16}
+                    options = {**options, "ttl": to_ms(version.end - now)}
                 id = _restored_id(version) if key in several else drawn.read(16)
                 writes.append((PutResult, key, version.value, None, options, id))
             begun.update(keys)
@@ -104,7 +105,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         wanted = {
             key: versions[-1]
             for key, versions in items
-            if versions and (not versions[-1].end or versions[-1].end - self._core.time >> 16 > 0)
+            if versions and (not versions[-1].end or to_ms(versions[-1].end - self._core.time) > 0)
         }
         outcomes: dict[bytes, Restored | DynafastError] = {key: "left" for key, _ in items}
         if not replace:
@@ -123,11 +124,11 @@ class RestoreCalls(BulkCalls, AtomicCalls):
             options: dict[str, object] = {} if replace else {"version": 0}
             if stored.startswith(ATOMIC_PREFIX + RESERVED_PREFIX):  # a cluster refuses this before its format switch
                 kind = b"collection" if stored.startswith(COLLECTION_PREFIX) else b"string"
-                load = [b"LOAD", kind, version.value, b"%d" % (version.end >> 16)]
+                load = [b"LOAD", kind, version.value, b"%d" % to_ms(version.end)]
                 asked.append((_atomic_name(stored), "run", [load], options))
                 continue
             if version.end:
-                options["ttl"] = min(max(1, version.end - self._core.time >> 16), TTL_MAX_MS)
+                options["ttl"] = min(max(1, to_ms(version.end - self._core.time)), TTL_MAX_MS)
             asked.append((_atomic_name(stored), "set", version.value, options))
         self._limit_anew(None)
         for key, answer in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
