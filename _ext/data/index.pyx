@@ -22,7 +22,7 @@ from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
-from dynafast._ext.data.record cimport gone_at
+from dynafast._ext.data.record cimport REPEAT_ENDING_MS, gone_at
 
 cdef enum:
     PAGE_ITEMS = 128
@@ -107,6 +107,11 @@ cdef class ExpiryIndex:
         journal.indexed, self.stored_at = indexed, now
         lowest = _TIMED + _number(min(pages)) + _number(indexed + 1)
         self.floor = lowest if self.floor is None else min(self.floor, lowest)
+
+    def is_pending(self, uint64_t time):
+        """Whether the sweep may have yet to look at a record that has expired by the hybrid time *time*."""
+        time = gone_at(time + ms_to_time(REPEAT_ENDING_MS))     # a record outlasts the retries of its write
+        return self.journal.earliest <= time or self.next_due(time) is not None
 
     cdef tuple next_due(self, uint64_t now):
         """Return key and items of the first page whose time has come, or None."""

@@ -3,13 +3,29 @@
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError
 from dynafast.protocol import Op
+
+SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the values that have expired are deleted
+NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
 
 
 class StorageAnswers(BackgroundTask):
     """Lets operators see the store's state and compact it."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._asked: tuple[int, int] | None = None  # hybrid time and deadline of a compaction that waits for the sweep
+
+    def tick(self, now_ns: int) -> None:
+        """Begin a compaction once all values are deleted that had expired when it was requested."""
+        if self._asked is not None:
+            time, deadline_ns = self._asked
+            if now_ns < deadline_ns and not self.cluster.replica.gc.index.is_pending(time):
+                self.cluster.store.compact()
+                self._asked = None
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -26,5 +42,9 @@ class StorageAnswers(BackgroundTask):
         if not isinstance(fields[0], bool):
             raise BadRequestError("COMPACT takes a boolean: whether to start a compaction")
         if fields[0]:
-            self.cluster.store.compact()
-        connection.reply(id, self.cluster.store.compaction())
+            self._asked = self.cluster.clock.now(), self.runner.now_ns + SWEEP_NS
+        if self._asked is None:
+            connection.reply(id, self.cluster.store.compaction())
+            return
+        state, error = ("waiting", None) if self.runner.now_ns < self._asked[1] else ("failed", NOT_SWEPT)
+        connection.reply(id, {"state": state, "done": 0, "total": 0, "error": error})
