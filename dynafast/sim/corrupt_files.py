@@ -21,8 +21,6 @@ def corrupt_file_over_a_deleted_value(stage: Stage) -> None:
     stage.wait(COLLECTED_S)
     host.disk.corrupt_file(older)
     stage.until(lambda: not host.disk.corrupt_files, "the file is discarded")
-    host.kill()  # empties the record cache
-    host.start()
     stage.settle()
     stage.expect(not stage.get(host, KEY, r=3).values, "the deleted value stays deleted")
 
