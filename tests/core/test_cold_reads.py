@@ -256,3 +256,12 @@ def test_a_frame_of_a_link_that_ended_is_not_stored_late() -> None:
     cluster.kill(near)
     finish(far)
     assert far.store.get(okey(key)) is None
+
+
+def test_a_single_node_changes_an_atomic_key_whose_record_leaves_the_cache() -> None:
+    cluster = Cluster(1, cache_bytes=0)
+    cluster.members[0].store.cold = None
+    client = cluster.client(0)
+    for number in (1, 2, 3):
+        answer = client.ask(Op.CHANGE, b"count", "add", 1, number.to_bytes(16, "big"), {})
+        assert (answer[0], answer[2][0]) == (Op.OK, number)
