@@ -72,7 +72,8 @@ def test_many_large_values_that_come_at_once_take_bounded_memory(protocol: str) 
                 sock.sendall(resp.command(b"SET", key, value))
                 assert sock.recv(100) == b"+OK\r\n"
 
-    with Cluster(1, partitions=8, options=["--resp", "127.0.0.1:0"]) as cluster, ThreadPoolExecutor(100) as pool:
+    options = ["--resp", "127.0.0.1:0", "--memory", "128"]  # the values fill the budget, which counts below
+    with Cluster(1, partitions=8, options=options) as cluster, ThreadPoolExecutor(100) as pool:
         node = cluster.nodes[0]
         with Client([node.address]) as client:
             client.put(b"before", value)
