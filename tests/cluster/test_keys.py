@@ -95,7 +95,7 @@ def test_redis_clients_have_the_rights_of_their_token(three: Cluster) -> None:
     writes = redis_client(three, three.authority.token("app", Level.WRITE, prefix="user:"))
     assert reads.get("other") == b"atomic other"
     assert outcome(reads.set, "other", "x") == outcome(reads.eval, "return 1", 1, "k") == "forbidden"
-    assert outcome(reads.execute_command, "EVAL_RO", "return 1", 1, "k") == "forbidden"
+    assert outcome(reads.execute_command, "EVAL_RO", "return 1", 1, "k") == "done"
     assert outcome(reads.flushdb) == outcome(reads.publish, "c", "m") == "forbidden"
     assert writes.get("user:1") == b"atomic user:1"
     assert writes.incr("user:visits") == 1

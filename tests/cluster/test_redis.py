@@ -238,7 +238,7 @@ def test_redis_cli_talks_to_a_node(three: Cluster) -> None:
     node = three.nodes[2]
     assert tool("redis-cli", node, "set", "cli", "a value") == "OK\n"
     assert tool("redis-cli", node, "-3", "get", "cli") == "a value\n"
-    assert tool("redis-cli", node, "set", "cli", "x", "NX").startswith("ERR SET takes one of EX, PX")
+    assert tool("redis-cli", node, "set", "cli", "x", "NX").startswith("ERR SET with NX")
     assert tool("redis-cli", node, "get", "none") == "\n"
     assert "node_name:" in tool("redis-cli", node, "info")
     assert tool("redis-cli", node, "--pipe", typed=b'SET "typed key" "a\\x41"\r\nGET cli\r\n').endswith(

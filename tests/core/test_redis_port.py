@@ -57,6 +57,18 @@ def test_no_key_reaches_into_another_database(four: Cluster) -> None:
     assert "reserved" in native.ask(Op.CHANGE, RESERVED_PREFIX + b"k", "set", b"v", WRITE_ID, {})[3]
 
 
+def test_the_prefix_of_a_token_applies_in_every_database(four: Cluster) -> None:
+    pipe, native, third = connect(four), four.client(1), database_prefix(3)
+    assert (ask(pipe, "SELECT 3"), ask(pipe, "MSET app:k 1 other 2")) == ("OK", "OK")
+    pipe.connection.prefix = native.connection.prefix = b"app:"
+    assert (ask(pipe, "KEYS *"), ask(pipe, "GET app:k")) == ([b"app:k"], b"1")
+    for line in ("HGET other a", "ZUNION 2 app:z other", "LMOVE app:l other LEFT LEFT"):
+        assert ask(pipe, line).startswith("NOPERM")
+    assert scanned(native, b"", atomic=True) == [ATOMIC_PREFIX + third + b"app:k"]
+    assert native.ask(Op.CHANGE, third + b"app:k", "get", None, None, {})[2][0] == b"1"
+    assert native.ask(Op.CHANGE, third + b"other", "get", None, None, {})[2] == "forbidden"
+
+
 def test_collections_are_the_same_through_every_node_and_expire(four: Cluster) -> None:
     pipes = [connect(four, number) for number in range(4)]
     for number, pipe in enumerate(pipes):
