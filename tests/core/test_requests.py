@@ -399,10 +399,11 @@ def test_puts_wait_while_the_store_pauses_and_take_effect_in_their_order(monkeyp
 
 
 def refuse_commits(patch: pytest.MonkeyPatch, member: Member, error: StoreError) -> None:
-    """Let the store of *member* drop what is staged, as one that refuses it does."""
+    """Let the store of *member* drop what is staged and tell its journal, as one that refuses it does."""
 
     def refuse() -> None:
         member.store.staged.clear()
+        member.node.cluster.replica.journal.refused()
         raise error
 
     patch.setattr(member.store, "commit", refuse)
