@@ -505,7 +505,8 @@ class Client:
         options: dict[str, object] = {"ttl": operation.ttl_ns // MS} if operation.ttl_ns else {}
         if operation.expected and known is not None:
             options["version"] = known[1]
-        action, argument = operation.kind, {"set": operation.value, "add": 1}.get(operation.kind)
+        action = operation.kind
+        argument: object = {"set": operation.value, "add": 1}.get(operation.kind)
         if history.collection and action in ("insert", "remove"):
             action, argument = "run", transaction(history.collection, action, operation.value or b"")
         elif history.collection and action == "get":
