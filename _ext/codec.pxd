@@ -92,20 +92,14 @@ cdef inline int put_raw(Buffer out, const void *data, Py_ssize_t size) except -1
     return 0
 
 
-# The two commonest widths are written out byte by byte, because compilers turn that into one instruction, but not a
-# loop. Callers give the widths 8 and 4 as constants, so the comparisons cost nothing.
+# Callers give the widths 8 and 4 as constants, so the comparisons cost nothing. Compilers turn bytes that are read
+# one by one into one load, but neither a loop nor adjacent stores.
 
 cdef inline void store_be(uint8_t *to, uint64_t value, int width) noexcept nogil:
     cdef int i
     if width == 8:
-        to[0] = <uint8_t>(value >> 56)
-        to[1] = <uint8_t>(value >> 48)
-        to[2] = <uint8_t>(value >> 40)
-        to[3] = <uint8_t>(value >> 32)
-        to[4] = <uint8_t>(value >> 24)
-        to[5] = <uint8_t>(value >> 16)
-        to[6] = <uint8_t>(value >> 8)
-        to[7] = <uint8_t>value
+        value = load_be(<const uint8_t *>&value, 8)     # swaps the bytes on a little-endian machine
+        memcpy(to, &value, 8)
     elif width == 4:
         to[0] = <uint8_t>(value >> 24)
         to[1] = <uint8_t>(value >> 16)
@@ -155,6 +149,12 @@ cdef inline uint8_t *head_at(uint8_t *to, uint8_t major, uint64_t value) noexcep
 
 
 cdef inline int put_head(Buffer out, uint8_t major, uint64_t value) except -1:
+    if value < 24:                          # with a constant, the compiler keeps only this branch
+        return put_byte(out, major << 5 | <uint8_t>value)
+    return put_wide(out, major, value)
+
+
+cdef inline int put_wide(Buffer out, uint8_t major, uint64_t value) except -1:
     reserve(out, HEAD_MAX)
     out.size = head_at(out.data + out.size, major, value) - out.data
     return 0
@@ -191,28 +191,24 @@ cdef inline bint read_head(Cursor *c, uint8_t *major, uint64_t *value) noexcept 
     if c.at >= c.end:
         return False
     major[0] = c.at[0] >> 5
-    value[0] = c.at[0] & 31
-    if value[0] < 24:                   # the usual case; a second function for the others keeps this one inlined
-        c.at += 1
-        return True
-    return read_wide(c, value)
+    return read_expect(c, major[0], value)
 
 
-cdef inline bint read_wide(Cursor *c, uint64_t *value) noexcept nogil:
-    """Read the 1, 2, 4 or 8 bytes after the first byte of a head. *value* says how many, and is replaced by them."""
+cdef inline bint read_wide(Cursor *c, uint8_t info, uint64_t *value) noexcept nogil:
+    """Read a head of 9, 2, 3 or 5 bytes; *info* is its first byte without the major type. Else change nothing."""
     cdef Py_ssize_t left = c.end - c.at
-    if value[0] == 24 and left >= 2:
-        value[0] = c.at[1]
-        c.at += 2
-    elif value[0] == 25 and left >= 3:
-        value[0] = load_be(c.at + 1, 2)
-        c.at += 3
-    elif value[0] == 26 and left >= 5:
-        value[0] = load_be(c.at + 1, 4)
-        c.at += 5
-    elif value[0] == 27 and left >= 9:
+    if info == 27 and left >= 9:            # actors and timestamps
         value[0] = load_be(c.at + 1, 8)
         c.at += 9
+    elif info == 24 and left >= 2:
+        value[0] = c.at[1]
+        c.at += 2
+    elif info == 25 and left >= 3:
+        value[0] = load_be(c.at + 1, 2)
+        c.at += 3
+    elif info == 26 and left >= 5:
+        value[0] = load_be(c.at + 1, 4)
+        c.at += 5
     else:
         return False
     return True
@@ -220,14 +216,15 @@ cdef inline bint read_wide(Cursor *c, uint64_t *value) noexcept nogil:
 
 cdef inline bint read_expect(Cursor *c, uint8_t expected, uint64_t *value) noexcept nogil:
     """Read the head of an item if it has the major type *expected*; else leave the cursor and *value* as they are."""
-    cdef uint8_t major
-    cdef uint64_t found
-    cdef const uint8_t *before = c.at
-    if read_head(c, &major, &found) and major == expected:
-        value[0] = found
-        return True
-    c.at = before
-    return False
+    cdef uint8_t info
+    if c.at >= c.end:
+        return False
+    info = c.at[0] ^ (expected << 5)        # 32 or more for another type
+    if info >= 24:                          # a second function for these keeps this one inlined
+        return read_wide(c, info, value)
+    value[0] = info
+    c.at += 1
+    return True
 
 
 cdef inline bint read_uint(Cursor *c, uint64_t *value) noexcept nogil:

@@ -58,6 +58,7 @@ cdef enum:
     NAME_SIZE = 8
     SEAL_SIZE = 8
     PACKED_USUAL = 8                # entries and dots that are packed on the stack to be hashed
+    SEARCHED_MAX = 4                # so few entries are searched one by one
     CONTEXT_FORMAT = 4
     PLAIN_FORMAT = 2                # of contexts that programs may have saved: no names, and no last end
     PLAIN_HEADER_SIZE = 5           # format, number of entries
@@ -185,15 +186,18 @@ cdef class Record:
         self.dot_count += 1
 
     cdef uint64_t counter_of(self, uint64_t actor) noexcept:
-        cdef Py_ssize_t low = 0, high = self.entry_count, middle
-        while low < high:
-            middle = low + (high - low) // 2
-            if self.entries[middle].actor < actor:
-                low = middle + 1
-            else:
-                high = middle
-        if low < self.entry_count and self.entries[low].actor == actor:
-            return self.entries[low].counter
+        cdef const Entry *entry = self.entries
+        cdef Py_ssize_t half, count = self.entry_count
+        while count > SEARCHED_MAX:
+            half = count // 2
+            if entry[half].actor <= actor:
+                entry += half
+            count -= half
+        while count:
+            if entry.actor == actor:
+                return entry.counter
+            entry += 1
+            count -= 1
         return 0
 
     cdef bint covers(self, uint64_t actor, uint64_t counter) noexcept:
