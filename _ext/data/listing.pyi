@@ -1,7 +1,7 @@
 from dynafast._ext.data.record import Record
 from dynafast.errors import CorruptRecordError
 
-__all__ = ["compare_rows", "read_rows"]
+__all__ = ["compare_rows", "live_keys", "read_rows"]
 
 def read_rows(
     page: list[tuple[bytes, Record | CorruptRecordError]], prefixes: tuple[bytes, ...], now: int
