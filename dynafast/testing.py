@@ -341,7 +341,7 @@ class Cluster:
 
         Args:
             options: more arguments of ``dynafast serve`` for this node.
-            replace: the name of a node that does not run any more. The new node starts with an empty directory and
+            replace: the name of a node that has stopped. The new node starts with an empty directory and
                 takes the name and the place of that node, also in `nodes`.
 
         Raises:

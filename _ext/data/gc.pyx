@@ -29,7 +29,7 @@ cdef class GarbageCollector:
     """Deletes records, and keeps hints and trees consistent with that.
 
     Attributes:
-        over: the hybrid time up to which expired records are deleted.
+        over: the timestamp up to which expired records are deleted.
         expired: how many records were deleted because they had expired.
         reaped: object key -> (digest, actors) of what agreed rounds took away last. *actors* are those whose context
             entries went; None: the whole record went.
@@ -57,7 +57,7 @@ cdef class GarbageCollector:
         return self.journal.add_due(object_key, due)
 
     def sweep(self, uint64_t now, offer not None):
-        """Look at the next few records that the index lists for the hybrid time *now*; return whether there were any.
+        """Look at the next few records that the index lists for the timestamp *now*; return whether there were any.
 
         Deletes those that have expired. Calls ``offer(object key, record)`` for those that a round may collect: they
         have no value by now, or too long a context. It returns when to offer the record again; 0: with `review`.

@@ -1,6 +1,6 @@
 """Finds the records that have expired or may be collected, without reading any others.
 
-An *item* is a hybrid time and an object key: "look at this record then". Every record that is not permanent has one.
+An *item* is a timestamp and an object key: "look at this record then". Every record that is not permanent has one.
 Items are only ever a reason to look, so a stale or repeated one does no harm, and no write has to remove any.
 
 A write logs its item in the `Journal`. From there, `ExpiryIndex.store` sorts many at once into *pages*, which are
@@ -79,7 +79,7 @@ cdef class ExpiryIndex:
         return batch
 
     def store(self, uint64_t now, *, bint everything=False):
-        """Move the journal's items into pages, if there are many or one is due at the hybrid time *now*."""
+        """Move the journal's items into pages, if there are many or one is due at the timestamp *now*."""
         cdef Journal journal = self.journal
         cdef Py_ssize_t size = journal.unindexed.size, first
         cdef uint64_t indexed = journal.last
@@ -109,7 +109,7 @@ cdef class ExpiryIndex:
         self.floor = lowest if self.floor is None else min(self.floor, lowest)
 
     def is_pending(self, uint64_t time):
-        """Whether the sweep may have yet to look at a record that has expired by the hybrid time *time*."""
+        """Whether the sweep may have yet to look at a record that has expired by the timestamp *time*."""
         time = gone_at(time + ms_to_time(REPEAT_ENDING_MS))     # a record outlasts the retries of its write
         return self.journal.earliest <= time or self.next_due(time) is not None
 

@@ -102,7 +102,7 @@ cdef class Journal:
         return put_item(self.pending, DELTA, leaf, delta)
 
     cdef int add_due(self, bytes object_key, uint64_t time) except -1:
-        """Have the index return a key at the hybrid time *time*."""
+        """Have the index return a key at the timestamp *time*."""
         put_item(self.pending, DUE, <uint32_t>PyBytes_GET_SIZE(object_key), time)
         return put_raw(self.pending, PyBytes_AS_STRING(object_key), PyBytes_GET_SIZE(object_key))
 

@@ -25,7 +25,7 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
     Args:
         page: what `Replica.scan` has returned.
         prefixes: beginnings of keys.
-        now: the hybrid time. What has ended by then is no value.
+        now: the timestamp. What has ended by then is no value.
 
     Raises:
         CorruptRecordError: a record cannot be read, so nobody knows whether its key has a value.
@@ -49,7 +49,7 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
 def live_keys(list page not None, bytes prefix not None, uint64_t now):
     """Return ``(keys, size)`` of what `Records.stored` has returned, for a scan that has no rows to compare.
 
-    The keys are those that begin with *prefix*, have a value at the hybrid time *now*, and are not atomic. The size is
+    The keys are those that begin with *prefix*, have a value at the timestamp *now*, and are not atomic. The size is
     the bytes of all records.
 
     Raises:

@@ -260,7 +260,7 @@ cdef class Trees:
         return 0
 
     cdef int _index_page(self, list page, uint64_t until) except -1:
-        """Put the records of *page* that are due by the hybrid time *until* into the expiry index."""
+        """Put the records of *page* that are due by the timestamp *until* into the expiry index."""
         cdef Py_ssize_t mark = self.journal.pending.size
         for key, value in page:
             if isinstance(value, Record) and (<Record>value).due() <= until:
@@ -330,7 +330,7 @@ cdef class Trees:
     def scrub(self, Py_ssize_t partition, int limit, uint64_t overdue):
         """Verify up to *limit* more records of a partition; return whether it is done.
 
-        Reading them verifies their checksums. A record that was due by the hybrid time *overdue* is indexed again. At
+        Reading them verifies their checksums. A record that was due by the timestamp *overdue* is indexed again. At
         the end the tree is compared with the records, and corrected.
         """
         cdef Py_ssize_t leaf

@@ -25,6 +25,7 @@ cimport cython
 
 from dynafast._ext.data.change cimport RUN, Change
 from dynafast._ext.data.record cimport Record, Version
+from dynafast._ext.clock cimport time_to_ms
 from dynafast._ext.codec cimport (
     ARRAY,
     Buffer,
@@ -980,7 +981,7 @@ cdef class RespConnection(Connection):
             return -2
         if end == 0:
             return -1
-        left_ms = <int64_t>(end >> 16) - <int64_t>(self.handler.hybrid_now() >> 16)
+        left_ms = <int64_t>time_to_ms(end) - <int64_t>time_to_ms(self.handler.hybrid_now())
         if left_ms < 0:
             return 0
         return left_ms if kind == MS_LEFT else (left_ms + 500) // 1000
@@ -996,7 +997,7 @@ cdef class RespConnection(Connection):
         if kind == STEPS:
             return self._part_answered(id, (
                 None if size < 0 else PyBytes_FromStringAndSize(<const char *>value, size),
-                end >> 16, self.handler.hybrid_now() >> 16, context,
+                time_to_ms(end), time_to_ms(self.handler.hybrid_now()), context,
             ))
         out = self._open(slot)
         if kind == LENGTH:

@@ -120,7 +120,7 @@ class AsyncClient:
             timeout: seconds for this call; None: the timeout of the client.
             sloppy: whether a fallback may store the value for a primary that cannot be reached; None: yes.
             overwrite: replace all values of the key, unseen. Of overwrites at the same time, the last one wins.
-            ttl: seconds after which the value expires: the key then no longer has it. None: never.
+            ttl: seconds after which the value expires. None: never.
         """
         return await self._run(
             lambda call: call.put(

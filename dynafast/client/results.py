@@ -206,7 +206,7 @@ class GetResult(_Fields, Found):
 
     @property
     def expires(self) -> float | None:
-        """When the key will have no value any more, in seconds of Unix time; None: never, or it has none now."""
+        """When the last value expires, in seconds of Unix time; None: never, or it has none now."""
         ends = [version.end for version in self.versions]
         return to_seconds(max(ends)) if ends and all(ends) else None
 

@@ -11,7 +11,7 @@ from dynafast.sim.disk import Disk, record_of
 from dynafast.sim.history import ViolationError
 
 LEAVES = 256
-GROUP = 1 << 28  # expired records are deleted in groups of this much hybrid time
+GROUP = 1 << 28  # expired records are deleted in groups of this many HLC units
 
 
 def check_derived(name: str, disk: Disk, replica: Replica) -> None:

@@ -42,7 +42,7 @@ class AdminCalls(ScanCalls):
         return (yield from self._changed(Request(Op.LEAVE, (check_name(name),))))
 
     def remove(self, name: str, *, accept_loss: bool = False) -> Generator[Step, Any, dict[str, Any]]:
-        """Remove a dead member from the cluster for ever."""
+        """Remove a dead member from the cluster permanently."""
         if not isinstance(accept_loss, bool):
             raise TypeError(f"accept_loss must be a boolean, not {type(accept_loss).__name__}")
         return (yield from self._changed(Request(Op.REMOVE, (check_name(name), accept_loss))))

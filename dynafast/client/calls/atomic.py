@@ -30,7 +30,7 @@ class AtomicCalls(BaseCalls):
         """Ask for one change of an atomic key, which takes effect once; or read it, with the action ``get``.
 
         Return what the nodes answer: the result of the change, or the value; the version of the key; and when its value
-        ends, as a hybrid time.
+        ends, as a timestamp.
         """
         self._limit(timeout)
         return self._changed_to((yield from self._changing(key, action, argument, options)))

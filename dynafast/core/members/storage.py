@@ -17,7 +17,7 @@ class StorageAnswers(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._asked: tuple[int, int] | None = None  # hybrid time and deadline of a compaction that waits for the sweep
+        self._asked: tuple[int, int] | None = None  # timestamp and deadline of a compaction that waits for the sweep
 
     def tick(self, now_ns: int) -> None:
         """Begin a compaction once all values are deleted that had expired when it was requested."""
