@@ -50,6 +50,7 @@ __all__ = ["OP_PART", "FrameReader", "dumps", "frame", "loads"]
 OP_PART = 12
 
 
+@cython.auto_pickle(False)          # Cython would take `data` for a C string, and a copy would free it
 cdef class Buffer:
     """Bytes that grow at the end. ``size`` of the ``capacity`` bytes are in use."""
 

@@ -32,6 +32,10 @@ class MemoryStore:
         self._undo: list[list[_Change]] = []  # for each change that is not synced: the entries before it
         self.reopen()
 
+    def __getstate__(self) -> dict[str, object]:
+        """A copy of the store is like a copy of a data directory: the journal belongs to the process."""
+        return {**vars(self), "journal": None}
+
     def reopen(self) -> None:
         """Open the store again after `close`, as a new process would. All writes are still there, synced or not."""
         self._is_open = True
