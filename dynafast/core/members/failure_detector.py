@@ -184,7 +184,7 @@ class FailureDetector(BackgroundTask):
                 self.runner.after_flush(self._flushed)
             stalled_ns = self.runner.now_ns - self._stalled_since_ns if self._stalled_since_ns else 0
             answer |= {
-                "sequence": self.cluster.store.sequence,
+                "sequence": self.cluster.replica.journal.last,
                 "stalled_ms": stalled_ns // 1_000_000,
                 "warnings": self.runner.task(Alarms).sentences(),
                 "full": self.cluster.store.full,

@@ -160,4 +160,6 @@ class StatusAnswers(BackgroundTask):
 
     def _own_report(self) -> Report:
         """Return what this node tells others of itself."""
-        return Report(*self.cluster.store.usage(), self.cluster.store.sequence, self.runner.task(Alarms).sentences())
+        return Report(
+            *self.cluster.store.usage(), self.cluster.replica.journal.last, self.runner.task(Alarms).sentences()
+        )

@@ -8,8 +8,8 @@ may be a write on its way.
 Rules that this file owns:
 
 * One node of a pair does the work for both, so that nothing is done twice.
-* If neither store has changed since all roots were equal, nothing is sent. Heartbeats tell how often the store of a
-  peer has changed (`Report.sequence`).
+* If neither store has changed since all roots were equal, nothing is sent. Heartbeats tell how often the records of
+  a peer have changed (`Report.sequence`).
 * A large leaf is compared in pieces (module `pieces`), and only those that differ are listed.
 * A tree that is still being built is not compared.
 * Records travel with the round number of tombstone collection that their sender had when it read them. This node does
@@ -144,7 +144,7 @@ class AntiEntropy(BackgroundTask):
 
     def _compare(self, pair: Pair) -> None:
         report = self.cluster.reports.get(pair.peer.id)
-        ours, theirs = self.cluster.store.sequence, None if report is None else report.sequence
+        ours, theirs = self.cluster.replica.journal.last, None if report is None else report.sequence
         if self._conversations.full:
             return
         pair.next_ns = self.runner.now_ns + self.runner.jitter(pair.period_ns)
@@ -169,7 +169,7 @@ class AntiEntropy(BackgroundTask):
             else:
                 pair.period_ns = min(PERIOD_MAX_NS, 2 * pair.period_ns)
                 pair.failure = ""
-                if theirs is not None and self.cluster.store.sequence == ours:
+                if theirs is not None and self.cluster.replica.journal.last == ours:
                     pair.agreed = (ours, theirs)
             pair.next_ns = self.runner.now_ns + self.runner.jitter(pair.period_ns)
 
