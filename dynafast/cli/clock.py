@@ -20,7 +20,7 @@ from dynafast.cli.output import print_json, print_text
 )
 @json_option
 def reset_clock(*, data: Path, as_json: bool) -> None:
-    """Set the saved time of a stopped node back to the system clock.
+    """Reset a stopped node's saved time to the system clock.
 
     Use it when `status` says so, after you have corrected the system clock. If the whole cluster is ahead, stop all
     nodes before you start any of them again: a node follows the time of those that run.

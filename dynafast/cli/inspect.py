@@ -65,7 +65,7 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
 @json_option
 @node_options()
 def ring(*, key: bytes, as_json: bool, at: str, timeout: float) -> None:
-    """Show the partition of KEY, and its nodes in order of preference.
+    """Show the partition of KEY and its preference list.
 
     The list has all nodes: first those that should store KEY, then those that stand in for them.
     """

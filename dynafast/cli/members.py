@@ -154,7 +154,7 @@ def plan_weight(*, name: str, share: int, as_json: bool, at: str, timeout: float
 @node_options(timeout_s=CHECK_S)
 @click.pass_context
 def check(ctx: click.Context, *, as_json: bool, at: str, timeout: float) -> None:
-    """Compare the replicas of every partition on the running cluster.
+    """Compare the replicas of every partition.
 
     Exit status: 0: all replicas agree, and no write waits for its node. 1: all nodes are up, but replicas differ or are
     not complete yet, or writes still wait for their node. 6: a node is unreachable.

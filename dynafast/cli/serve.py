@@ -29,7 +29,7 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 @_setting_options
 @_config_option
 def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
-    """Run a node, or with --workers several, until SIGTERM or Ctrl-C.
+    """Run a node, or several with --workers, until SIGTERM.
 
     With a new directory the node creates a cluster, or enters one with --join. The directory remembers the cluster, so
     a restart needs no --join, unless all nodes have new addresses: then --join says where to find one of them.

@@ -12,7 +12,7 @@ from dynafast.protocol import ATOMIC_PREFIX
 @json_option
 @node_options()
 def upgrade(*, as_json: bool, at: str, timeout: float) -> None:
-    """Enable the new data format, once every node runs this release.
+    """Enable the new data format once all nodes support it.
 
     Redis hashes, sets, sorted sets, lists and databases other than 0 need it; new clusters have it from the start.
     The command checks that all members are up and know the format, and lists any keys that begin with the prefix that

@@ -25,7 +25,7 @@ FAILED = 1
 @click.option("--keep", is_flag=True, help="Leave the cluster and its page up until Ctrl-C.")
 @click.pass_context
 def demo(ctx: click.Context, *, folder: Path | None, nodes: int, keep: bool) -> None:
-    """Store files on a cluster whose nodes come and go, and compare.
+    """Store and verify files while nodes come and go.
 
     The demo stores all files in DIR (default: Python's standard library) and reads them back. Meanwhile a node joins,
     another one is killed and started again, and a third one leaves. Watch that in a browser: the demo prints the

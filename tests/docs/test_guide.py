@@ -101,4 +101,4 @@ def test_machines_are_added_removed_and_replaced(tmp_path: Path) -> None:
             reader.follow("docs/operations/monitoring.md", {})
             reader.follow("docs/operations/membership.md", dies)
             members = reader.type("dynafast status")
-    assert re.findall(r"^n\d", members, re.M) == ["n1", "n2", "n3"]
+    assert re.findall(r"^n\d(?= )", members, re.M) == ["n1", "n2", "n3"]

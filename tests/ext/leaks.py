@@ -18,19 +18,23 @@ def resident_bytes() -> int:
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
-def assert_no_leak(turn: Callable[[int], object], *, per_turn: int) -> None:
+def assert_no_leak(turn: Callable[[int], object], *, per_turn: int, settle: Callable[[], object] = bool) -> None:
     """Call *turn* with 0, 1, 2, ... until 10**6 operations are done, *per_turn* each; memory must not grow.
 
     Blocks of the interpreter's allocator and resident memory are both looked at: a leak of C memory shows
     only in the second. With the allocator switched off (a sanitizer run) there are no blocks to count, and
     resident memory says nothing, since the sanitizer keeps what was freed for a while.
+
+    *settle* is called before memory is counted, to finish what a store in memory still has to delete.
     """
     for i in range(WARM_UP // per_turn):
         turn(i)
+    settle()
     gc.collect()
     blocks, resident = sys.getallocatedblocks(), resident_bytes()
     for i in range(OPERATIONS // per_turn):
         turn(i)
+    settle()
     gc.collect()
     assert sys.getallocatedblocks() - blocks < GROWTH_MAX_BLOCKS
     if blocks:

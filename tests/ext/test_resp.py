@@ -13,6 +13,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.errors import OverloadedError, RefusedError
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
+from tests.core.stories import run_ms
 from tests.ext.leaks import assert_no_leak
 from tests.oracle import resp
 
@@ -249,5 +250,7 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
             for _ in range(30):
                 cluster.step()
 
-    assert_no_leak(turn, per_turn=100)
+    for i in range(600):  # until each node has met every case once
+        turn(i)
+    assert_no_leak(turn, per_turn=300, settle=lambda: run_ms(cluster, 150_000))  # GC, and a checkpoint
     assert answered > 100_000

@@ -244,7 +244,7 @@ def test_the_end_waits_for_a_flush_but_not_for_ever(shim: ShimLog, folder: Path)
         try:
             flusher.stop()
         except StoreError as error:
-            assert "has not ended" in str(error)
+            assert "did not finish" in str(error)
         else:
             raise AssertionError("no error")
         module.JOIN_S = 30.0
