@@ -27,6 +27,7 @@ from celery.contrib.testing.worker import start_worker
 from django.conf import settings
 from django.core.cache.backends.redis import RedisCache as DjangoCache
 from django_redis.cache import RedisCache as DjangoRedisCache
+from django_redis.pool import ConnectionFactory
 from key_value.aio.stores.redis import RedisStore
 from redis.asyncio.sentinel import Sentinel as AsyncSentinel
 from redis.asyncio.sentinel import SentinelConnectionPool as AsyncSentinelConnectionPool
@@ -94,6 +95,7 @@ def django_cache(nodes: list[Address]) -> Store:
 
 def django_redis_cache(nodes: list[Address]) -> Any:
     django_cache(nodes)
+    ConnectionFactory._pools.clear()  # it keeps one for each URL in the process, which is that of an earlier cluster
     options = {
         "CLIENT_CLASS": "django_redis.client.SentinelClient",
         "CONNECTION_FACTORY": "django_redis.pool.SentinelConnectionFactory",

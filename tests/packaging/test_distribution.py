@@ -27,7 +27,7 @@ IMPORT_ALL = """
 import importlib, pkgutil
 import dynafast
 names = [module.name for module in pkgutil.walk_packages(dynafast.__path__, "dynafast.")]
-extras = {"dynafast.celery", "dynafast.scripts.lua"}  # need Celery and lupa, which few users do
+extras = {"dynafast.celery", "dynafast.scripts.lua", "dynafast.scripts.cjson"}  # need Celery and lupa
 extras |= {f"dynafast.web.{name}" for name in "access answers app keys metrics search server view".split()}
 for name in names:
     if not name.endswith(".__main__") and name not in extras:
@@ -115,7 +115,8 @@ def test_wheel_holds_compiled_modules_stubs_and_type_marker(wheel: Path) -> None
     compiled = {name.split(".")[0] for name in names if name.endswith(".so")}
     assert compiled == {f"dynafast/{path.relative_to(ROOT).with_suffix('')}" for path in (ROOT / "_ext").rglob("*.pyx")}
     assert "dynafast/py.typed" in names
-    assert {f"{name}.pyi" for name in compiled} <= names
+    internal = {name for name in compiled if re.search("/request/(?!coordinator|view)", name)}  # have no Python callers
+    assert {f"{name}.pyi" for name in compiled - internal} <= names
     assert not [name for name in names if name.endswith((".pyx", ".c")) or name.startswith("tests")]
 
 
