@@ -18,6 +18,11 @@ def resident_bytes() -> int:
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
+def _collect() -> None:
+    gc.collect()
+    sys._clear_type_cache()  # it keeps up to 4,096 names alive
+
+
 def assert_no_leak(turn: Callable[[int], object], *, per_turn: int, settle: Callable[[], object] = bool) -> None:
     """Call *turn* with 0, 1, 2, ... until 10**6 operations are done, *per_turn* each; memory must not grow.
 
@@ -30,12 +35,12 @@ def assert_no_leak(turn: Callable[[int], object], *, per_turn: int, settle: Call
     for i in range(WARM_UP // per_turn):
         turn(i)
     settle()
-    gc.collect()
+    _collect()
     blocks, resident = sys.getallocatedblocks(), resident_bytes()
     for i in range(OPERATIONS // per_turn):
         turn(i)
     settle()
-    gc.collect()
-    assert sys.getallocatedblocks() - blocks < GROWTH_MAX_BLOCKS
+    _collect()
+    assert sys.getallocatedblocks() - blocks < GROWTH_MAX_BLOCKS, sys.getallocatedblocks() - blocks
     if blocks:
         assert resident_bytes() - resident < GROWTH_MAX_BYTES
