@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.errors import OverloadedError, RefusedError
+from dynafast.core.repair.trees import Checkpoints
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.core.stories import run_ms
@@ -219,6 +220,8 @@ def test_answers_of_the_node_are_written_for_either_version(answer: Any, two: by
 def test_conversations_of_every_kind_leak_nothing() -> None:
     """Among three nodes: commands coordinated here and elsewhere, cut anywhere, refused, and given up half way."""
     cluster = Cluster(3, partitions=8)
+    for member in cluster.members:  # the store is in memory: its journal must not be taken for a leak
+        member.node.runner.task(Checkpoints).journal_max = 1024
     rng = random.Random(1)
     keys = [b"key %d" % number for number in range(20)]
 
