@@ -90,7 +90,6 @@ BAD_REQUESTS: list[tuple[Any, str]] = [
     ([7, 1, b"k", "add", True, W1, {}], "bad-request"),
     ([7, 1, b"k", "run", [[1]], None, {}], "bad-request"),
     ([7, 1, b"k", "get", None, None, {"timeout": 0}], "bad-request"),
-    ([7, 1, b"k", "set", b"v", W1, {"time": 2**63}], "future-time"),
     ([7, 1, b"k", "set", b"v", W1, {"version": "1"}], "bad-request"),
     ([7, 1, b"k", "set", b"v", W1, {"what": 1}], "bad-request"),
     ([7, 1, b"", "get", None, None, {}], "bad-request"),

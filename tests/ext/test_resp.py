@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynafast._ext.wire.resp import RespConnection
-from dynafast.errors import OverloadedError, RefusedError
 from dynafast.core.repair.trees import Checkpoints
+from dynafast.errors import OverloadedError, RefusedError
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.core.stories import run_ms
