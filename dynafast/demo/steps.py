@@ -14,7 +14,7 @@ from typing import Protocol, TypeVar
 
 import trio
 
-from dynafast.client.results import GetResult
+from dynafast.client.results import GetResult, PutResult
 from dynafast.demo.corpus import Corpus, Item
 from dynafast.errors import DynafastError
 
@@ -28,7 +28,7 @@ T = TypeVar("T")
 class Client(Protocol):
     """The part of `dynafast.AsyncClient` that the demo uses."""
 
-    async def put(self, key: bytes, value: bytes) -> object:
+    async def put(self, key: bytes, value: bytes) -> PutResult:
         """Store *value* under *key*. Raises `DynafastError`."""
 
     async def get(self, key: bytes) -> GetResult:
@@ -132,6 +132,8 @@ class Run:
         self._in_flight = 0
         self._stored: list[Item] = []
         self._wrong: set[Item] = set()
+        self._sloppy: set[Item] = set()  # their put counted a fallback
+        self._converged = False
         self._grown = self._killed = False
 
     async def run(self, client: Client) -> None:
@@ -141,7 +143,8 @@ class Run:
         await self._each("get", self._stored, partial(self._compare, client), at_quarter=self._changes.shrink)
 
     async def read_again(self, client: Client) -> None:
-        """Read all files back and compare them once more."""
+        """Read all files back and compare them once more, after the replicas have converged."""
+        self._converged = True
         await self._each("get again", self._stored, partial(self._compare, client))
 
     async def _each(
@@ -179,7 +182,9 @@ class Run:
 
     async def _store(self, client: Client, item: Item, stage: Measurements) -> None:
         data = self._read_file(item.path)
-        await self._timed(client.put(item.key, data), stage, len(data))
+        written = await self._timed(client.put(item.key, data), stage, len(data))
+        if written.receipt.sloppy:
+            self._sloppy.add(item)
         self._stored.append(item)
         self.outcome.files += 1
         self.outcome.size += len(data)
@@ -195,6 +200,8 @@ class Run:
     async def _compare(self, client: Client, item: Item, stage: Measurements) -> None:
         found = await self._timed(client.get(item.key), stage, 0)
         stage.size += sum(len(value) for value in found.values)
+        if not found.values and not self._converged and (item in self._sloppy or found.receipt.sloppy):
+            return  # a sloppy quorum may miss a write until its hints are delivered; `read_again` must find it
         data = self._read_file(item.path)
         if found.values != [data]:
             sizes = [len(value) for value in found.values]

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -34,9 +35,10 @@ class DictClient:
         if (verb, key) in self.refused:
             raise UnavailableError("needed 2, reachable 1")
 
-    async def put(self, key: bytes, value: bytes) -> None:
+    async def put(self, key: bytes, value: bytes) -> SimpleNamespace:
         await self._turn("put", key)
         self.values[key] = [value]
+        return SimpleNamespace(receipt=RECEIPT)
 
     async def get(self, key: bytes) -> GetResult:
         await self._turn("get", key)
@@ -164,8 +166,8 @@ def test_run_one_refused_request_fails(corpus: Corpus, verb: str, files: int) ->
 
 def test_run_one_altered_byte_in_the_cluster_fails(corpus: Corpus) -> None:
     class Altering(DictClient):
-        async def put(self, key: bytes, value: bytes) -> None:
-            await super().put(key, value[:-1] + bytes([value[-1] ^ 1]) if key == b"042" else value)
+        async def put(self, key: bytes, value: bytes) -> SimpleNamespace:
+            return await super().put(key, value[:-1] + bytes([value[-1] ^ 1]) if key == b"042" else value)
 
     outcome = _run(corpus, Altering()).outcome
     assert not outcome.ok
@@ -208,3 +210,19 @@ def test_run_file_that_vanishes_is_a_failure(corpus: Corpus) -> None:
 )
 def test_quantile_is_the_least_latency_that_enough_requests_met(count: int, share: float, expected: int) -> None:
     assert Measurements("put", latencies=[float(n) for n in range(count, 0, -1)]).quantile(share) == expected
+
+
+@pytest.mark.parametrize(("sloppy", "misses", "ok"), [(True, 1, True), (True, 2, False), (False, 1, False)])
+def test_only_a_sloppy_put_may_be_missed_and_only_until_the_replicas_converge(corpus, sloppy, misses, ok):
+    gets = Counter()
+
+    class Stale(DictClient):
+        async def put(self, key, value):
+            await super().put(key, value)
+            return SimpleNamespace(receipt=RECEIPT._replace(sloppy=sloppy))
+
+        async def get(self, key):
+            gets[key] += 1
+            return await super().get(key if gets[key] > misses else b"no such key")
+
+    assert _run(corpus, Stale()).outcome.ok == ok
