@@ -235,12 +235,14 @@ ROOMS = {
     "shell": ["base", "native", "core"],
     "net": ["base", "native", "core", "scripts", "security", "shell", "storage", "storage.interface", "config"],
     "native.sim": [],
-    "sim": ["base", "native", "native.sim", "client", "core", "shell", "storage", "storage.interface"],
+    "sim": ["base", "native", "native.sim", "client", "core", "dynamodb", "shell", "storage", "storage.interface"],
     "security": ["base", "native"],
     "client": ["base", "native", "security"],
     "testing": ["base", "client", "security"],
-    "web": ["base", "client", "security"],
-    "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web"],
+    "http": ["base", "client", "security"],
+    "web": ["base", "client", "security", "http"],
+    "dynamodb": ["base", "client", "http"],
+    "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http"],
     "demo": ["base", "client", "testing", "cli"],
 }
 
