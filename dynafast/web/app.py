@@ -1,6 +1,5 @@
 """The HTTP application: its routes, and what protects the visitors of the page from other web sites."""
 
-import ipaddress
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -17,6 +16,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
+from dynafast.http.origins import is_foreign, is_local
 from dynafast.web import keys, metrics, search
 from dynafast.web.access import Visitors
 from dynafast.web.answers import answer_error, answer_http_error, problem
@@ -25,7 +25,6 @@ PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
 KEYS_S = 60.0  # for one of them, with its value on the way in and out
 
-_SAFE = {"GET", "HEAD", "OPTIONS"}
 _HEADERS = {
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
@@ -35,38 +34,6 @@ _HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
-
-
-def is_foreign(method: str, headers: Headers, *, encrypted: bool) -> bool:
-    """Whether a page of another site may have sent this request, and it could change something.
-
-    A foreign site can let its own name point to this server. For the browser, this server is then a part of that site.
-    So a browser must name the server by its address, unless the connection is *encrypted*: then the certificate tells.
-    """
-    site, origin = headers.get("sec-fetch-site"), headers.get("origin")  # programs such as curl send neither
-    if method in _SAFE or (site is None and origin is None):
-        return False
-    host = headers.get("host", "")
-    if not encrypted and _address_in(host) is None:
-        return True
-    if site is not None:
-        return site not in ("same-origin", "none")
-    return origin is not None and origin.partition("://")[2] != host
-
-
-def is_local(host: str) -> bool:
-    """Whether the header Host names this machine as only its own users can."""
-    address = _address_in(host)
-    return address is not None and address.is_loopback
-
-
-def _address_in(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """Return the IP address that the header Host has, or stands for; None if it has another name."""
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
-    try:
-        return ipaddress.ip_address("127.0.0.1" if name == "localhost" else name.strip("[]"))
-    except ValueError:
-        return None
 
 
 class Guard:

@@ -28,7 +28,7 @@ import importlib, pkgutil
 import dynafast
 names = [module.name for module in pkgutil.walk_packages(dynafast.__path__, "dynafast.")]
 extras = {"dynafast.celery", "dynafast.scripts.lua", "dynafast.scripts.cjson"}  # need Celery and lupa
-extras |= {f"dynafast.web.{name}" for name in "access answers app keys metrics search server view".split()}
+extras |= {f"dynafast.web.{name}" for name in "access answers app keys metrics search view".split()}
 packages = ("dynafast.dynamodb.", "dynafast.http.", "dynafast.sim.dynamodb")  # need the extra `dynamodb`
 for name in names:
     if not name.endswith(".__main__") and name not in extras and not name.startswith(packages):

@@ -10,8 +10,8 @@ from starlette.requests import Request
 
 from dynafast.cli.main import main
 from dynafast.errors import OverloadedError
+from dynafast.http import clients
 from dynafast.security.authority import AUTHORITY, Authority
-from dynafast.web import access
 from dynafast.web.access import Visitors, token_of
 
 
@@ -51,7 +51,7 @@ def ca(tmp_path_factory: pytest.TempPathFactory) -> Path:
 async def test_each_token_has_a_client_of_its_own_and_there_are_not_too_many(
     ca: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(access, "CLIENTS_MAX", 2)
+    monkeypatch.setattr(clients, "CLIENTS_MAX", 2)
     async with Visitors(["tls://127.0.0.1:7411"], ca) as visitors:
         one = await visitors.view(request("Bearer one"))
         assert await visitors.view(request("Bearer one")) is one
@@ -72,14 +72,14 @@ async def test_without_keys_all_visitors_share_a_client() -> None:
 async def test_a_client_that_nobody_uses_is_closed(ca: Path, autojump_clock: object) -> None:
     async with Visitors(["tls://127.0.0.1:7411"], ca) as visitors:
         one = await visitors.view(request("Bearer one"))
-        await trio.sleep(2 * access.IDLE_S)
+        await trio.sleep(2 * clients.IDLE_S)
         assert await visitors.view(request("Bearer one")) is not one
 
 
 def test_without_the_extra_the_command_says_how_to_install_it(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for name in [name for name in sys.modules if name.startswith("dynafast.web.")]:
+    for name in [name for name in sys.modules if name.startswith(("dynafast.web.", "dynafast.http."))]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     assert main(["web"]) == 2

@@ -20,10 +20,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from starlette.datastructures import Headers
 
 from dynafast.access import Level
+from dynafast.http.origins import is_foreign
 from dynafast.limits import VALUE_MAX
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
-from dynafast.web.app import is_foreign
 from tests.web.conftest import web_of, web_process
 
 ROOT = Path(__file__).parents[2]

@@ -1,0 +1,1 @@
+"""What ``dynafast web`` and ``dynafast dynamodb`` share: the HTTP server, clients by token, and origin checks."""

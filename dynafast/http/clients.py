@@ -1,0 +1,102 @@
+"""One client of the cluster for each token, so that each HTTP request acts with the rights of its own token."""
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Generic, Self, TypeVar
+
+import anyio
+from anyio.abc import TaskGroup
+
+from dynafast import AsyncClient
+from dynafast.client.secure import SCHEME
+from dynafast.errors import OverloadedError
+
+CLIENTS_MAX = 64  # tokens in use at the same time; each has connections to all nodes
+IDLE_S = 60.0  # a client that was not used for so long is closed
+TIMEOUT_S = 5.0
+
+_T = TypeVar("_T")
+
+
+@dataclass(eq=False)
+class _Entry(Generic[_T]):
+    """The client of one token."""
+
+    client: AsyncClient
+    wrapped: _T
+    used_s: float
+    opened: anyio.Event = field(default_factory=anyio.Event)
+    closing: anyio.Event = field(default_factory=anyio.Event)
+
+
+class Clients(Generic[_T]):
+    """The clients of all tokens; idle ones are closed. Use it in an ``async with`` statement.
+
+    Args:
+        addresses: nodes of the cluster, as for `AsyncClient`.
+        ca: the certificate of the cluster's CA; None: the cluster has no TLS, and tokens mean nothing.
+        wrap: makes what `of` returns for a new client.
+    """
+
+    def __init__(self, addresses: Sequence[str], ca: Path | None, wrap: Callable[[AsyncClient], _T]) -> None:
+        self._seeds = self._addresses = list(addresses)
+        self._ca, self._wrap = ca, wrap
+        self._entries: dict[str | None, _Entry[_T]] = {}
+        self._stack = AsyncExitStack()
+        self._tasks: TaskGroup | None = None
+
+    async def __aenter__(self) -> Self:
+        self._tasks = await self._stack.enter_async_context(anyio.create_task_group())
+        self._tasks.start_soon(self._close_idle)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._tasks is not None:
+            self._tasks.cancel_scope.cancel()
+        await self._stack.aclose()
+
+    async def of(self, token: str | None) -> _T:
+        """Return the wrapped client of a token. Raises `OverloadedError`."""
+        token = None if self._ca is None else token
+        entry = self._entries.get(token)
+        if entry is None:
+            if len(self._entries) >= CLIENTS_MAX:
+                raise OverloadedError(
+                    f"{CLIENTS_MAX} tokens are in use already", {"retry_after_ms": int(IDLE_S * 1000)}
+                )
+            if self._tasks is None:
+                raise RuntimeError("use Clients inside `async with`")
+            client = AsyncClient(self._addresses, timeout=TIMEOUT_S, ca=self._ca, token=token)
+            entry = self._entries[token] = _Entry(client, self._wrap(client), anyio.current_time())
+            self._tasks.start_soon(self._keep, entry)
+        entry.used_s = anyio.current_time()
+        if not entry.opened.is_set():
+            await entry.opened.wait()
+        return entry.wrapped
+
+    def close(self, token: str | None) -> None:
+        """Close the client of a token, for example one that the nodes refuse, so that guesses crowd out nobody."""
+        entry = self._entries.pop(token, None)
+        if entry is not None:
+            entry.closing.set()
+
+    def learn(self, members: Iterable[str]) -> None:
+        """Give new clients the addresses of these members too, so that they connect while the seed nodes are down."""
+        scheme = "" if self._ca is None else SCHEME
+        self._addresses = list(dict.fromkeys([*self._seeds, *(scheme + address for address in members)]))
+
+    async def _keep(self, entry: _Entry[_T]) -> None:
+        """Hold a client open: the task that has entered it must also leave it."""
+        async with entry.client:
+            entry.opened.set()
+            await entry.closing.wait()
+
+    async def _close_idle(self) -> None:
+        while True:
+            await anyio.sleep(IDLE_S / 4)
+            now_s = anyio.current_time()
+            for token, entry in list(self._entries.items()):
+                if now_s - entry.used_s > IDLE_S:
+                    self.close(token)
