@@ -1,0 +1,98 @@
+"""The envelope: the value under which an item of a table is stored. docs/internals/dynamodb.md has the format."""
+
+import struct
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import orjson
+
+from dynafast.dynamodb.errors import InternalServerError
+from dynafast.dynamodb.schema import Sized
+from dynafast.dynamodb.steps import Address, Write
+from dynafast.limits import TTL_MAX_MS
+
+STATE, LOCK = b"DS1", b"DL1"  # the kind of envelope, and the version of its format
+GRACE_S = 60.0  # an item outlives its TTL attribute, and its last write, by so long
+PLACEHOLDER_S = 60.0
+_HEAD = struct.Struct(">3sII")
+_BODY = _HEAD.size
+
+
+@dataclass(slots=True)
+class State:
+    """An item, or its absence, with what the gateway keeps beside it.
+
+    Attributes:
+        epoch: that of the table definition which the writer used.
+        expires: the time in the TTL attribute, if that definition has one.
+        marks: by index id, the random end of the name of the one entry that counts for this item, in hexadecimal.
+        receipts: the last requests that wrote the item; see `dynafast.dynamodb.receipts`.
+    """
+
+    item: Sized | None = None
+    epoch: int = 0
+    expires: float | None = None
+    marks: dict[str, str] = field(default_factory=dict)
+    receipts: list[list[Any]] = field(default_factory=list)
+
+
+class Lock(NamedTuple):
+    """An item in a transaction. It has the state *new* once *register* says that *attempt* has committed."""
+
+    register: Address
+    attempt: str
+    old: State
+    new: State
+
+
+def encode(held: State | Lock) -> bytes:
+    """Return the envelope."""
+    if isinstance(held, Lock):
+        owner = orjson.dumps([held.register.key.decode(), held.register.name.hex(), held.attempt])
+        old = encode(held.old)
+        return b"".join((_HEAD.pack(LOCK, len(owner), len(old)), owner, old, encode(held.new)))
+    body, size = (b"", 0) if held.item is None else (orjson.dumps(held.item.attributes), held.item.size)
+    return _HEAD.pack(STATE, len(body), size) + body + orjson.dumps([held.epoch, held.expires, held.marks, held.receipts])
+
+
+def decode(value: bytes | None) -> State | Lock:
+    """Return what an envelope holds; None is an absent item."""
+    if value is None:
+        return State()
+    if not value.startswith(LOCK):
+        return _state(value)
+    _, owner_length, old_length = _HEAD.unpack_from(value)
+    old = _BODY + owner_length
+    key, name, attempt = orjson.loads(value[_BODY:old])
+    register = Address(key.encode(), bytes.fromhex(name))
+    return Lock(register, attempt, _state(value[old : old + old_length]), _state(value[old + old_length :]))
+
+
+def _state(value: bytes) -> State:
+    if not value.startswith(STATE):
+        raise unknown_format("An item")
+    return State(item_in(value), *orjson.loads(value[_BODY + _HEAD.unpack_from(value)[1] :]))
+
+
+def item_in(value: bytes) -> Sized | None:
+    """Return the item in an envelope that begins with `STATE`, without decoding the rest."""
+    _, length, size = _HEAD.unpack_from(value)
+    return Sized(orjson.loads(value[_BODY : _BODY + length]), size) if length else None
+
+
+def unknown_format(what: str) -> InternalServerError:
+    """Return the error for stored data that this release cannot read."""
+    return InternalServerError(f"{what} was written by a newer gateway or by another program. Upgrade this gateway.")
+
+
+def store(address: Address, state: State, version: int, now: float) -> Write:
+    """Return the step that gives an item *state*, with its expiry, if it still has *version*."""
+    if state.item is None:
+        return Write(address, None, version)
+    ttl = None if state.expires is None else max(state.expires - now, 0.0) + GRACE_S
+    return Write(address, encode(state), version, ttl if ttl is None or ttl * 1000 < TTL_MAX_MS else None)
+
+
+def placeholder(address: Address) -> Write:
+    """Return the step that gives an absent item a version. Version 0 recurs, so it cannot show that nothing happened."""
+    return Write(address, encode(State()), 0, PLACEHOLDER_S)

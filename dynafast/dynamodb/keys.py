@@ -1,0 +1,92 @@
+"""How DynamoDB keys become the names of items, whose byte order is DynamoDB's order. This is a stored format."""
+
+from base64 import b64decode
+from decimal import Decimal
+from hashlib import blake2b
+from typing import Any
+
+from dynafast.dynamodb.values import Value
+
+DIGEST_SIZE = 16
+EXPONENT_MIN = -130
+HASH_SPACE = 1 << 32  # shards and segments divide the first four bytes of names
+_COMPLEMENT = bytes.maketrans(b"0123456789", b"9876543210")
+_END = b"\x00\x01"
+_PAST_END = b"\x00\x02"
+
+
+def digest(data: bytes, size: int = DIGEST_SIZE) -> bytes:
+    """Return a cryptographic hash, so that nobody can make two partition keys collide."""
+    return blake2b(data, digest_size=size).digest()
+
+
+def encode(value: Value) -> bytes:
+    """Return bytes that sort as the string, number or binary does among the values of its type."""
+    if "S" in value:
+        text: str = value["S"]
+        return text.encode()
+    return _number(Decimal(value["N"])) if "N" in value else b64decode(value["B"])
+
+
+def _number(number: Decimal) -> bytes:
+    if not number:
+        return b"\x02"
+    digits = f"{number:e}".partition("e")[0].replace(".", "").strip("-0").encode()
+    exponent = number.adjusted() - EXPONENT_MIN
+    if number > 0:
+        return b"\x03%c%s" % (exponent, digits)
+    return b"\x01%c%s~" % (255 - exponent, digits.translate(_COMPLEMENT))  # "~" puts -1.5 before -1
+
+
+def _escaped(value: Value) -> bytes:
+    return encode(value).replace(b"\x00", b"\x00\xff")
+
+
+def name_of(partition: Value, sort: Value | None) -> bytes:
+    """Return the name of an item. No name in a table is a prefix of another."""
+    start = digest(encode(partition))
+    return start if sort is None else start + _escaped(sort) + _END
+
+
+def successor(prefix: bytes) -> bytes:
+    """Return the lowest name that follows all names with this prefix."""
+    kept = prefix.rstrip(b"\xff")
+    return kept[:-1] + bytes([kept[-1] + 1])
+
+
+def bounds(partition: Value, condition: tuple[Any, ...] | None) -> tuple[bytes, bytes]:
+    """Return the start (inclusive) and stop (exclusive) of the names that begin with a matching key.
+
+    Args:
+        partition: the partition key.
+        condition: on the sort key: an operator with its one or two operands; None: any sort key.
+    """
+    first = name_of(partition, None)
+    last = successor(first)
+    if condition is None:
+        return first, last
+    low, high = first + _escaped(condition[1]), first + _escaped(condition[-1])
+    match condition[0]:
+        case "begins_with":
+            return low, successor(low)
+        case "<":
+            return first, high + _END
+        case "<=":
+            return first, high + _PAST_END
+        case ">":
+            return low + _PAST_END, last
+        case ">=":
+            return low + _END, last
+        case _:  # = and BETWEEN
+            return low + _END, high + _PAST_END
+
+
+def part_of(name: bytes, parts: int) -> int:
+    """Return the number of the part that holds a name, if all names are divided into so many equal parts."""
+    return int.from_bytes(name[:4]) * parts // HASH_SPACE
+
+
+def part_bounds(part: int, parts: int) -> tuple[bytes, bytes | None]:
+    """Return the start (inclusive) and stop (exclusive) of the names in a part; see `part_of`."""
+    start, stop = (-(-number * HASH_SPACE // parts) for number in (part, part + 1))
+    return start.to_bytes(4), None if stop == HASH_SPACE else stop.to_bytes(4)

@@ -1,0 +1,111 @@
+"""Transaction registers, and what readers and writers do when they meet the lock of a transaction.
+
+A register is pending or committed. Deleting a pending register aborts its attempt, and a committed one stays until all
+its locks are gone. So a lock that is still there after its register was found missing belongs to an aborted attempt.
+"""
+
+from dataclasses import dataclass, replace
+
+import orjson
+
+from dynafast.dynamodb import envelope
+from dynafast.dynamodb.backoff import Backoff
+from dynafast.dynamodb.envelope import Lock, State
+from dynafast.dynamodb.errors import TransactionConflict
+from dynafast.dynamodb.steps import Address, Context, Operation, Read, Write, together
+
+FORMAT = b"DR1"
+OVERDUE_S = 2.0  # others may abort an attempt that has been pending for so long
+TOKEN_S = 600.0  # how long a ClientRequestToken is remembered
+
+
+@dataclass(slots=True)
+class Register:
+    """The outcome of a transaction.
+
+    Attributes:
+        attempt: a random id. Never the client's token: a retry would commit the locks of an aborted attempt.
+        fingerprint: a hash of the request.
+        began: Unix time. It decides only who waits for whom.
+        locked: the items of a committed attempt, until all of them are known to be unlocked.
+    """
+
+    attempt: str
+    fingerprint: str
+    began: float
+    committed: bool = False
+    locked: tuple[Address, ...] = ()
+
+    @classmethod
+    def decode(cls, value: bytes) -> "Register":
+        """Return the register in a stored value."""
+        if not value.startswith(FORMAT):
+            raise envelope.unknown_format("A transaction")
+        attempt, fingerprint, began, committed, locked = orjson.loads(value[len(FORMAT) :])
+        addresses = tuple(Address(key.encode(), bytes.fromhex(name)) for key, name in locked)
+        return cls(attempt, fingerprint, began, committed, addresses)
+
+    def store(self, address: Address, version: int) -> Write:
+        """Return the step that stores the register if it still has *version*. It does not expire while it has locks."""
+        locked = [(key.decode(), name.hex()) for key, name in self.locked]
+        value = FORMAT + orjson.dumps([self.attempt, self.fingerprint, self.began, self.committed, locked])
+        return Write(address, value, version, None if locked else TOKEN_S)
+
+
+def _register_of(lock: Lock) -> Operation[tuple[Register | None, int]]:
+    value, version = yield Read(lock.register)
+    register = None if value is None else Register.decode(value)
+    return register if register is not None and register.attempt == lock.attempt else None, version
+
+
+def visible(address: Address, value: bytes | None, version: int) -> Operation[State]:
+    """Return the committed state of an item that was just read. Neither waits nor writes."""
+    held = envelope.decode(value)
+    if isinstance(held, State):
+        return held
+    register, _ = yield from _register_of(held)
+    if register is not None:
+        return held.new if register.committed else held.old
+    # Aborted, or committed and forgotten. Any later lock has the state from between the two reads as its old one.
+    value, again = yield Read(address)
+    held = held if again == version else envelope.decode(value)
+    return held if isinstance(held, State) else held.old
+
+
+def unlocked(context: Context, address: Address, backoff: Backoff) -> Operation[tuple[State, int]]:
+    """Return the state and version of an item as soon as no transaction holds it."""
+    while True:
+        value, version = yield Read(address)
+        held = envelope.decode(value)
+        if isinstance(held, State):
+            return held, version
+        register, register_version = yield from _register_of(held)
+        if register is None or register.committed:
+            yield envelope.store(address, held.old if register is None else held.new, version, context.time())
+        elif is_overdue(context, register, backoff):
+            yield Write(held.register, None, register_version)
+        yield from backoff.pause(TransactionConflict())
+
+
+def is_overdue(context: Context, register: Register, backoff: Backoff) -> bool:
+    """Whether to abort a pending attempt instead of waiting for it."""
+    return max(context.time() - register.began, backoff.waited) > OVERDUE_S
+
+
+def finish(context: Context, address: Address, register: Register, version: int) -> Operation[None]:
+    """Remove the locks that a committed attempt has left, then let its register expire."""
+    if register.locked:
+        yield from together(_unlock(context, item, register.attempt) for item in register.locked)
+        yield finished(address, register, version)
+
+
+def _unlock(context: Context, address: Address, attempt: str) -> Operation[None]:
+    value, version = yield Read(address)
+    held = envelope.decode(value)
+    if isinstance(held, Lock) and held.attempt == attempt:
+        yield envelope.store(address, held.new, version, context.time())  # any other write removes the lock too
+
+
+def finished(address: Address, register: Register, version: int) -> Write:
+    """Return the step after the last unlock. The register stays for a while, to recognise its token."""
+    return replace(register, locked=()).store(address, version)

@@ -1,0 +1,173 @@
+"""Pages of Query and Scan, on tables and on indexes. Each item is read consistently; a page is not a snapshot."""
+
+from typing import Any, NamedTuple
+
+from dynafast.dynamodb import envelope, keys, locks
+from dynafast.dynamodb.indexes import Entry
+from dynafast.dynamodb.schema import Index, Sized, Table
+from dynafast.dynamodb.steps import Address, Context, Operation, Read, ReadRange, perform, together
+from dynafast.dynamodb.values import Item, Value
+
+PAGE_SIZE = 1024 * 1024  # a page ends with the item that reaches this size
+ROWS_MAX_COUNT = 1000  # of one range read
+FETCH_FIRST_COUNT = 16  # items of an index that are fetched together while their size is unknown
+FETCH_MAX_COUNT = 128
+FETCH_SIZE = 4 * 1024 * 1024  # later fetches aim at this size
+SHARDS_MAX_COUNT = 32  # that a scan reads together
+
+Rows = list[tuple[bytes, bytes, int]]
+
+
+class Page(NamedTuple):
+    """The items that a request evaluates, and its ``LastEvaluatedKey``."""
+
+    items: list[Sized]
+    last_key: Item | None
+
+
+class _Reader:
+    """Collects the items of one page."""
+
+    def __init__(self, table: Table, index: Index | None, limit: int | None, *, whole: bool) -> None:
+        self.space = (index or table).space
+        self.items: list[Sized] = []
+        self.full = False
+        self._table = table
+        self._index = index
+        self._limit = limit
+        self._whole = whole
+        self._size = 0
+        self._fetch_count = FETCH_FIRST_COUNT
+
+    def step(self, shard: int, start: bytes, stop: bytes | None, *, reverse: bool = False) -> ReadRange:
+        """Return the first read of a range."""
+        wanted = ROWS_MAX_COUNT if self._limit is None else min(self._limit - len(self.items), ROWS_MAX_COUNT)
+        return ReadRange(self.space.key(shard), start, stop, wanted, reverse)
+
+    def read(self, step: ReadRange, first: tuple[Rows, Any] | None = None) -> Operation[None]:
+        """Add the items of a range until the page is full. *first* is the result of *step*, if it was performed."""
+        rows, step.cursor = first or (yield step)
+        while True:
+            yield from self._add_items(step.key, rows) if self._index is None else self._add_entries(self._index, rows)
+            if self.full or step.cursor is None:
+                return
+            step.limit = min(2 * step.limit, ROWS_MAX_COUNT)  # some rows did not count
+            rows, step.cursor = yield step
+
+    def _add_items(self, key: bytes, rows: Rows) -> Operation[None]:
+        for name, value, version in rows:
+            if value.startswith(envelope.STATE):
+                item = envelope.item_in(value)
+            else:
+                item = (yield from locks.visible(Address(key, name), value, version)).item
+            if item is not None and self._add(item, item.size):
+                return
+
+    def _add_entries(self, index: Index, rows: Rows) -> Operation[None]:
+        while rows:
+            some, rows = rows[: self._fetch_count], rows[self._fetch_count :]
+            found = yield from together(_fetch(index, Entry.decode(self._table, name, value)) for name, value, _ in some)
+            items = [item for item in found if item is not None]
+            for item in items:
+                shown = index.show(item)
+                if self._add(item if self._whole else shown, shown.size):
+                    return
+            largest = max((item.size for item in items), default=FETCH_SIZE // FETCH_FIRST_COUNT)
+            self._fetch_count = min(FETCH_SIZE // largest, FETCH_MAX_COUNT)
+
+    def _add(self, item: Sized, size: int) -> bool:
+        self.items.append(item)
+        self._size += size
+        self.full = len(self.items) == self._limit or self._size >= PAGE_SIZE
+        return self.full
+
+    def page(self) -> Page:
+        """Return what was collected. As at Amazon, a full page has a last key even if nothing follows."""
+        if not self.full:
+            return Page(self.items, None)
+        names = self._table.key.names + (self._index.key.names if self._index else ())
+        return Page(self.items, {name: self.items[-1].attributes[name] for name in names})
+
+
+def _fetch(index: Index, entry: Entry) -> Operation[Sized | None]:
+    """Return the item of an entry, if it names the entry's mark."""
+    value, version = yield Read(entry.item)
+    state = yield from locks.visible(entry.item, value, version)
+    return state.item if state.marks.get(index.id) == entry.mark else None
+
+
+def _place(table: Table, index: Index | None, key: Item) -> bytes:
+    name = table.key.name_of(key)
+    return name if index is None else index.place(key, name)
+
+
+def query(
+    context: Context,  # noqa: ARG001 - as all operations
+    table: Table,
+    index: Index | None,
+    partition: Value,
+    condition: tuple[Any, ...] | None,
+    *,
+    forward: bool = True,
+    start_key: Item | None = None,
+    limit: int | None = None,
+    whole: bool = False,
+) -> Operation[Page]:
+    """Return a page of the items with one partition key, in the order of their sort keys.
+
+    Args:
+        context: the request's context.
+        table: the table.
+        index: the index to read; None: the table itself.
+        partition: the partition key.
+        condition: on the sort key, see `keys.bounds`.
+        forward: ascending order, else descending.
+        start_key: the last key of the previous page.
+        limit: the largest number of items.
+        whole: return all attributes, not just those that the index projects.
+    """
+    start, stop = keys.bounds(partition, condition)
+    if start_key is not None:
+        place = _place(table, index, start_key)
+        start, stop = (max(start, keys.successor(place)), stop) if forward else (start, min(stop, place))
+    reader = _Reader(table, index, limit, whole=whole)
+    if start < stop:
+        yield from reader.read(reader.step(keys.part_of(start, reader.space.shards), start, stop, reverse=not forward))
+    return reader.page()
+
+
+def scan(
+    context: Context,  # noqa: ARG001 - as all operations
+    table: Table,
+    index: Index | None,
+    *,
+    segment: int = 0,
+    segments: int = 1,
+    start_key: Item | None = None,
+    limit: int | None = None,
+    whole: bool = False,
+) -> Operation[Page]:
+    """Return a page of one of so many *segments*, ordered by the hash of the partition key. See `query`."""
+    reader = _Reader(table, index, limit, whole=whole)
+    start, stop = keys.part_bounds(segment, segments)
+    if start_key is not None:
+        start = max(start, keys.successor(_place(table, index, start_key)))
+    if stop is not None and start >= stop:
+        return reader.page()
+    count = reader.space.shards
+    shards = range(keys.part_of(start.ljust(4, b"\0"), count), count if stop is None else keys.part_of(stop, count) + 1)
+    width = 1
+    while shards and not reader.full:  # the sparser the table, the more shards are read together
+        steps = [reader.step(shard, start, stop) for shard in shards[:width]]
+        shards, before = shards[width:], len(reader.items)
+        for step, first in zip(steps, (yield from together(map(perform, steps))), strict=True):
+            yield from reader.read(step, first)
+            if reader.full:
+                break
+        width = min(width * (2 if len(reader.items) > before else 8), SHARDS_MAX_COUNT)
+    return reader.page()
+
+
+def segment_of(table: Table, index: Index | None, key: Item, segments: int) -> int:
+    """Return the segment of a scan in which the item with these key attributes comes."""
+    return keys.part_of(_place(table, index, key), segments)

@@ -1,0 +1,149 @@
+"""Tables and indexes as item operations see them, and where their data is stored."""
+
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from dynafast.dynamodb import keys
+from dynafast.dynamodb.steps import Address
+from dynafast.dynamodb.values import Item, item_size
+
+PARTITION_KEY_MAX = 2048
+SORT_KEY_MAX = 1024
+PLACE_PART_MAX = 256  # bytes of an item's name that its index entries repeat
+REGISTER_SHARDS_MAX = 16
+TTL_PAST_MAX_S = 5 * 365 * 24 * 3600  # older times are ignored, as by Amazon: they are probably not times
+
+Definition = dict[str, Any]  # a table in the catalog; docs/internals/dynamodb.md lists the fields
+
+
+class Sized(NamedTuple):
+    """An item with its size by Amazon's rules."""
+
+    attributes: Item
+    size: int
+
+
+class Space(NamedTuple):
+    """The keys over which the items of a table, the entries of an index, or transaction registers are spread."""
+
+    prefix: str
+    shards: int
+
+    def key(self, shard: int) -> bytes:
+        """Return the key of a shard."""
+        return f"{self.prefix}{shard}".encode()
+
+    def address(self, name: bytes) -> Address:
+        """Return where a name is stored. Names begin with a hash, and each shard holds one range of them."""
+        return Address(self.key(keys.part_of(name, self.shards)), name)
+
+
+@dataclass(slots=True)
+class KeySchema:
+    """The key attributes of a table or an index."""
+
+    partition: str
+    sort: str | None
+    names: tuple[str, ...]
+
+    @classmethod
+    def parse(cls, elements: list[dict[str, str]]) -> "KeySchema":
+        """Return the schema for a validated ``KeySchema`` parameter."""
+        names = tuple(element["AttributeName"] for element in elements)
+        return cls(names[0], names[1] if len(names) > 1 else None, names)
+
+    def name_of(self, attributes: Item) -> bytes:
+        """Return the encoded key of an item."""
+        return keys.name_of(attributes[self.partition], None if self.sort is None else attributes[self.sort])
+
+
+class Index:
+    """A local or global secondary index.
+
+    Attributes:
+        id: differs between indexes of a table that have had the same name.
+        attributes: the projected attributes; None: all.
+        backfilling: whether items that are older than the index may still be missing from it.
+    """
+
+    def __init__(self, table: "Table", description: dict[str, Any], definition: Definition, *, local: bool) -> None:
+        self.name: str = description["IndexName"]
+        self.local = local
+        self.key = KeySchema.parse(description["KeySchema"])
+        self.projection: str = description["Projection"]["ProjectionType"]
+        included = description["Projection"].get("NonKeyAttributes", ())
+        self.attributes = (
+            None if self.projection == "ALL" else frozenset((*table.key.names, *self.key.names, *included))
+        )
+        stored = definition["indexes"][self.name]
+        self.id: str = stored["id"]
+        self.backfilling: bool = stored["epoch"] > definition["applied"]
+        self.space = Space(f"{definition['prefix']}{self.id}/", definition["shards"])
+        self._types = table.types
+
+    def covers(self, attributes: Item) -> bool:
+        """Whether an item belongs in the index. One that is older than the index may have a key that does not fit."""
+        for name, size_max in zip(self.key.names, (PARTITION_KEY_MAX, SORT_KEY_MAX), strict=False):
+            value = attributes.get(name)
+            if value is None or self._types[name] not in value or not 0 < len(keys.encode(value)) <= size_max:
+                return False
+        return True
+
+    def project(self, attributes: Item) -> Item:
+        """Return the attributes that the index shows."""
+        if self.attributes is None:
+            return attributes
+        return {name: value for name, value in attributes.items() if name in self.attributes}
+
+    def show(self, item: Sized) -> Sized:
+        """Return an item as the index shows it."""
+        if self.attributes is None:
+            return item
+        attributes = self.project(item.attributes)
+        return Sized(attributes, item_size(attributes))
+
+    def place(self, attributes: Item, name: bytes) -> bytes:
+        """Return the start of the name of an entry: the index key, then the item's *name* to order equal keys."""
+        if len(name) > PLACE_PART_MAX:
+            name = name[:PLACE_PART_MAX] + keys.digest(name)
+        return self.key.name_of(attributes) + name
+
+
+class Table:
+    """A table.
+
+    Attributes:
+        id: differs between tables that have had the same name.
+        types: the type of each key attribute, including those of indexes.
+        epoch: counts the changes that require rewriting every item: new indexes, and switching TTL.
+    """
+
+    def __init__(self, definition: Definition) -> None:
+        description = definition["description"]
+        self.name: str = description["TableName"]
+        self.arn: str = description["TableArn"]
+        self.id: str = description["TableId"]
+        self.key = KeySchema.parse(description["KeySchema"])
+        self.types: dict[str, str] = {
+            one["AttributeName"]: one["AttributeType"] for one in description["AttributeDefinitions"]
+        }
+        self.epoch: int = definition["epoch"]
+        self.ttl_attribute: str | None = definition["ttl"]
+        self.space = Space(f"{definition['prefix']}items/", definition["shards"])
+        self.registers = Space(f"{definition['prefix']}transactions/", min(definition["shards"], REGISTER_SHARDS_MAX))
+        self.indexes = {
+            index["IndexName"]: Index(self, index, definition, local=kind == "LocalSecondaryIndexes")
+            for kind in ("LocalSecondaryIndexes", "GlobalSecondaryIndexes")
+            for index in description.get(kind, ())
+        }
+
+    def address(self, key: Item) -> Address:
+        """Return where the item with these key attributes is stored."""
+        return self.space.address(self.key.name_of(key))
+
+    def expiry(self, attributes: Item, now: float) -> float | None:
+        """Return the Unix time in the item's TTL attribute, if it has one that counts."""
+        if self.ttl_attribute is None or (text := attributes.get(self.ttl_attribute, {}).get("N")) is None:
+            return None
+        time = float(text)
+        return time if time > now - TTL_PAST_MAX_S else None

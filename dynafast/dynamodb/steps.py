@@ -1,0 +1,155 @@
+"""The steps from which every operation of the gateway is made.
+
+An operation is a generator. It yields a step, and a driver sends back the result, or throws in the `DynafastError` that
+the client raised. Operations have no I/O of their own and take time and randomness from their `Context`, so the
+simulator can kill a gateway between any two steps. Everything that they store is an atomic item.
+"""
+
+from collections.abc import Callable, Generator, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any, NamedTuple, TypeAlias, TypeVar
+
+from dynafast.errors import DynafastError
+
+_T = TypeVar("_T")
+_Y = TypeVar("_Y")
+
+
+class Address(NamedTuple):
+    """Where an atomic item is: its key, and its name under that key."""
+
+    key: bytes
+    name: bytes
+
+
+@dataclass(slots=True)
+class Read:
+    """Read an atomic item. The result is ``(value, version)``, or ``(None, 0)``."""
+
+    address: Address
+
+
+@dataclass(slots=True)
+class Write:
+    """Set an atomic item, or delete it if *value* is None.
+
+    The result is None if the item does not have *version*. Otherwise it is the new version, or 0 after a deletion.
+
+    Attributes:
+        version: the version that the item must have; 0: it must be absent; None: any.
+        ttl: seconds after which the value expires; None: never.
+    """
+
+    address: Address
+    value: bytes | None
+    version: int | None
+    ttl: float | None = None
+
+
+@dataclass(slots=True)
+class ReadRange:
+    """Read one page of the atomic items of a key whose names are at least *start* and less than *stop*.
+
+    The result is ``(rows, cursor)``, with at most *limit* rows of ``(name, value, version)``. Unless the cursor is
+    None, the same step with that cursor reads on. A page may be short, or empty, and still have a cursor.
+    """
+
+    key: bytes
+    start: bytes
+    stop: bytes | None
+    limit: int
+    reverse: bool = False
+    cursor: Any = None
+
+
+@dataclass(slots=True)
+class Pause:
+    """Wait for at least so many seconds."""
+
+    seconds: float
+
+
+@dataclass(slots=True)
+class Together:
+    """Run operations concurrently, each to its end. The result lists their results; or the first one's error is raised.
+
+    "First" goes by the order of *operations*. An error never cancels the others.
+    """
+
+    operations: "list[Operation[Any]]"
+
+
+@dataclass(slots=True)
+class InTurn:
+    """Run an operation after those that this gateway has queued for the same item, and return its result.
+
+    This only avoids conflicts: correctness does not depend on it.
+    """
+
+    address: Address
+    operation: "Operation[Any]"
+
+
+Step: TypeAlias = Read | Write | ReadRange | Pause | Together | InTurn
+Operation: TypeAlias = Generator[Step, Any, _T]
+
+
+@dataclass(slots=True)
+class Context:
+    """What an operation knows of its gateway and its request.
+
+    Attributes:
+        time: returns Unix time in seconds.
+        monotonic: returns seconds on a clock that is never set, and keeps running while the machine is suspended.
+        random: the source of ids and pauses. No two gateways may share a seed.
+        tables: the cache of table definitions, which outlives the request. Each token has its own.
+        region: the region in the ARN of a new table.
+        request_id: the same for an SDK's resends of a request, and for no other request; None: unknown.
+        host: the request's ``Host`` header.
+    """
+
+    time: Callable[[], float]
+    monotonic: Callable[[], float]
+    random: Random
+    tables: dict[str, Any] = field(default_factory=dict)
+    region: str = "us-east-1"
+    request_id: str | None = None
+    host: str = "localhost"
+
+
+def perform(step: Step) -> Operation[Any]:
+    """Return the operation that consists of one step."""
+    return (yield step)
+
+
+def together(operations: Iterable[Operation[_T]]) -> Operation[list[_T]]:
+    """Run operations as `Together` does, but spare the driver that step for fewer than two."""
+    listed = list(operations)
+    if len(listed) > 1:
+        results: list[_T] = yield Together(listed)
+        return results
+    return [(yield from listed[0])] if listed else []
+
+
+def try_all(steps: Iterable[Step]) -> Operation[None]:
+    """Perform steps concurrently and ignore their failures. For cleaning up what others would clean up later."""
+    with suppress(DynafastError):
+        yield from together(map(perform, steps))
+
+
+def interpret(operation: Operation[_T], handle: Callable[[Step], Generator[_Y, Any, Any]]) -> Generator[_Y, Any, _T]:
+    """Run an operation by handing each step to *handle*. For drivers that are generators themselves."""
+    try:
+        step = next(operation)
+        while True:
+            try:
+                result = yield from handle(step)
+            except Exception as error:  # noqa: BLE001 - the operation handles it, or raises it again
+                step = operation.throw(error)
+            else:
+                step = operation.send(result)
+    except StopIteration as stop:
+        value: _T = stop.value
+        return value

@@ -1,0 +1,260 @@
+"""Storage on the in-memory driver: order, paging, indexes, expiry, resends, transactions and the janitor."""
+
+from base64 import b64encode
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import orjson
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from dynafast.dynamodb import catalog, envelope, errors, janitor, keys, queries, storage, tables, transactions
+from dynafast.dynamodb.memory import Memory
+from dynafast.dynamodb.schema import Sized, Table
+from dynafast.dynamodb.steps import Address, Write
+from dynafast.dynamodb.values import Item, item_size
+
+STORED = Path(__file__).with_name("stored-format-1.json")
+
+
+def key_schema(*names: str) -> list[dict[str, str]]:
+    return [{"AttributeName": name, "KeyType": kind} for name, kind in zip(names, ("HASH", "RANGE"), strict=False)]
+
+
+def item(partition: str, sort: int, **others: Any) -> Item:
+    values = {name: {"S": value} if isinstance(value, str) else {"N": str(value)} for name, value in others.items()}
+    return {"p": {"S": partition}, "s": {"N": str(sort)}, **values}
+
+
+def sized(attributes: Item | None) -> Sized | None:
+    return None if attributes is None else Sized(attributes, item_size(attributes))
+
+
+class Shop:
+    """A table with a global index on `color` that projects `note`."""
+
+    def __init__(self, *, create: bool = True) -> None:
+        self.memory = Memory()
+        if create:
+            self.create()
+
+    def create(self) -> None:
+        projection = {"ProjectionType": "INCLUDE", "NonKeyAttributes": ["note"]}
+        self.call(
+            "CreateTable",
+            BillingMode="PAY_PER_REQUEST",
+            KeySchema=key_schema("p", "s"),
+            AttributeDefinitions=[{"AttributeName": n, "AttributeType": t} for n, t in zip(["p", "s", "color"], "SNS", strict=True)],
+            GlobalSecondaryIndexes=[{"IndexName": "colors", "KeySchema": key_schema("color", "s"), "Projection": projection}],
+        )
+
+    def run(self, operation: Any, *arguments: Any, request: str | None = None, **options: Any) -> Any:
+        return self.memory.run(operation(self.memory.context(request), *arguments, **options))
+
+    def call(self, name: str, **request: Any) -> Any:
+        return self.run(tables.OPERATIONS[name], {"TableName": "shop", **request})
+
+    @property
+    def table(self) -> Table:
+        table: Table = self.run(catalog.find, "shop")
+        return table
+
+    def put(self, *items: Item) -> None:
+        for one in items:
+            self.run(storage.change, self.table, one, lambda _, one=one: (sized(one), {}))
+
+    def get(self, key: Item) -> Item | None:
+        found = self.run(storage.get, self.table, key)
+        return found.attributes if found else None
+
+    def pages(self, read: Any, index: str | None, *arguments: Any, **options: Any) -> list[list[Item]]:
+        pages, start = [], None
+        while start or not pages:
+            found, start = self.run(read, self.table, self.table.indexes.get(index or ""), *arguments, start_key=start, **options)
+            pages.append([one.attributes for one in found])
+        return pages
+
+    def all(self, *arguments: Any, **options: Any) -> list[Item]:
+        return [one for page in self.pages(*arguments, **options) for one in page]
+
+
+@pytest.fixture
+def shop() -> Shop:
+    return Shop()
+
+
+NUMBERS = st.builds(lambda digits, exponent: f"{digits}E{exponent}", st.integers(1 - 10**38, 10**38 - 1), st.integers(-130, 88))
+BINARIES = st.lists(st.sampled_from(b"\x00\x01\x02\xff"), min_size=1, max_size=3).map(bytes)
+
+
+@given(NUMBERS, NUMBERS)
+@example("1.0", "1")
+@example("-1.5", "-1")
+@example("1E-130", "0")
+def test_numbers_sort_by_value(one: str, other: str) -> None:
+    first, second = (keys.name_of({"S": "p"}, {"N": text}) for text in (one, other))
+    assert (first < second, first == second) == (Decimal(one) < Decimal(other), Decimal(one) == Decimal(other))
+
+
+@given(BINARIES, BINARIES, BINARIES)
+def test_bounds_hold_exactly_the_matching_keys(key: bytes, low: bytes, high: bytes) -> None:
+    value, first, second = ({"B": b64encode(data).decode()} for data in (key, low, high))
+    expected = {"=": key == low, "<": key < low, "<=": key <= low, ">": key > low, ">=": key >= low}
+    cases = [((operator, first), matches) for operator, matches in expected.items()]
+    for condition, matches in [*cases, (("begins_with", first), key.startswith(low)), (("BETWEEN", first, second), low <= key <= high)]:
+        start, stop = keys.bounds({"S": "p"}, condition)
+        for rest in (b"", b"\xff\xff"):  # index entries have more after the key
+            assert (start <= keys.name_of({"S": "p"}, value) + rest < stop) == matches, condition
+
+
+@pytest.mark.parametrize("forward", [True, False])
+def test_queries_page_in_order(shop: Shop, forward: bool) -> None:
+    items = [item("a", number, color="red") for number in range(-3, 7)]
+    shop.put(*items, item("b", 1, color="blue"))
+    for index, partition in ((None, "a"), ("colors", "red")):
+        pages = shop.pages(queries.query, index, {"S": partition}, (">", {"N": "-2"}), forward=forward, limit=4)
+        ordered = items[2:] if forward else items[:1:-1]
+        assert pages == [ordered[:4], ordered[4:], []]
+
+
+def test_a_page_ends_with_the_item_that_reaches_a_megabyte(shop: Shop) -> None:
+    shop.put(*(item("a", number, color="red", text="x" * 300_000) for number in range(5)))
+    assert [len(page) for page in shop.pages(queries.query, None, {"S": "a"}, None)] == [4, 1]
+    assert [len(page) for page in shop.pages(queries.scan, "colors")] == [5], "only projected attributes count"
+
+
+@pytest.mark.parametrize("index", [None, "colors"])
+@pytest.mark.parametrize("segments", [1, 3, 200])
+def test_segments_list_each_item_once(shop: Shop, index: str | None, segments: int) -> None:
+    items = [item(f"p{number % 70}", number % 3, color=f"c{number % 20}") for number in range(150)]
+    shop.put(*items)
+    found = []
+    for segment in range(segments):
+        found += (part := shop.all(queries.scan, index, segment=segment, segments=segments, limit=7))
+        assert {queries.segment_of(shop.table, shop.table.indexes.get(index or ""), one, segments) for one in part} <= {segment}
+    assert sorted(map(str, found)) == sorted(map(str, items))
+
+
+def test_an_index_is_sparse_projects_and_follows_its_items(shop: Shop) -> None:
+    shop.put(item("a", 1, color="red", note="n", secret="s"), item("a", 2), item("a", 3, color="red"), item("a", 3))
+    assert shop.all(queries.scan, "colors") == [item("a", 1, color="red", note="n")]
+    assert shop.all(queries.scan, "colors", whole=True) == [item("a", 1, color="red", note="n", secret="s")]
+    assert len(shop.memory.contents()) == 1 + 3 + 1, "the definition, the items and one entry"
+
+
+def test_an_added_index_gets_the_items_whose_key_fits(shop: Shop) -> None:
+    shop.put(item("a", 1, size=5), item("a", 2, size="large"), item("a", 3))
+    index = {"IndexName": "sizes", "KeySchema": key_schema("size"), "Projection": {"ProjectionType": "ALL"}}
+    defined = [{"AttributeName": "size", "AttributeType": "N"}]
+    shop.call("UpdateTable", AttributeDefinitions=defined, GlobalSecondaryIndexUpdates=[{"Create": index}])
+    assert shop.table.indexes["sizes"].backfilling
+    shop.run(janitor.rewrite)
+    assert not shop.table.indexes["sizes"].backfilling
+    assert shop.all(queries.scan, "sizes") == [item("a", 1, size=5)]
+
+
+def test_ttl_applies_to_existing_items_and_can_be_switched_off(shop: Shop) -> None:
+    def switch(enabled: bool) -> None:
+        shop.call("UpdateTimeToLive", TimeToLiveSpecification={"Enabled": enabled, "AttributeName": "until"})
+        shop.run(janitor.rewrite)
+
+    now = int(shop.memory.now)
+    times = [now - 10, now + 1000, now - 6 * 365 * 86400, "soon", 10**30]
+    shop.put(*(item("a", number, until=time, color="red") for number, time in enumerate(times)))
+    switch(True)
+    assert len(shop.all(queries.scan, None)) == 5
+    shop.memory.advance(envelope.GRACE_S + 1)
+    assert [one["s"]["N"] for one in shop.all(queries.scan, "colors")] == ["1", "2", "3", "4"]
+    switch(False)
+    shop.memory.advance(2000)
+    shop.run(janitor.sweep)
+    assert len(shop.memory.contents()) == 1 + 4 + 4, "the expired item's entry is gone too"
+    described = shop.call("DescribeTable")["Table"]
+    assert (described["ItemCount"], described["GlobalSecondaryIndexes"][0]["ItemCount"]) == (4, 4)
+
+
+def test_deleting_frees_everything_even_after_a_straggler(shop: Shop) -> None:
+    shop.put(*(item(f"p{number}", 1, color="red") for number in range(20)))
+    table = shop.table
+    shop.call("UpdateTable", GlobalSecondaryIndexUpdates=[{"Delete": {"IndexName": "colors"}}])
+    shop.run(janitor.purge)
+    assert len(shop.memory.contents()) == 1 + 20
+    shop.call("DeleteTable")
+    shop.run(janitor.purge)
+    assert len(shop.memory.contents()) == 1
+    shop.run(storage.change, table, item("late", 1), lambda _: (sized(item("late", 1)), {}))
+    shop.memory.advance(janitor.STRAGGLERS_S + 1)
+    shop.run(janitor.purge)
+    assert shop.memory.contents() == {}
+
+
+def test_no_gateway_still_uses_a_deleted_table_once_its_name_is_taken_again(shop: Shop) -> None:
+    other = shop.memory.context(own_cache=True)
+    old = shop.memory.run(catalog.find(other, "shop"))
+    shop.call("DeleteTable")
+    shop.create()
+    new = shop.memory.run(catalog.find(other, "shop"))
+    assert old is not None
+    assert new is not None
+    assert new.id == shop.table.id != old.id
+
+
+def test_a_resend_gets_the_first_response_or_an_error_but_is_not_applied(shop: Shop) -> None:
+    def count(text: str, old: Sized | None) -> tuple[Sized | None, dict[str, Any]]:
+        new = item("a", 1, text=text, n=int(old.attributes["n"]["N"]) + 1 if old else 1)
+        return sized(new), {"Attributes": new}
+
+    def send(request: str, text: str) -> str:
+        return str(shop.run(storage.change, shop.table, item("a", 1), partial(count, text), request=request)["Attributes"]["n"]["N"])
+
+    large = "x" * 1000
+    assert [send("one", ""), send("two", large), send("two", large), send("three", ""), send("one", "")] == list("12231")
+    with pytest.raises(errors.InternalServerError, match="has been applied"):
+        send("two", large)
+    assert send("four", "") == "4"
+
+
+def test_a_token_commits_once_for_ten_minutes(shop: Shop) -> None:
+    actions = [transactions.Action(shop.table, item("a", n), lambda _, n=n: sized(item("a", n))) for n in (1, 2)]
+    send = partial(shop.run, transactions.write, actions, token="token")
+    assert send(fingerprint=b"1") == [(None, sized(item("a", 1))), (None, sized(item("a", 2)))]
+    assert send(fingerprint=b"1") is None
+    with pytest.raises(errors.IdempotentParameterMismatch):
+        send(fingerprint=b"2")
+    shop.memory.advance(601)
+    assert send(fingerprint=b"2") is not None
+
+
+def test_a_canceled_transaction_gives_each_reason_and_writes_nothing(shop: Shop) -> None:
+    def refuse(_: Sized | None) -> None:
+        raise errors.ConditionalCheckFailed
+
+    before = shop.memory.contents()
+    decisions = [refuse, lambda _: sized(item("a", 1)), refuse]
+    actions = [transactions.Action(shop.table, item("a", n), decide) for n, decide in enumerate(decisions)]
+    with pytest.raises(errors.TransactionCanceled, match=r"\[ConditionalCheckFailed, None, ConditionalCheckFailed\]"):
+        shop.run(transactions.write, actions, token=None, fingerprint=b"")
+    assert shop.memory.contents() == before
+
+
+def test_data_of_the_first_format_stays_readable() -> None:
+    """The file has a table with an index, a receipt, and a transaction whose gateway died after its commit."""
+    shop = Shop(create=False)
+    for key, name, value in orjson.loads(STORED.read_bytes()):
+        shop.memory.perform(Write(Address(key.encode(), bytes.fromhex(name)), value.encode("latin-1"), 0))
+    expected = [item("a", -15, color="red"), item("a", 2, color="red", note="new"), item("b", 3, color="red")]
+    assert [shop.get(one) for one in expected] == expected
+    assert shop.all(queries.query, "colors", {"S": "red"}, None) == expected
+    assert shop.run(storage.change, shop.table, expected[0], None, request="first") == {"kept": 1}
+    shop.run(janitor.sweep)
+    assert shop.all(queries.scan, "colors") == expected
+
+
+def test_an_unknown_format_is_an_error_and_is_not_overwritten(shop: Shop) -> None:
+    shop.memory.perform(Write(shop.table.address(item("a", 1)), b"DS2 of the future", 0))
+    for use in (shop.get, shop.put):
+        with pytest.raises(errors.InternalServerError, match="Upgrade this gateway"):
+            use(item("a", 1))
