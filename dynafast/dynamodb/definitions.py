@@ -202,7 +202,9 @@ def _delete_index(record: Record, definition: Definition, name: str) -> Json:
 
 
 def _keep_key_attributes(description: Json, types: dict[str, str]) -> None:
-    description["AttributeDefinitions"] = _sorted_attributes({name: types[name] for name in rules.keys_used(description)})
+    description["AttributeDefinitions"] = _sorted_attributes(
+        {name: types[name] for name in rules.keys_used(description)}
+    )
 
 
 def describe(definition: Definition, status: str = "ACTIVE") -> Json:

@@ -52,7 +52,9 @@ def encode(held: State | Lock) -> bytes:
         old = encode(held.old)
         return b"".join((_HEAD.pack(LOCK, len(owner), len(old)), owner, old, encode(held.new)))
     body, size = (b"", 0) if held.item is None else (orjson.dumps(held.item.attributes), held.item.size)
-    return _HEAD.pack(STATE, len(body), size) + body + orjson.dumps([held.epoch, held.expires, held.marks, held.receipts])
+    return (
+        _HEAD.pack(STATE, len(body), size) + body + orjson.dumps([held.epoch, held.expires, held.marks, held.receipts])
+    )
 
 
 def decode(value: bytes | None) -> State | Lock:
@@ -94,5 +96,5 @@ def store(address: Address, state: State, version: int, now: float) -> Write:
 
 
 def placeholder(address: Address) -> Write:
-    """Return the step that gives an absent item a version. Version 0 recurs, so it cannot show that nothing happened."""
+    """Return the step that gives an absent item a version. Version 0 recurs, so it cannot prove anything."""
     return Write(address, encode(State()), 0, PLACEHOLDER_S)

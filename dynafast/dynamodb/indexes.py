@@ -82,7 +82,11 @@ def sweep(context: Context, index: Index, address: Address, entry: Entry) -> Ope
     held = envelope.decode(value)
     if entry.mark in marks_of(held, index):
         return
-    if isinstance(held, State) and version == entry.version and not (yield from fence(context, entry.item, held, version)):
+    if (
+        isinstance(held, State)
+        and version == entry.version
+        and not (yield from fence(context, entry.item, held, version))
+    ):
         return
     yield Write(address, None, None)
 

@@ -5,7 +5,19 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, TypeVar
 
-from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write, interpret
+from dynafast.dynamodb.steps import (
+    Address,
+    Context,
+    InTurn,
+    Operation,
+    Pause,
+    Read,
+    ReadRange,
+    Step,
+    Together,
+    Write,
+    interpret,
+)
 
 START_S = 1_800_000_000.0
 

@@ -66,7 +66,9 @@ class _Reader:
     def _add_entries(self, index: Index, rows: Rows) -> Operation[None]:
         while rows:
             some, rows = rows[: self._fetch_count], rows[self._fetch_count :]
-            found = yield from together(_fetch(index, Entry.decode(self._table, name, value)) for name, value, _ in some)
+            found = yield from together(
+                _fetch(index, Entry.decode(self._table, name, value)) for name, value, _ in some
+            )
             items = [item for item in found if item is not None]
             for item in items:
                 shown = index.show(item)

@@ -1,4 +1,4 @@
-"""Reading and changing one item: read it, compute the new state, write it if the version is unchanged, or start over."""
+"""Single items. A change reads the item, computes the new state, and writes it if the version is unchanged."""
 
 from collections.abc import Callable
 from typing import NamedTuple

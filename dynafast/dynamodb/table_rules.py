@@ -103,7 +103,9 @@ def check_capacity(request: Json, *, on_demand: bool) -> None:
         )
     _check_bounds(request)
     if not on_demand and (limits := request.get("OnDemandThroughput")):
-        raise invalid(f"{min(limits)} for OnDemandThroughput cannot be specified when the table BillingMode is PROVISIONED")
+        raise invalid(
+            f"{min(limits)} for OnDemandThroughput cannot be specified when the table BillingMode is PROVISIONED"
+        )
 
 
 def _check_bounds(request: Json) -> None:
@@ -134,7 +136,9 @@ def _check_local_indexes(request: Json, defined: list[str]) -> None:
         raise invalid("List of LocalSecondaryIndexes is empty")
     partition, *sort = names(request["KeySchema"])
     if not sort:
-        raise invalid("Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex")
+        raise invalid(
+            "Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex"
+        )
     for index in request[LOCAL]:
         _check_key(index["KeySchema"], defined)
         index_partition, *index_sort = names(index["KeySchema"])
@@ -159,7 +163,9 @@ def check_index_capacity(index: Json, *, on_demand: bool) -> None:
     """Check that a global index has a provisioned throughput exactly if its table has one."""
     name = index["IndexName"]
     if on_demand and "ProvisionedThroughput" in index:
-        raise invalid(f"ProvisionedThroughput should not be specified for index: {name} when BillingMode is {ON_DEMAND}")
+        raise invalid(
+            f"ProvisionedThroughput should not be specified for index: {name} when BillingMode is {ON_DEMAND}"
+        )
     if not on_demand and "ProvisionedThroughput" not in index:
         raise invalid(f"ProvisionedThroughput must be specified for index: {name}")
 
@@ -228,7 +234,9 @@ def check_update(request: Json) -> None:
             )
         for name in (action["IndexName"] for action in actions):
             if name in seen:
-                raise invalid(f"Only one global secondary index update per index is allowed simultaneously. Index: {name}")
+                raise invalid(
+                    f"Only one global secondary index update per index is allowed simultaneously. Index: {name}"
+                )
             seen.add(name)
     if sum(("Create" in update) + ("Delete" in update) for update in updates) > 1:
         raise LimitExceeded(

@@ -148,7 +148,9 @@ def update_time_to_live(context: Context, request: Json) -> Operation[Json]:
     def switch(_record: Record, definition: Definition) -> Json:
         current = definition["ttl"]
         if current not in (None, wanted["AttributeName"]):
-            raise ValidationError(f"TimeToLive is active on a different AttributeName: current AttributeName is {current}")
+            raise ValidationError(
+                f"TimeToLive is active on a different AttributeName: current AttributeName is {current}"
+            )
         if wanted["Enabled"] == (current is not None):
             raise ValidationError(f"TimeToLive is already {'enabled' if wanted['Enabled'] else 'disabled'}")
         definition["ttl"] = wanted["AttributeName"] if wanted["Enabled"] else None
@@ -199,7 +201,9 @@ def describe_kinesis_streaming_destination(_context: Context, request: Json) -> 
 def describe_limits(_context: Context, _request: Json) -> Operation[Json]:
     """DescribeLimits. Capacity is not enforced, so these are the largest settings that are accepted."""
     yield from ()
-    return {f"{scope}Max{unit}": table_rules.CAPACITY_MAX for scope in ("Account", "Table") for unit in table_rules.UNITS}
+    return {
+        f"{scope}Max{unit}": table_rules.CAPACITY_MAX for scope in ("Account", "Table") for unit in table_rules.UNITS
+    }
 
 
 def describe_endpoints(context: Context, _request: Json) -> Operation[Json]:

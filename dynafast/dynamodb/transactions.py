@@ -157,7 +157,9 @@ def _attempt(context: Context, parts: list[_Part], at: Address, register: Regist
         return False
     with suppress(DynafastError):  # whoever meets the locks removes them, and the janitor finishes the rest
         now = context.time()
-        yield from together(perform(envelope.store(part.address, part.change.state, part.locked, now)) for part in parts)
+        yield from together(
+            perform(envelope.store(part.address, part.change.state, part.locked, now)) for part in parts
+        )
         obsolete = (Write(entry, None, None) for part in parts for entry in part.change.obsolete)
         yield from try_all([locks.finished(at, committed, decided), *obsolete])
     return True
@@ -204,8 +206,8 @@ def _observe(address: Address) -> Operation[tuple[State, int]]:
 def changed_since(seen: dict[Address, tuple[State, int]]) -> Operation[set[Address]]:
     """Return items that have changed since they were *seen*; if none, all were as seen at one moment.
 
-    An absent item may have come and gone unnoticed. One such item can be read at that very moment, between the two reads
-    of the others. Any further ones get placeholders.
+    An absent item may have come and gone unnoticed. One such item can be read at that very moment, between the two
+    reads of the others. Any further ones get placeholders.
     """
     absent = [address for address, (_, version) in seen.items() if not version]
     expected = dict(seen)

@@ -47,8 +47,12 @@ class Shop:
             "CreateTable",
             BillingMode="PAY_PER_REQUEST",
             KeySchema=key_schema("p", "s"),
-            AttributeDefinitions=[{"AttributeName": n, "AttributeType": t} for n, t in zip(["p", "s", "color"], "SNS", strict=True)],
-            GlobalSecondaryIndexes=[{"IndexName": "colors", "KeySchema": key_schema("color", "s"), "Projection": projection}],
+            AttributeDefinitions=[
+                {"AttributeName": n, "AttributeType": t} for n, t in zip(["p", "s", "color"], "SNS", strict=True)
+            ],
+            GlobalSecondaryIndexes=[
+                {"IndexName": "colors", "KeySchema": key_schema("color", "s"), "Projection": projection}
+            ],
         )
 
     def run(self, operation: Any, *arguments: Any, request: str | None = None, **options: Any) -> Any:
@@ -73,7 +77,9 @@ class Shop:
     def pages(self, read: Any, index: str | None, *arguments: Any, **options: Any) -> list[list[Item]]:
         pages, start = [], None
         while start or not pages:
-            found, start = self.run(read, self.table, self.table.indexes.get(index or ""), *arguments, start_key=start, **options)
+            found, start = self.run(
+                read, self.table, self.table.indexes.get(index or ""), *arguments, start_key=start, **options
+            )
             pages.append([one.attributes for one in found])
         return pages
 
@@ -86,7 +92,9 @@ def shop() -> Shop:
     return Shop()
 
 
-NUMBERS = st.builds(lambda digits, exponent: f"{digits}E{exponent}", st.integers(1 - 10**38, 10**38 - 1), st.integers(-130, 88))
+NUMBERS = st.builds(
+    lambda digits, exponent: f"{digits}E{exponent}", st.integers(1 - 10**38, 10**38 - 1), st.integers(-130, 88)
+)
 BINARIES = st.lists(st.sampled_from(b"\x00\x01\x02\xff"), min_size=1, max_size=3).map(bytes)
 
 
@@ -104,7 +112,11 @@ def test_bounds_hold_exactly_the_matching_keys(key: bytes, low: bytes, high: byt
     value, first, second = ({"B": b64encode(data).decode()} for data in (key, low, high))
     expected = {"=": key == low, "<": key < low, "<=": key <= low, ">": key > low, ">=": key >= low}
     cases = [((operator, first), matches) for operator, matches in expected.items()]
-    for condition, matches in [*cases, (("begins_with", first), key.startswith(low)), (("BETWEEN", first, second), low <= key <= high)]:
+    for condition, matches in [
+        *cases,
+        (("begins_with", first), key.startswith(low)),
+        (("BETWEEN", first, second), low <= key <= high),
+    ]:
         start, stop = keys.bounds({"S": "p"}, condition)
         for rest in (b"", b"\xff\xff"):  # index entries have more after the key
             assert (start <= keys.name_of({"S": "p"}, value) + rest < stop) == matches, condition
@@ -134,7 +146,9 @@ def test_segments_list_each_item_once(shop: Shop, index: str | None, segments: i
     found = []
     for segment in range(segments):
         found += (part := shop.all(queries.scan, index, segment=segment, segments=segments, limit=7))
-        assert {queries.segment_of(shop.table, shop.table.indexes.get(index or ""), one, segments) for one in part} <= {segment}
+        assert {queries.segment_of(shop.table, shop.table.indexes.get(index or ""), one, segments) for one in part} <= {
+            segment
+        }
     assert sorted(map(str, found)) == sorted(map(str, items))
 
 
@@ -208,10 +222,16 @@ def test_a_resend_gets_the_first_response_or_an_error_but_is_not_applied(shop: S
         return sized(new), {"Attributes": new}
 
     def send(request: str, text: str) -> str:
-        return str(shop.run(storage.change, shop.table, item("a", 1), partial(count, text), request=request)["Attributes"]["n"]["N"])
+        return str(
+            shop.run(storage.change, shop.table, item("a", 1), partial(count, text), request=request)["Attributes"][
+                "n"
+            ]["N"]
+        )
 
     large = "x" * 1000
-    assert [send("one", ""), send("two", large), send("two", large), send("three", ""), send("one", "")] == list("12231")
+    assert [send("one", ""), send("two", large), send("two", large), send("three", ""), send("one", "")] == list(
+        "12231"
+    )
     with pytest.raises(errors.InternalServerError, match="has been applied"):
         send("two", large)
     assert send("four", "") == "4"

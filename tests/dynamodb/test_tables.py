@@ -32,7 +32,9 @@ class Api:
         self.memory = Memory()
 
     def __call__(self, operation: str, request_id: str | None = None, **request: Any) -> Any:
-        return self.memory.run(tables.OPERATIONS[operation](self.memory.context(request_id), {"TableName": "orders", **request}))
+        return self.memory.run(
+            tables.OPERATIONS[operation](self.memory.context(request_id), {"TableName": "orders", **request})
+        )
 
 
 @pytest.fixture
@@ -108,7 +110,9 @@ def test_billing_and_capacity_can_change(api: Api) -> None:
 def test_an_index_comes_and_goes_with_its_attributes(api: Api) -> None:
     def status() -> tuple[list[str], int]:
         table = api("DescribeTable")["Table"]
-        return [one["IndexStatus"] for one in table.get("GlobalSecondaryIndexes", ())], len(table["AttributeDefinitions"])
+        return [one["IndexStatus"] for one in table.get("GlobalSecondaryIndexes", ())], len(
+            table["AttributeDefinitions"]
+        )
 
     create = {"GlobalSecondaryIndexUpdates": [{"Create": index("c")}], "AttributeDefinitions": defined("c", "unused")}
     delete = {"GlobalSecondaryIndexUpdates": [{"Delete": {"IndexName": "index"}}]}
