@@ -1,0 +1,158 @@
+"""Updates: the rules for their actions, and the item that they make of an item."""
+
+from typing import NamedTuple
+
+from dynafast.dynamodb import numbers
+from dynafast.dynamodb.errors import ValidationError
+from dynafast.dynamodb.expressions import paths
+from dynafast.dynamodb.expressions.scope import Scope
+from dynafast.dynamodb.expressions.syntax import PATH, VALUE, ExpressionError, Node, check_operands, wrong_operand_type
+from dynafast.dynamodb.values import DEPTH_MAX, SETS, Item, NestedTooDeeply, Value, depth_of, make_set, type_of
+
+WRONG_TYPE = "An operand in the update expression has an incorrect data type"
+_OPERAND_TYPES = {"+": "N", "-": "N", "list_append": "L"}
+_TYPE_NAMES = {"S": "STRING", "N": "NUMBER", "B": "BINARY", "BOOL": "BOOLEAN", "NULL": "NULL", "L": "LIST", "M": "MAP"}
+
+
+class Action(NamedTuple):
+    """What happens at a path: SET, REMOVE, ADD or DELETE. All but REMOVE have an operand."""
+
+    verb: str
+    operand: Node | None = None
+
+
+class Update:
+    """Actions at paths that do not overlap. Operands and list indexes refer to the item as it was before any of them.
+
+    Args:
+        actions: each action, after its path.
+        mismatch: the message if ADD or DELETE meets a value of another type.
+    """
+
+    def __init__(self, actions: list[tuple[paths.Path, Action]], mismatch: str = WRONG_TYPE) -> None:
+        self.tree = paths.merge(path for path, _ in actions)
+        self.actions = dict(actions)
+        self._mismatch = mismatch
+
+    def only_removes(self) -> bool:
+        """Whether there are actions, and none of them writes a value."""
+        return bool(self.actions) and all(action.verb in ("REMOVE", "DELETE") for action in self.actions.values())
+
+    def written(self, item: Item) -> Item:
+        """The parts of the updated item at which the actions left a value."""
+        return paths.project(
+            item, paths.merge(path for path, action in self.actions.items() if action.verb != "REMOVE")
+        )
+
+    def apply(self, item: Item) -> Item:
+        """The updated item, which shares the unchanged values of ``item``."""
+        return self._update_map(item, self.tree, item)
+
+    def _update_map(self, members: Item, tree: paths.Tree, item: Item) -> Item:
+        updated = dict(members)
+        for name, branch in tree.items():
+            value = self._update(members.get(name), branch, item)
+            if value is None:
+                updated.pop(name, None)
+            else:
+                updated[name] = value
+        return updated
+
+    def _update_list(self, elements: list[Value], tree: paths.Tree, item: Item) -> list[Value]:
+        updated: list[Value | None] = list(elements)
+        for index in sorted(tree):
+            if index < len(elements):
+                updated[index] = self._update(elements[index], tree[index], item)
+            else:
+                updated.append(self._update(None, tree[index], item))
+        return [element for element in updated if element is not None]
+
+    def _update(self, old: Value | None, branch: paths.Tree | paths.Path, item: Item) -> Value | None:
+        if not isinstance(branch, dict):
+            return self._act(branch, old, item)
+        kind = "M" if isinstance(next(iter(branch)), str) else "L"
+        if old is None or kind not in old:
+            raise ValidationError("The document path provided in the update expression is invalid for update")
+        if kind == "M":
+            return {"M": self._update_map(old["M"], branch, item)}
+        return {"L": self._update_list(old["L"], branch, item)}
+
+    def _act(self, path: paths.Path, old: Value | None, item: Item) -> Value | None:
+        verb, operand = self.actions[path]
+        if operand is None:
+            return None
+        value = _evaluate(operand, item)
+        if verb == "SET":
+            if len(path) > 1 and len(path) - 1 + depth_of(value) > DEPTH_MAX:
+                raise NestedTooDeeply
+            return value
+        if old is None:
+            return value if verb == "ADD" else None
+        kind = type_of(value)
+        if kind not in old:
+            raise ValidationError(self._mismatch)
+        if kind == "N":
+            return {"N": numbers.add(old["N"], value["N"])}
+        if kind == "L":
+            return {"L": old["L"] + value["L"]}
+        members = {*old[kind], *value[kind]} if verb == "ADD" else set(old[kind]).difference(value[kind])
+        return make_set(kind, members) if members else None
+
+
+def _evaluate(node: Node, item: Item) -> Value:
+    name, operands = node.operator, node.operands
+    if name == VALUE:
+        value: Value = operands[0]
+        return value
+    if name == PATH:
+        found = paths.find(item, operands)
+        if found is None:
+            raise ValidationError("The provided expression refers to an attribute that does not exist in the item")
+        return found
+    if name == "if_not_exists":
+        return paths.find(item, operands[0].operands) or _evaluate(operands[1], item)
+    kind = _OPERAND_TYPES[name]
+    left, right = _evaluate(operands[0], item), _evaluate(operands[1], item)
+    if kind not in left or kind not in right:
+        raise ValidationError(WRONG_TYPE)
+    if kind == "L":
+        return {"L": left["L"] + right["L"]}
+    return {"N": (numbers.add if name == "+" else numbers.subtract)(left["N"], right["N"])}
+
+
+def compile_update(scope: Scope) -> Update | None:
+    """The request's ``UpdateExpression``, if it has one."""
+    return scope.compile("UpdateExpression", "update", _build)
+
+
+def _build(tree: Node, scope: Scope) -> Update:
+    operators: list[Node] = []  # their faults are reported after those of the paths
+    actions = [
+        (scope.path(path), Action(clause.operator, *[scope.bind(operand, operators.append) for operand in operands]))
+        for clause in tree.operands
+        for path, *operands in (action.operands for action in clause.operands)
+    ]
+    update = Update(actions)
+    for _, (verb, operand) in actions:
+        if operand is not None and verb != "SET":
+            _check_change(verb, type_of(operand.operands[0]))
+    for node in operators:
+        _check_operator(node)
+    return update
+
+
+def _check_change(verb: str, kind: str) -> None:
+    if kind not in SETS and (verb, kind) != ("ADD", "N"):
+        raise ExpressionError(
+            f"Incorrect operand type for operator or function; operator: {verb}, operand type: {_TYPE_NAMES[kind]}, "
+            "typeSet: ALLOWED_FOR_ADD_OPERAND"  # Amazon names this set for DELETE too
+        )
+
+
+def _check_operator(node: Node) -> None:
+    if node.is_call:
+        check_operands(node)
+    expected = _OPERAND_TYPES.get(node.operator)
+    for operand in node.operands:
+        if expected and operand.operator == VALUE and expected not in operand.operands[0]:
+            raise wrong_operand_type(node.operator, type_of(operand.operands[0]))

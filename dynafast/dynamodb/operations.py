@@ -1,0 +1,53 @@
+"""The operations of DynamoDB's API, by name."""
+
+from collections.abc import Callable
+from typing import Any
+
+from dynafast.dynamodb import shapes, tables
+from dynafast.dynamodb.errors import UnknownOperation
+from dynafast.dynamodb.requests import batches, items, pages, transact
+from dynafast.dynamodb.steps import Context, Operation
+
+_ITEM_OPERATIONS: dict[str, Callable[[Context, dict[str, Any]], Operation[dict[str, Any]]]] = {
+    "GetItem": items.get_item,
+    "PutItem": items.put_item,
+    "UpdateItem": items.update_item,
+    "DeleteItem": items.delete_item,
+    "BatchGetItem": batches.batch_get_item,
+    "BatchWriteItem": batches.batch_write_item,
+    "Query": pages.query,
+    "Scan": pages.scan,
+    "TransactGetItems": transact.transact_get_items,
+    "TransactWriteItems": transact.transact_write_items,
+}
+# A part of an operation's name -> the missing feature to which it belongs.
+_MISSING = {
+    "Execute": "PartiQL",
+    "Kinesis": "Kinesis streaming",
+    "Stream": "DynamoDB Streams",
+    "GetRecords": "DynamoDB Streams",
+    "GetShardIterator": "DynamoDB Streams",
+    "Backup": "backups",
+    "Restore": "backups",
+    "Export": "exports to S3",
+    "Import": "imports from S3",
+    "GlobalTable": "global tables",
+    "Replica": "global tables",
+    "Policy": "resource policies",
+    "Insights": "Contributor Insights",
+    "Vector": "vector search",
+}
+
+
+def perform(context: Context, operation: str, request: Any) -> Operation[dict[str, Any]]:
+    """The steps that serve a request, given as parsed JSON. Either this call or the steps may raise `ApiError`."""
+    if operation in _ITEM_OPERATIONS:
+        shapes.validate_item_request(operation, request)
+        return _ITEM_OPERATIONS[operation](context, request)
+    if operation in tables.OPERATIONS:
+        shapes.validate_table_request(operation, request)
+        return tables.OPERATIONS[operation](context, request)
+    for part, feature in _MISSING.items():
+        if part in operation:
+            raise UnknownOperation(f"{operation} is not supported: dynafast does not implement {feature}")
+    raise UnknownOperation(f"{operation} is not supported by dynafast")

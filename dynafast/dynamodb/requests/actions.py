@@ -1,0 +1,124 @@
+"""Reads and writes of one item, whether they come alone, in a batch or in a transaction.
+
+Each is validated in two stages: by itself when it is made, then against its table.
+"""
+
+from dynafast.dynamodb.errors import ConditionalCheckFailed, ValidationError, invalid
+from dynafast.dynamodb.expressions import legacy, paths
+from dynafast.dynamodb.expressions.conditions import compile_condition, holds
+from dynafast.dynamodb.expressions.scope import Scope
+from dynafast.dynamodb.expressions.syntax import VALUE
+from dynafast.dynamodb.expressions.updates import compile_update
+from dynafast.dynamodb.requests import rules
+from dynafast.dynamodb.requests.rules import Json
+from dynafast.dynamodb.schema import Sized, Table
+from dynafast.dynamodb.values import ITEM_MAX, Item, item_size, normal_item
+
+_LEGACY = ("AttributeUpdates", "Expected", "ConditionalOperator")
+
+
+def selection(request: Json) -> paths.Tree | None:
+    """The paths that a read by key asks for. None: the whole item."""
+    scope = Scope(request, ("ProjectionExpression",), ("AttributesToGet",))
+    tree = scope.projection() or legacy.projection(request)
+    scope.close()
+    return tree
+
+
+def selected(item: Sized, tree: paths.Tree | None) -> Item:
+    """The part of an item that a read asks for."""
+    return item.attributes if tree is None else paths.project(item.attributes, tree)
+
+
+class Check:
+    """A condition on an item, which stays as it is. The base of all writes.
+
+    Attributes:
+        key: the primary key, once `check` has passed.
+        size: what the write adds to the size of a transaction.
+    """
+
+    expressions: tuple[str, ...] = ("ConditionExpression",)
+
+    def __init__(self, request: Json, *, alone: bool = False) -> None:
+        scope = Scope(request, self.expressions, _LEGACY, blame_placeholder=not alone)
+        self.key: Item = normal_item(request.get("Key", {}))
+        self.size = 0
+        self._parse(request, scope)
+        self._condition = compile_condition(scope, "ConditionExpression") or legacy.condition(request, "Expected")
+        self._show_failure = request.get("ReturnValuesOnConditionCheckFailure") == "ALL_OLD"
+        scope.close()
+
+    def _parse(self, request: Json, scope: Scope) -> None:
+        """Take what only this kind of write has."""
+
+    def check(self, table: Table) -> None:
+        """Refuse a write that does not suit the table."""
+        rules.check_key(table, self.key)
+
+    def decide(self, table: Table, old: Sized | None) -> Sized | None:
+        """What becomes of the item, if the condition holds."""
+        if self._condition is not None and not holds(self._condition, old.attributes if old else {}):
+            raise ConditionalCheckFailed(old.attributes if old and self._show_failure else None)
+        return self._result(table, old)
+
+    def _result(self, _table: Table, old: Sized | None, /) -> Sized | None:
+        return old
+
+
+class Delete(Check):
+    """Removes an item."""
+
+    def _result(self, _table: Table, _old: Sized | None, /) -> None:
+        return None
+
+
+class Put(Check):
+    """Creates or replaces an item."""
+
+    def _parse(self, request: Json, _scope: Scope) -> None:
+        self._item = normal_item(request["Item"])
+        self.size = item_size(self._item)
+
+    def check(self, table: Table) -> None:
+        """Refuse an item that does not suit the table."""
+        if self.size > ITEM_MAX:
+            raise ValidationError("Item size has exceeded the maximum allowed size")
+        self.key = rules.key_of(table, self._item)
+        rules.check_index_keys(table, self._item)
+
+    def _result(self, _table: Table, _old: Sized | None, /) -> Sized:
+        return Sized(self._item, self.size)
+
+
+class Update(Check):
+    """Changes attributes of an item. It creates an absent item, unless it only removes."""
+
+    expressions = ("UpdateExpression", "ConditionExpression")
+
+    def _parse(self, request: Json, scope: Scope) -> None:
+        self.update = compile_update(scope) or legacy.update(request.get("AttributeUpdates", {}))
+        self._constants = {
+            path[0]: operand.operands[0]
+            for path, (verb, operand) in self.update.actions.items()
+            if verb == "SET" and len(path) == 1 and operand is not None and operand.operator == VALUE
+        }
+        self.size = item_size(self._constants)
+
+    def check(self, table: Table) -> None:
+        """Refuse an update that does not suit the table, whatever the item is."""
+        super().check(table)
+        for name in table.key.names:
+            if name in self.update.tree:
+                raise invalid(f"Cannot update attribute {name}. This attribute is part of the key")
+        rules.check_index_keys(table, self._constants, updating=True)
+
+    def _result(self, table: Table, old: Sized | None, /) -> Sized | None:
+        item = self.update.apply(old.attributes if old else self.key)
+        if old is None and self.update.only_removes():
+            return None
+        rules.check_index_keys(table, {name: item[name] for name in self.update.tree if name in item}, updating=True)
+        size = item_size(item)
+        if size > ITEM_MAX:
+            raise ValidationError("Item size to update has exceeded the maximum allowed size")
+        return Sized(item, size)

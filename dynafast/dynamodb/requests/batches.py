@@ -1,0 +1,116 @@
+"""BatchGetItem and BatchWriteItem. A batch is validated whole before any of it runs, and is not atomic."""
+
+from collections.abc import Iterable
+
+from dynafast.dynamodb import shapes, storage
+from dynafast.dynamodb.errors import ValidationError, detected
+from dynafast.dynamodb.requests import actions, capacity, rules
+from dynafast.dynamodb.requests.rules import Json
+from dynafast.dynamodb.schema import Sized, Table
+from dynafast.dynamodb.steps import Context, Operation, together
+from dynafast.dynamodb.values import AmbiguousValue, Item, item_size, normal_item
+
+GETS_MAX = 100
+WRITES_MAX = 25
+RESPONSE_MAX = 16 * 1024 * 1024
+
+
+def _broken_map(batch: Json, constraint: str) -> ValidationError:
+    shown = ", ".join(f"{name}=[{'...' if entry else ''}]" for name, entry in batch.items())
+    return detected(f"Value '{{{shown}}}' at 'requestItems' failed to satisfy constraint: {constraint}")
+
+
+def _find_tables(context: Context, batch: Json) -> Operation[dict[str, Table]]:
+    if any(map(shapes.table_name_faults, batch)):
+        raise _broken_map(
+            batch,
+            "Map keys must satisfy constraint: [Member must have length less than or equal to 255, Member must have "
+            "length greater than or equal to 3, Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+]",
+        )
+    tables = yield from together(rules.find_table(context, name) for name in batch)
+    return dict(zip(batch, tables, strict=True))
+
+
+def _check_distinct(keys: Iterable[tuple[Table, Item]]) -> None:
+    addresses = [table.address(key) for table, key in keys]
+    if len(set(addresses)) < len(addresses):
+        raise ValidationError("Provided list of item keys contains duplicates")
+
+
+def batch_get_item(context: Context, request: Json) -> Operation[Json]:
+    """Read items of several tables. The keys of those that exceed the response's limit are returned unprocessed."""
+    batch = request["RequestItems"]
+    if sum(len(part["Keys"]) for part in batch.values()) > GETS_MAX:
+        raise ValidationError("Too many items requested for the BatchGetItem call")
+    trees = {name: actions.selection(part) for name, part in batch.items()}
+    members = {member: value for part in batch.values() for member, value in part.items()}
+    if "AttributesToGet" in members and "ProjectionExpression" in members:
+        actions.selection(members)  # refuses the mixture, even across tables
+    wanted = [(name, normal_item(key)) for name, part in batch.items() for key in part["Keys"]]
+    tables = yield from _find_tables(context, batch)
+    for name, key in wanted:
+        rules.check_key(tables[name], key)
+    _check_distinct((tables[name], key) for name, key in wanted)
+    items = yield from together(storage.get(context, tables[name], key) for name, key in wanted)
+    responses: Json = {name: [] for name in batch}
+    unprocessed: Json = {}
+    meter, size = capacity.Meter(request), 0
+    for (name, key), item in zip(wanted, items, strict=True):
+        shown = actions.selected(item, trees[name]) if item else None
+        size += capacity.size_of(item) if trees[name] is None else item_size(shown)
+        if size > RESPONSE_MAX:
+            unprocessed.setdefault(name, batch[name] | {"Keys": []})["Keys"].append(key)
+            continue
+        meter.read(tables[name], capacity.size_of(item), consistent=batch[name].get("ConsistentRead", False))
+        if shown is not None:
+            responses[name].append(shown)
+    return {"Responses": responses, "UnprocessedKeys": unprocessed, **meter.report_all()}
+
+
+def _parse_write(entry: Json) -> actions.Check:
+    if ("PutRequest" in entry) == ("DeleteRequest" in entry):
+        raise AmbiguousValue(empty=False)
+    if "PutRequest" in entry:
+        return actions.Put({"Item": entry["PutRequest"]["Item"]})
+    return actions.Delete({"Key": entry["DeleteRequest"]["Key"]})
+
+
+def batch_write_item(context: Context, request: Json) -> Operation[Json]:
+    """Put and delete items of several tables."""
+    batch = request["RequestItems"]
+    if not batch:
+        raise ValidationError("The requestItems parameter is required for BatchWriteItem")
+    if not all(0 < len(entries) <= WRITES_MAX for entries in batch.values()):
+        raise _broken_map(
+            batch,
+            f"Map value must satisfy constraint: [Member must have length less than or equal to {WRITES_MAX}, "
+            "Member must have length greater than or equal to 1]",
+        )
+    if sum(map(len, batch.values())) > WRITES_MAX:
+        raise ValidationError("Too many items requested for the BatchWriteItem call")
+    parsed = [(name, _parse_write(entry)) for name, entries in batch.items() for entry in entries]
+    tables = yield from _find_tables(context, batch)
+    writes = [(tables[name], write) for name, write in parsed]
+    for table, write in writes:
+        try:
+            write.check(table)
+        except rules.SchemaMismatch:
+            if write.key:  # the primary key has passed
+                raise
+            raise rules.SchemaMismatch from None
+    _check_distinct((table, write.key) for table, write in writes)
+    meter = capacity.Meter(request)
+    yield from together(_apply(context, table, write, meter) for table, write in writes)
+    return {"UnprocessedItems": {}, **meter.report_all()}
+
+
+def _apply(context: Context, table: Table, write: actions.Check, meter: capacity.Meter) -> Operation[None]:
+    replaced: Sized | None = None
+
+    def decide(old: Sized | None) -> tuple[Sized | None, Json]:
+        nonlocal replaced
+        replaced = old
+        return write.decide(table, old), {}
+
+    yield from storage.change(context, table, write.key, decide)
+    meter.write(table, write.key, replaced, write.decide(table, replaced))

@@ -1,0 +1,75 @@
+"""GetItem, PutItem, UpdateItem and DeleteItem."""
+
+from dynafast.dynamodb import storage
+from dynafast.dynamodb.errors import ValidationError, detected
+from dynafast.dynamodb.expressions import paths
+from dynafast.dynamodb.requests import actions, capacity, rules
+from dynafast.dynamodb.requests.rules import Json
+from dynafast.dynamodb.schema import Sized
+from dynafast.dynamodb.steps import Context, Operation
+from dynafast.dynamodb.values import AmbiguousValue, Item, normal_item
+
+
+def get_item(context: Context, request: Json) -> Operation[Json]:
+    """Read an item. Every read is consistent; ``ConsistentRead`` only changes the capacity."""
+    key = normal_item(request["Key"])
+    tree = actions.selection(request)
+    table = yield from rules.find_table(context, request["TableName"])
+    rules.check_key(table, key)
+    item = yield from storage.get(context, table, key)
+    response = {} if item is None else {"Item": actions.selected(item, tree)}
+    if not capacity.is_wanted(request):
+        return response
+    meter = capacity.Meter(request)
+    meter.read(table, capacity.size_of(item), consistent=request.get("ConsistentRead", False))
+    return response | meter.report()
+
+
+def put_item(context: Context, request: Json) -> Operation[Json]:
+    """Create or replace an item."""
+    return _write(context, request, actions.Put)
+
+
+def update_item(context: Context, request: Json) -> Operation[Json]:
+    """Change attributes of an item."""
+    return _write(context, request, actions.Update)
+
+
+def delete_item(context: Context, request: Json) -> Operation[Json]:
+    """Remove an item."""
+    return _write(context, request, actions.Delete)
+
+
+def _write(context: Context, request: Json, kind: type[actions.Check]) -> Operation[Json]:
+    wanted = request.get("ReturnValues", "NONE")
+    if kind is not actions.Update and wanted not in ("NONE", "ALL_OLD"):
+        raise detected("ReturnValues can only be ALL_OLD or NONE")
+    try:
+        write = kind(request, alone=True)
+    except AmbiguousValue:
+        raise
+    except ValidationError as error:  # these three operations count the faults that need no table
+        raise detected(error.message) from None
+    table = yield from rules.find_table(context, request["TableName"])
+    write.check(table)
+
+    def decide(old: Sized | None) -> tuple[Sized | None, Json]:
+        new = write.decide(table, old)
+        meter = capacity.Meter(request)
+        meter.write(table, write.key, old, new)
+        response = meter.report()
+        if attributes := _returned(write, wanted, old if wanted.endswith("OLD") else new):
+            response["Attributes"] = attributes
+        return new, response
+
+    return (yield from storage.change(context, table, write.key, decide))
+
+
+def _returned(write: actions.Check, wanted: str, item: Sized | None) -> Item | None:
+    if item is None or wanted == "NONE":
+        return None
+    if wanted.startswith("ALL") or not isinstance(write, actions.Update):
+        return item.attributes
+    if wanted == "UPDATED_OLD":
+        return paths.project(item.attributes, write.update.tree)
+    return write.update.written(item.attributes)

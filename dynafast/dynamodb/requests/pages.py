@@ -1,0 +1,206 @@
+"""Query and Scan. ``Limit`` and the 1 MB of a page apply before the filter, and so does the capacity."""
+
+from typing import Any
+
+from dynafast.dynamodb import queries
+from dynafast.dynamodb.errors import ValidationError, detected, invalid
+from dynafast.dynamodb.expressions import key_conditions, legacy
+from dynafast.dynamodb.expressions.conditions import TESTS, compile_condition, holds
+from dynafast.dynamodb.expressions.scope import Scope
+from dynafast.dynamodb.expressions.syntax import PATH, walk
+from dynafast.dynamodb.requests import actions, capacity, rules
+from dynafast.dynamodb.requests.rules import Json
+from dynafast.dynamodb.schema import Index, KeySchema, Table
+from dynafast.dynamodb.steps import Context, Operation
+from dynafast.dynamodb.values import Item, Value, normal_item
+
+_EXPRESSIONS = ("ProjectionExpression", "FilterExpression", "KeyConditionExpression")
+
+
+class _Read:
+    """What Query and Scan have in common."""
+
+    table: Table
+    index: Index | None = None
+    whole = False  # whether a local index must fetch attributes from the table
+
+    def __init__(self, request: Json, scope: Scope, legacy_filter: str) -> None:
+        self._request = request
+        self.filter = compile_condition(scope, "FilterExpression") or legacy.condition(request, legacy_filter)
+        self.filtered = [node.operands[0] for node in walk(self.filter) if node.operator == PATH] if self.filter else []
+        self._tree = scope.projection() or legacy.projection(request)
+        scope.close()
+        self._select = request.get("Select")
+        if self._select is not None:
+            self._check_select()
+        self.start = normal_item(request["ExclusiveStartKey"]) if "ExclusiveStartKey" in request else None
+
+    def _check_select(self) -> None:
+        if self._select == "SPECIFIC_ATTRIBUTES":
+            if self._tree is None:
+                raise detected(
+                    f"Must specify the AttributesToGet or ProjectionExpression when choosing to get {self._select}"
+                )
+        elif self._tree is not None:
+            parameter = "AttributesToGet" if "AttributesToGet" in self._request else "ProjectionExpression"
+            choice = "only the Count" if self._select == "COUNT" else self._select
+            raise detected(f"Cannot specify the {parameter} when choosing to get {choice}")
+        elif self._select == "ALL_PROJECTED_ATTRIBUTES" and "IndexName" not in self._request:
+            raise detected("ALL_PROJECTED_ATTRIBUTES can be used only when Querying using an IndexName")
+
+    def open(self, table: Table) -> KeySchema:
+        """Check the request against its table, and return the key by which it reads."""
+        self.table = table
+        name = self._request.get("IndexName")
+        if name is not None:
+            index = self.index = table.indexes.get(name)
+            if index is None:
+                raise ValidationError(f"The table does not have the specified index: {name}")
+            if index.backfilling:
+                raise ValidationError(f"Cannot read from backfilling global secondary index: {name}")
+            if self._request.get("ConsistentRead") and not index.local:
+                raise ValidationError("Consistent reads are not supported on global secondary indexes")
+        key = (self.index or table).key
+        if self.start is not None:
+            if not rules.fits(table, self.start, table.key.names + key.names):
+                raise ValidationError("The provided starting key is invalid")
+            for name, value in self.start.items():
+                rules.check_key_value(name, value, is_sort=name in (key.sort, table.key.sort))
+        if self.index is not None and self.index.attributes is not None:
+            self._check_projection(self.index, self.index.attributes)
+        return key
+
+    def _check_projection(self, index: Index, projected: frozenset[str]) -> None:
+        missing = [name for name in self._tree or () if name not in projected]
+        if index.local:
+            self.whole = bool(missing) or self._select == "ALL_ATTRIBUTES" or not projected.issuperset(self.filtered)
+        elif self._select == "ALL_ATTRIBUTES":
+            raise invalid(
+                f"Select type ALL_ATTRIBUTES is not supported for global secondary index {index.name} "
+                "because its projection type is not ALL"
+            )
+        elif missing:
+            raise invalid(f"Global secondary index {index.name} does not project [{', '.join(missing)}]")
+
+    def respond(self, page: queries.Page) -> Json:
+        """Filter and project a page."""
+        items = page.items
+        if self.filter is not None:
+            items = [item for item in items if holds(self.filter, item.attributes)]
+        response: Json = {"Count": len(items), "ScannedCount": len(page.items)}
+        if self._select != "COUNT":
+            if self.index and self.whole and self._tree is None and self._select != "ALL_ATTRIBUTES":
+                items = [self.index.show(item) for item in items]  # fetched only for the filter
+            response["Items"] = [actions.selected(item, self._tree) for item in items]
+        if page.last_key is not None:
+            response["LastEvaluatedKey"] = page.last_key
+        return response | self._capacity(page) if capacity.is_wanted(self._request) else response
+
+    def _capacity(self, page: queries.Page) -> Json:
+        meter, consistent = capacity.Meter(self._request), self._request.get("ConsistentRead", False)
+        size = sum((self.index.show(item) if self.index else item).size for item in page.items)
+        meter.read(self.table, size, consistent=consistent, index=self.index)
+        for item in page.items if self.whole else ():
+            meter.read(self.table, item.size, consistent=consistent)
+        return meter.report()
+
+
+def query(context: Context, request: Json) -> Operation[Json]:
+    """Read a page of the items with one partition key."""
+    unmixable = ("AttributesToGet", "QueryFilter", "ConditionalOperator", "KeyConditions")
+    scope = Scope(request, _EXPRESSIONS, unmixable if "KeyConditionExpression" in request else unmixable[:-1])
+    tree = compile_condition(scope, "KeyConditionExpression")
+    if tree is None and not request.get("KeyConditions"):
+        raise ValidationError(
+            "Either the KeyConditions or KeyConditionExpression parameter must be specified in the request."
+        )
+    read = _Read(request, scope, "QueryFilter")
+    conditions = key_conditions.split(tree) if tree else legacy.key_condition(request["KeyConditions"])
+    if len(conditions) > 2:
+        raise ValidationError("Conditions can be of length 1 or 2 only")
+    table = yield from rules.find_table(context, request["TableName"])
+    key = read.open(table)
+    partition, on_sort = _match_schema(table, key, conditions)
+    for name in key.names:
+        if name in read.filtered:
+            parameter = "QueryFilter" if "QueryFilter" in request else "Filter Expression"
+            raise ValidationError(
+                f"{parameter} can only contain non-primary key attributes: Primary key attribute: {name}"
+            )
+    if read.start is not None:
+        _check_start(key, read.start, partition, on_sort)
+    page = yield from queries.query(
+        context,
+        table,
+        read.index,
+        partition,
+        on_sort,
+        forward=request.get("ScanIndexForward", True),
+        start_key=read.start,
+        limit=request.get("Limit"),
+        whole=read.whole,
+    )
+    return read.respond(page)
+
+
+def _match_schema(
+    table: Table, key: KeySchema, conditions: key_conditions.KeyConditions
+) -> tuple[Value, tuple[Any, ...] | None]:
+    """The partition key, and the condition on the sort key."""
+    for name in key.names[: len(conditions)]:
+        if name not in conditions:
+            raise ValidationError(f"Query condition missed key schema element: {name}")
+        for value in conditions[name][1:]:
+            if table.types[name] not in value:
+                raise invalid("Condition parameter type does not match schema type")
+            rules.check_key_value(name, value, is_sort=name == key.sort)
+    if len(conditions) > len(key.names) or conditions[key.partition][0] != "=":
+        raise ValidationError("Query key condition not supported")
+    return conditions[key.partition][1], conditions.get(key.sort) if key.sort else None
+
+
+def _check_start(key: KeySchema, start: Item, partition: Value, on_sort: tuple[Any, ...] | None) -> None:
+    if key.sort and on_sort and not TESTS[on_sort[0]](start[key.sort], *on_sort[1:]):
+        raise ValidationError("The provided starting key does not match the range key predicate")
+    if start[key.partition] != partition:
+        raise ValidationError("The provided starting key is outside query boundaries based on provided conditions")
+
+
+def scan(context: Context, request: Json) -> Operation[Json]:
+    """Read a page of a table or index, or of one of its segments."""
+    scope = Scope(request, _EXPRESSIONS[:-1], ("AttributesToGet", "ScanFilter", "ConditionalOperator"))
+    read = _Read(request, scope, "ScanFilter")
+    segment, segments = _segment(request)
+    table = yield from rules.find_table(context, request["TableName"])
+    read.open(table)
+    if read.start is not None and queries.segment_of(table, read.index, read.start, segments) != segment:
+        raise ValidationError(
+            "The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey with "
+            f"correct Segment. TotalSegments: {segments} Segment: {segment}"
+        )
+    page = yield from queries.scan(
+        context,
+        table,
+        read.index,
+        segment=segment,
+        segments=segments,
+        start_key=read.start,
+        limit=request.get("Limit"),
+        whole=read.whole,
+    )
+    return read.respond(page)
+
+
+def _segment(request: Json) -> tuple[int, int]:
+    absent = "parameter is required but was not present in the request when"
+    if "Segment" in request and "TotalSegments" not in request:
+        raise ValidationError(f"The TotalSegments {absent} Segment parameter is present")
+    if "TotalSegments" in request and "Segment" not in request:
+        raise ValidationError(f"The Segment {absent} parameter TotalSegments is present")
+    segment, segments = request.get("Segment", 0), request.get("TotalSegments", 1)
+    if segment >= segments:
+        raise ValidationError(
+            "The Segment parameter is zero-based and must be less than parameter TotalSegments: "
+            f"Segment: {segment} is not less than TotalSegments: {segments}"
+        )
+    return segment, segments

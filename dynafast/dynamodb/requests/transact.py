@@ -1,0 +1,103 @@
+"""TransactGetItems and TransactWriteItems: their requests and responses."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import orjson
+
+from dynafast.dynamodb import storage, transactions
+from dynafast.dynamodb.errors import ApiError, TransactionCanceled, ValidationError, detected
+from dynafast.dynamodb.requests import actions, capacity, rules
+from dynafast.dynamodb.requests.rules import Json
+from dynafast.dynamodb.schema import Table
+from dynafast.dynamodb.steps import Context, Operation, together
+from dynafast.dynamodb.values import Item, item_size, normal_item
+
+TRANSACTION_MAX = 4 * 1024 * 1024
+_KINDS = {"ConditionCheck": actions.Check, "Put": actions.Put, "Update": actions.Update, "Delete": actions.Delete}
+
+
+def _find_tables(context: Context, parts: Sequence[Json]) -> Operation[list[Table]]:
+    names = list(dict.fromkeys(part["TableName"] for part in parts))
+    tables = yield from together(rules.find_table(context, name) for name in names)
+    return [tables[names.index(part["TableName"])] for part in parts]
+
+
+def _check_all(checks: Sequence[Callable[[], None]]) -> None:
+    """Run each action's check. A key that does not match its schema cancels; other faults refuse the request."""
+    reasons: list[ApiError | None] = [None] * len(checks)
+    for number, check in enumerate(checks):
+        try:
+            check()
+        except rules.SchemaMismatch as error:
+            reasons[number] = error
+    if any(reasons):
+        raise TransactionCanceled(reasons)
+
+
+def _check_distinct(keys: Sequence[tuple[Table, Item]]) -> None:
+    if len({table.address(key) for table, key in keys}) < len(keys):
+        raise ValidationError("Transaction request cannot include multiple operations on one item")
+
+
+def _check_size(size: int) -> None:
+    if size > TRANSACTION_MAX:
+        raise ValidationError("Transaction request cannot be larger than 4 MB")
+
+
+def transact_get_items(context: Context, request: Json) -> Operation[Json]:
+    """Read items as they all were at one moment."""
+    parts = [entry["Get"] for entry in request["TransactItems"]]
+    trees = [actions.selection(part) for part in parts]
+    given = [normal_item(part["Key"]) for part in parts]
+    keys = list(zip((yield from _find_tables(context, parts)), given, strict=True))
+    _check_all([partial(rules.check_key, table, key) for table, key in keys])
+    _check_distinct(keys)
+    items = yield from transactions.read(context, keys)
+    _check_size(sum(map(capacity.size_of, items)))
+    meter, responses = capacity.Meter(request, transaction=True), []
+    for (table, _), tree, item in zip(keys, trees, items, strict=True):
+        meter.read(table, capacity.size_of(item), consistent=True)
+        shown = actions.selected(item, tree) if item else None
+        responses.append({"Item": shown} if shown else {})
+    return {"Responses": responses, **meter.report_all()}
+
+
+def _kind_of(entry: Json) -> str:
+    kinds = [kind for kind in _KINDS if kind in entry]
+    if not kinds:
+        raise detected(
+            "Value '' at 'transactItems' failed to satisfy constraint: "
+            "TransactWriteRequest should contain Delete or Put or Update or ConditionCheck"
+        )
+    if len(kinds) > 1:
+        raise ValidationError("TransactItems can only contain one of Check, Put, Update or Delete")
+    return kinds[0]
+
+
+def transact_write_items(context: Context, request: Json) -> Operation[Json]:
+    """Apply all writes or none. A repeated ``ClientRequestToken`` changes nothing, and is charged as a read."""
+    entries = request["TransactItems"]
+    kinds = [_kind_of(entry) for entry in entries]
+    parts = [entry[kind] for entry, kind in zip(entries, kinds, strict=True)]
+    parsed = [_KINDS[kind](part) for kind, part in zip(kinds, parts, strict=True)]
+    _check_size(sum(write.size + item_size(write.key) for write in parsed))
+    writes = list(zip((yield from _find_tables(context, parts)), parsed, strict=True))
+    _check_all([partial(write.check, table) for table, write in writes])
+    keys = [(table, write.key) for table, write in writes]
+    _check_distinct(keys)
+    outcome = yield from transactions.write(
+        context,
+        [transactions.Action(table, write.key, partial(write.decide, table)) for table, write in writes],
+        token=request.get("ClientRequestToken"),
+        fingerprint=orjson.dumps(entries, option=orjson.OPT_SORT_KEYS),
+    )
+    meter = capacity.Meter(request, transaction=True)
+    if outcome is not None:
+        for (table, key), (old, new) in zip(keys, outcome, strict=True):
+            meter.write(table, key, old, new)
+    elif capacity.is_wanted(request):
+        items = yield from together(storage.get(context, table, key) for table, key in keys)
+        for (table, _), item in zip(keys, items, strict=True):
+            meter.read(table, capacity.size_of(item), consistent=True)
+    return meter.report_all()

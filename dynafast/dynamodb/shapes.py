@@ -1,0 +1,199 @@
+"""Validation of requests against botocore's model of the service: JSON types, required members, bounds and enums.
+
+Attribute values are left to `values`, which visits them anyway.
+"""
+
+import gzip
+import re
+from collections.abc import Callable
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import orjson
+
+from dynafast.dynamodb.errors import ValidationError, detected, wrong_json_type
+
+FAULTS_MAX = 10
+_JSON_TYPES: dict[str, tuple[type, ...]] = {
+    "structure": (dict,),
+    "map": (dict,),
+    "list": (list,),
+    "string": (str,),
+    "blob": (str,),
+    "boolean": (bool,),
+    "integer": (int,),
+    "long": (int,),
+    "double": (int, float),
+    "timestamp": (int, float),
+}
+# Where the service differs from its model. Enums are in the order of its messages; None leaves one to the handler.
+_CORRECTIONS: dict[str, dict[str, Any]] = {
+    "ScalarAttributeType": {"enum": ["B", "N", "S"]},
+    "ProjectionType": {"enum": ["ALL", "INCLUDE", "KEYS_ONLY"]},
+    "Select": {"enum": ["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"]},
+    "ReturnValue": {"enum": ["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"]},
+    "ComparisonOperator": {"enum": None},
+    "ConditionalOperator": {"enum": None},
+    "BatchWriteItemRequestMap": {"min": None},
+    "WriteRequests": {"min": None, "max": None},
+}
+_ENUM_ORDER = ("ReturnConsumedCapacity", "ReturnValues", "ReturnItemCollectionMetrics")
+_is_table_name = re.compile(r"[a-zA-Z0-9_.-]{3,255}|arn:.{1,1020}").fullmatch
+
+
+class Fault(NamedTuple):
+    """A broken constraint. ``is_bound``: a length, range or pattern of the model."""
+
+    value: Any
+    constraint: str
+    is_bound: bool = False
+    path: tuple[str, ...] = ()
+
+    def under(self, *steps: str) -> "Fault":
+        """The same fault, seen from further out."""
+        return self._replace(path=(*steps, *self.path))
+
+    def __str__(self) -> str:
+        value = "null" if self.value is None else f"'{_shown(self.value)}'"
+        path = ".".join(step[:1].lower() + step[1:] for step in self.path)
+        return f"Value {value} at '{path}' failed to satisfy constraint: Member must {self.constraint}"
+
+
+_Check = Callable[[Any], list[Fault]]
+
+
+def _shown(value: Any) -> str:
+    if isinstance(value, list):
+        return "[" + ", ".join(map(_shown, value)) + "]"
+    if isinstance(value, dict) and "KeyType" in value:
+        return f"KeySchemaElement(attributeName={value.get('AttributeName')}, keyType={value['KeyType']})"
+    return orjson.dumps(value).decode() if isinstance(value, dict) else str(value)
+
+
+def _load_model() -> dict[str, Any]:
+    """Read the model from botocore's files: importing botocore would cost 30 MB."""
+    spec = find_spec("botocore")
+    if spec is None or spec.origin is None:
+        raise ModuleNotFoundError("No module named 'botocore'", name="botocore")
+    path = min(Path(spec.origin).with_name("data").glob("dynamodb/2012-08-10/service-2.json*"))
+    model: dict[str, Any] = orjson.loads(
+        gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
+    )
+    return model
+
+
+def table_name_faults(name: str) -> list[Fault]:
+    """What is wrong with a table's name. An ARN passes."""
+    if _is_table_name(name):
+        return []
+    if len(name) < 3:
+        return [Fault(name, "have length greater than or equal to 3")]
+    if len(name) > 255:
+        return [Fault(name, "have length less than or equal to 255")]
+    return [Fault(name, "satisfy regular expression pattern: [a-zA-Z0-9_.-]+")]
+
+
+def _compile(shapes: dict[str, Any], name: str) -> _Check:
+    if name == "AttributeValue":
+        return _accept
+    shape = shapes[name] | _CORRECTIONS.get(name, {})
+    kind, low, high, enum = shape["type"], shape.get("min"), shape.get("max"), shape.get("enum")
+    types, measure = _JSON_TYPES[kind], "value" if int in _JSON_TYPES[kind] else "length"
+    pattern = _pattern(shape)
+    content = table_name_faults if name == "TableArn" else _compile_content(shapes, shape)
+
+    def check(value: Any) -> list[Fault]:
+        if type(value) not in types:
+            raise wrong_json_type(value, kind.capitalize())
+        faults = []
+        if pattern and not pattern.fullmatch(value):
+            faults.append(Fault(value, f"satisfy regular expression pattern: {pattern.pattern}", is_bound=True))
+        if low is not None and (value if measure == "value" else len(value)) < low:
+            faults.append(Fault(value, f"have {measure} greater than or equal to {low}", is_bound=True))
+        if high is not None and (value if measure == "value" else len(value)) > high:
+            faults.append(Fault(value, f"have {measure} less than or equal to {high}", is_bound=True))
+        if enum and value not in enum:
+            faults.append(Fault(value, f"satisfy enum value set: [{', '.join(enum)}]"))
+        return faults or content(value)
+
+    return check
+
+
+def _pattern(shape: dict[str, Any]) -> re.Pattern[str] | None:
+    try:
+        return re.compile(shape["pattern"]) if "pattern" in shape else None
+    except re.error:  # the model's patterns are Java's
+        return None
+
+
+def _accept(_: Any) -> list[Fault]:
+    return []
+
+
+def _compile_content(shapes: dict[str, Any], shape: dict[str, Any]) -> _Check:
+    if shape["type"] == "structure":
+        members = {name: _compile(shapes, member["shape"]) for name, member in shape["members"].items()}
+        return _structure(members, shape.get("required", ()))
+    inner = shape.get("member") or shape.get("value")
+    if inner is None or (check := _compile(shapes, inner["shape"])) is _accept:
+        return _accept
+
+    def check_each(value: Any) -> list[Fault]:
+        entries = value.items() if type(value) is dict else enumerate(value, 1)
+        return [fault.under(str(step), "member") for step, entry in entries for fault in check(entry)]
+
+    return check_each
+
+
+def _structure(members: dict[str, _Check], required: list[str]) -> _Check:
+    def check(value: dict[str, Any]) -> list[Fault]:
+        if None in value.values():  # a null is an absent member
+            for name in [name for name, member in value.items() if member is None]:
+                del value[name]
+        faults = []
+        for name, member in value.items():
+            if found := members.get(name, _accept)(member):
+                faults += [fault.under(name) for fault in found]
+        return faults + [Fault(None, "not be null", path=(name,)) for name in required if name not in value]
+
+    return check
+
+
+_MODEL = _load_model()
+
+
+@cache
+def _check_of(operation: str) -> _Check:
+    return _compile(_MODEL["shapes"], _MODEL["operations"][operation]["input"]["shape"])
+
+
+def validate_table_request(operation: str, request: Any) -> None:
+    """Refuse a request that does not fit the model, as the operations on tables do. Null members are removed."""
+    faults = _check_of(operation)(request)
+    if operation == "CreateTable" and not faults and len(request.get("KeySchema", ())) > 2:
+        faults = [Fault(request["KeySchema"], "have length less than or equal to 2", path=("KeySchema",))]
+    if any(fault.path == ("TableName",) and fault.value is None for fault in faults):
+        raise ValidationError("The parameter 'TableName' is required but was not present in the request")
+    if faults:
+        raise detected(*map(str, faults[:FAULTS_MAX]))
+
+
+def validate_item_request(operation: str, request: Any) -> None:
+    """Likewise for the operations on items. They report broken bounds first, alone, and without the value."""
+    faults = _check_of(operation)(request)
+    if not faults:
+        return
+    if operation.startswith("Batch") and "RequestItems" not in request:
+        raise ValidationError(f"The requestItems parameter is required for {operation}")
+    if bounds := sorted((fault for fault in faults if fault.is_bound), key=lambda fault: fault.path):
+        messages = [
+            f"Value at '{'.'.join(fault.path)}' failed to satisfy constraint: Member must {fault.constraint}"
+            for fault in bounds
+        ]
+        raise detected(*messages[:FAULTS_MAX])
+    faults.sort(key=lambda fault: _ENUM_ORDER.index(fault.path[0]) if fault.path[0] in _ENUM_ORDER else -1)
+    if operation == "UpdateItem":  # reports one
+        faults = [fault for fault in faults if fault.path[0] != "ReturnConsumedCapacity"][:1] or faults
+    raise detected(*map(str, faults[:FAULTS_MAX]))
