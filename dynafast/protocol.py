@@ -11,6 +11,7 @@ PARTITIONS_MAX_COUNT = 65_536
 ATOMIC_PREFIX = b"\xffatomic\x00"  # nodes store the atomic key K as ATOMIC_PREFIX + K; no other key may begin with it
 RESERVED_PREFIX = b"\xffdynafast-reserved\x00"  # in data format 3, no key of a user begins with it, atomic or not
 DATABASE_PREFIX = RESERVED_PREFIX + b"d"  # then one byte: the atomic keys of the Redis database with that number
+ITEM_PREFIX = RESERVED_PREFIX + b"i"  # then a key and the name of one of its items: see `dynafast._ext.keys`
 COLLECTION_PREFIX = ATOMIC_PREFIX + RESERVED_PREFIX + b"c"  # in exports, in the place of ATOMIC_PREFIX for a collection
 DATABASES_COUNT = 16
 NO_NODE = 0xFFFF  # in the table of RING: no node serves this place

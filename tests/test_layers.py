@@ -14,7 +14,7 @@ PURE = ["access", "address", "errors", "limits", "protocol", "wording"]
 REPLICA = ["records", "journal", "index", "hints", "trees", "gc", "replica", "pages"]  # compiled, and use a store
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["xxh3", "codec", "checksum", "clock"],
+    "": ["xxh3", "codec", "checksum", "clock", "keys"],
     "client": ["arguments", "messages", "ring", "link", "core", "probe", "exchange", "caller", "limiter"],
     "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],

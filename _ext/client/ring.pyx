@@ -8,7 +8,7 @@ from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport uint8_t
 
 from dynafast._ext.codec cimport load_be
-from dynafast._ext.xxh3 cimport hash_bytes
+from dynafast._ext.keys cimport position_of
 
 cdef int _NO_NODE = NO_NODE
 
@@ -48,7 +48,7 @@ cdef class RingMap:
 
     cpdef Py_ssize_t partition(self, bytes key) except -1:
         """Return the partition of *key*."""
-        return 0 if self.shift == 64 else <Py_ssize_t>(hash_bytes(key, 0) >> self.shift)
+        return 0 if self.shift == 64 else <Py_ssize_t>(position_of(key) >> self.shift)
 
     cpdef tuple serving(self, bytes key):
         """Return the addresses of the nodes that serve *key*, the preferred one first; empty if none does."""

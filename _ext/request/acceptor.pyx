@@ -10,9 +10,8 @@ from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.operation cimport Operation, object_key_of
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
-from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.table cimport RequestTable, breaks, position_in
 from dynafast._ext.wire.connection cimport Connection
-from dynafast._ext.xxh3 cimport hash_bytes
 
 
 cdef bint cast_vote(
@@ -61,7 +60,7 @@ cdef int on_ballot(
     RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot, bytes proposal
 ) except -1:
     """Respond to a PREPARE of *ballot*, or to an ACCEPT of *proposal*."""
-    cdef uint64_t position = hash_bytes(key, 0)
+    cdef uint64_t position = position_in(table, key)
     cdef Py_ssize_t partition = table.view.locate(position)
     cdef bytes object_key = object_key_of(position, key)
     cdef Record state = None

@@ -19,7 +19,7 @@ cdef class Coordinator(RequestTable):
     cdef Proposer proposer
     cdef object commands            # see `Coordinator`
     cdef public bint reserves_prefix    # whether keys with `RESERVED_PREFIX` are refused
-    cdef public bint new_format     # whether the store has format 3, so that Redis databases may use that prefix
+    cdef public bint has_items      # whether all members have format 3, so that clients may use items
     cdef list pieces                # the next pieces of long work: callables of `after_gap`
     cdef bint _takes(self, Connection conn, uint64_t id) except -1
     cdef int dismissed(self, Peer peer, Cursor *body, Cursor *rest) except -1

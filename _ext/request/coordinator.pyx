@@ -15,16 +15,18 @@ randomness through a function that the caller gives, bytes through connections. 
 """
 
 from dynafast.errors import NotReachedError, RefusedError
+from dynafast.limits import ITEM_KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix, error_for
 
-from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item
-from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.change cimport DELETE, READ, RUN, Change
 from dynafast._ext.data.record cimport Record, context_seal
 from dynafast._ext.data.replica cimport Replica
+from dynafast._ext.keys cimport name_offset
 from dynafast._ext.request.acceptor cimport on_ballot
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.backlog cimport Backlog
@@ -40,16 +42,17 @@ from dynafast._ext.request.register cimport coordinate_change
 from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
 from dynafast._ext.request.stats cimport SCANNING, Stats
-from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport ERROR, OK, Connection, Options
-from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     PENDING_MAX = 32768             # requests in flight at one node; more are refused at once
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef bytes _RESERVED = RESERVED_PREFIX
+cdef Py_ssize_t _ITEM_KEY_MAX = ITEM_KEY_MAX
+cdef str _NO_ITEMS = "items need the new data format: run dynafast upgrade"
 cdef tuple _DATABASES = tuple([database_prefix(number) for number in range(1, DATABASES_COUNT)])
 
 __all__ = ["Coordinator"]
@@ -111,12 +114,12 @@ cdef class Coordinator(RequestTable):
 
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         self.clock.observe(options.time)
-        if not self._takes(conn, id) or not _is_plain(self, conn, id, key):
+        if not self._takes(conn, id) or not _is_plain(self, conn, id, key, False):
             return 0
         return self.begin_get(conn, id, key, options)
 
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
-        cdef uint64_t position = hash_bytes(key, 0)
+        cdef uint64_t position = position_in(self, key)
         cdef Py_ssize_t partition = self.view.locate(position)
         if self.view.mine(partition):
             return self.reader.coordinate(conn, id, key, position, options)
@@ -127,7 +130,7 @@ cdef class Coordinator(RequestTable):
         const Options *options,
     ) except -1:
         self.clock.observe(options.time)
-        if not self._takes(conn, id) or not _is_plain(self, conn, id, key):
+        if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
             return 0
         if self.clock.is_future(options.sent) and (options.ttl_ms or options.repeat):    # the record would store it
             if not breaks(self, "ttl-from-future"):
@@ -139,7 +142,7 @@ cdef class Coordinator(RequestTable):
         self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
         const Options *options,
     ) except -1:
-        cdef uint64_t position = hash_bytes(key, 0)
+        cdef uint64_t position = position_in(self, key)
         cdef Py_ssize_t partition = self.view.locate(position)
         if self.view.mine(partition):
             return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, None)
@@ -154,8 +157,12 @@ cdef class Coordinator(RequestTable):
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         if not self._takes(conn, id):
             return 0
-        if self.reserves_prefix and key.startswith(_RESERVED) and not (self.new_format and key.startswith(_DATABASES)):
-            return _refuse_reserved(conn, id, _RESERVED)
+        if key.startswith(_RESERVED) and not (self.new_format and key.startswith(_DATABASES)):
+            if not _takes_reserved(self, conn, id, key, change.action != READ and change.action != DELETE):
+                return 0
+            if self.has_items and change.action == RUN:
+                conn.fail(id, "bad-request", "Redis commands do not work on items")
+                return 0
         return self.begin_change(conn, id, key, change)
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
@@ -344,6 +351,10 @@ cdef class Coordinator(RequestTable):
         for done in pieces:
             done()
 
+    def position(self, bytes key not None):
+        """Return the position of a key in the data format of this node."""
+        return position_in(self, key)
+
     def end_value(self, bytes object_key not None):
         """See `Proposer`."""
         self.proposer.end_value(object_key)
@@ -361,7 +372,7 @@ cdef class Coordinator(RequestTable):
                 keys.add((<Operation>request).object_key)
             elif isinstance(request, Relay):
                 key = (<Relay>request).key
-                keys.add(object_key_of(hash_bytes(key, 0), key))
+                keys.add(object_key_of(position_in(self, key), key))
         return keys
 
     # ---- statistics
@@ -433,11 +444,30 @@ cdef int _refuse_reserved(Connection conn, uint64_t id, bytes prefix) except -1:
     return 0
 
 
-cdef inline bint _is_plain(Coordinator coordinator, Connection conn, uint64_t id, bytes key) except -1:
+cdef bint _takes_reserved(Coordinator coordinator, Connection conn, uint64_t id, bytes key, bint creates) except -1:
+    """Refuse a request for a key with `RESERVED_PREFIX`, unless that is an item, or in format 2 a user's own key.
+
+    *creates*: the request may store a value. Before the switch, that would leave an item where nobody finds it later.
+    """
+    cdef bint item = name_offset(<const uint8_t *>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)) != 0
+    if item and coordinator.has_items:
+        if PyBytes_GET_SIZE(key) <= _ITEM_KEY_MAX:
+            return True
+        conn.fail(id, "too-large", f"key and item must have at most {_ITEM_KEY_MAX} bytes together, as encoded")
+    elif item and (creates or coordinator.reserves_prefix):
+        conn.fail(id, "bad-request", _NO_ITEMS)
+    elif coordinator.reserves_prefix:
+        _refuse_reserved(conn, id, _RESERVED)
+    else:
+        return True
+    return False
+
+
+cdef inline bint _is_plain(Coordinator coordinator, Connection conn, uint64_t id, bytes key, bint creates) except -1:
     """Refuse a get or a put of a key that nodes use for other purposes."""
     if PyBytes_AS_STRING(key)[0] == PyBytes_AS_STRING(_ATOMIC)[0]:     # both prefixes begin with this byte
         if key.startswith(_ATOMIC):
             return _refuse_reserved(conn, id, _ATOMIC)
-        if coordinator.reserves_prefix and key.startswith(_RESERVED):
-            return _refuse_reserved(conn, id, _RESERVED)
+        if key.startswith(_RESERVED):
+            return _takes_reserved(coordinator, conn, id, key, creates)
     return True

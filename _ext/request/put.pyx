@@ -21,10 +21,9 @@ from dynafast._ext.request.operation cimport ID_SIZE, STALE_WAIT_NS, Operation
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot, too_many
 from dynafast._ext.request.retry cimport inquire, later_put
 from dynafast._ext.request.stats cimport REMOVING, WRITING
-from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.table cimport RequestTable, breaks, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, ERROR, LARGE, REPAIR, REPORT, STORED, Connection, Options
-from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     STALE_MAX = 4096                # writes that a peer refused for an old round number, and that are to be sent again
@@ -422,7 +421,7 @@ cdef class Put(Quorum):
         self.finish()
         try:
             self.start(
-                table, self.client, self.client_id, self.key, hash_bytes(self.key, 0), self.wanted,
+                table, self.client, self.client_id, self.key, position_in(self.table, self.key), self.wanted,
                 self.wanted_primaries, self.strict,
             )
             if self.strict and table.view.mine(self.partition) == 0:     # this node would be a fallback

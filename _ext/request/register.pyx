@@ -19,10 +19,9 @@ from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport asks_another, by_speed
 from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
-from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CHANGE, CLIENT, DEFAULT_TIMEOUT_MS, ERROR, LARGE, OK, PEER, Connection, Held
-from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     READ_HEDGE_MS = 10              # how long a read in one trip waits for the fastest seats before it asks the others
@@ -47,7 +46,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         return 0
     table.clock.observe(change.sent)
     key = _ATOMIC + key
-    position = hash_bytes(key, 0)
+    position = position_in(table, key)
     object_key = object_key_of(position, key)
     if size >= LARGE and room is None:
         if not conn.has_room(id, size):
@@ -291,7 +290,7 @@ cdef class ChangeRelay(Request):
         if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
             _await_memory(
                 self.table, self.client, self.client_id,
-                object_key_of(hash_bytes(_ATOMIC + self.key, 0), _ATOMIC + self.key),
+                object_key_of(position_in(self.table, _ATOMIC + self.key), _ATOMIC + self.key),
                 self.change, size, self.deadline_ns,
             )
             return 0

@@ -28,10 +28,9 @@ from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.operation cimport ID_SIZE, object_key_of, timeout_of
 from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.stats cimport READING, REMOVING, WRITING
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport Request, RequestTable, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, PUT, WRITTEN, Connection, Options
-from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     HEDGE_MIN_NS = 2_000_000
@@ -238,7 +237,7 @@ cdef class Relay(Request):
     cdef int take_over(self) except -1:
         """Coordinate the request at this node, as a fallback: no replica can be asked, and none has done anything."""
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
-        cdef uint64_t position = hash_bytes(self.key, 0)
+        cdef uint64_t position = position_in(self.table, self.key)
         self.table.pending.remove(self)
         self.options.timeout_ms = <int>max(1, left_ms)
         if self.op == GET:
@@ -287,7 +286,8 @@ cdef class Relay(Request):
         later.options = self.options
         later.arrived_ns = self.arrived_ns
         self.table.pending.remove(self)
-        later.bind(self.table, self.client, self.client_id, self.key, object_key_of(hash_bytes(self.key, 0), self.key))
+        object_key = object_key_of(position_in(self.table, self.key), self.key)
+        later.bind(self.table, self.client, self.client_id, self.key, object_key)
         return later.await_memory(size, timeout_of(self.deadline_ns, self.table.now_ns))
 
     cdef int lost(self, Peer who) except -1:

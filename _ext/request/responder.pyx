@@ -16,16 +16,15 @@ from dynafast._ext.request.bugs cimport by_dots, newest_only
 from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.operation cimport object_key_of
-from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
-from dynafast._ext.xxh3 cimport hash_bytes
 
 
 cdef int on_fetch(
     RequestTable table, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest
 ) except -1:
-    cdef uint64_t position = hash_bytes(key, 0)
+    cdef uint64_t position = position_in(table, key)
     cdef bytes object_key = object_key_of(position, key)
     cdef DeferredFetch deferred
     cdef RecordAnswer answer
@@ -64,7 +63,7 @@ cdef int on_store(
     RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
     bytes record,
 ) except -1:
-    cdef uint64_t position = hash_bytes(key, 0)
+    cdef uint64_t position = position_in(table, key)
     cdef Py_ssize_t partition = table.view.locate(position)
     cdef uint8_t seats = table.view.mine(partition)
     cdef uint8_t mode = table.replica.mode_at(partition)

@@ -12,10 +12,9 @@ from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.operation cimport ID_SIZE, timeout_of
 from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport Quorum
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport RequestTable, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
-from dynafast._ext.xxh3 cimport hash_bytes
 
 
 cdef class DeferredPut(Deferred):
@@ -31,8 +30,8 @@ cdef class DeferredPut(Deferred):
         self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
         if self.asked is not None:
             return self.table.coordinate_put(
-                self.conn, self.id, self.key, hash_bytes(self.key, 0), self.value, self.context, self.write_id,
-                &self.options, self.asked,
+                self.conn, self.id, self.key, position_in(self.table, self.key), self.value, self.context,
+                self.write_id, &self.options, self.asked,
             )
         return self.table.begin_put(
             self.conn, self.id, self.key, self.value, self.context, self.write_id, &self.options
@@ -92,8 +91,8 @@ cdef class Inquiry(Get):
         if self.round < self.table.replica.round:
             self.found = None                   # read before an agreed round: the put asks again
         return self.table.coordinate_put(
-            self.client, self.client_id, self.key, hash_bytes(self.key, 0), self.value, self.context, self.write_id,
-            &self.options, self.found,
+            self.client, self.client_id, self.key, position_in(self.table, self.key), self.value, self.context,
+            self.write_id, &self.options, self.found,
         )
 
     cdef int expired(self) except -1:

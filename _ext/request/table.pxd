@@ -7,6 +7,7 @@ from dynafast._ext.codec cimport Buffer
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport REPEAT_ENDING_MS, REPEAT_MS, Local, Record
 from dynafast._ext.data.replica cimport Replica
+from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.backlog cimport Backlog
 from dynafast._ext.request.commit cimport GroupCommit
 from dynafast._ext.request.operation cimport Operation
@@ -14,6 +15,7 @@ from dynafast._ext.request.pending cimport Pending
 from dynafast._ext.request.stats cimport Stats
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options
+from dynafast._ext.xxh3 cimport hash_bytes
 
 
 cdef class RequestTable
@@ -37,6 +39,7 @@ cdef class RequestTable(Handler):
     cdef bint group
     cdef public bint draining       # the node is shutting down, and takes no new requests
     cdef public bint starting       # the node does not know yet whether its folder is up to date, and takes none either
+    cdef public bint new_format     # the store has format 3, in which keys with `RESERVED_PREFIX` have a meaning
     cdef Pending pending
     cdef GroupCommit commits
     cdef Backlog backlog
@@ -73,6 +76,11 @@ cdef class RequestTable(Handler):
 cdef inline bint breaks(RequestTable table, str rule) noexcept:
     """Whether the simulator has injected this bug."""
     return table.any_broken and rule in table.broken_rules
+
+
+cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:
+    """Return the position of a key. Format 2 has no items: there, a key that looks like one is a user's own."""
+    return position_of(key) if table.new_format else hash_bytes(key, 0)
 
 
 cdef inline uint64_t max_age(uint64_t ttl_ms) noexcept:

@@ -45,6 +45,7 @@ from dynafast._ext.codec cimport (
     read_null,
     read_uint,
 )
+from dynafast._ext.keys cimport item_begins_with, name_offset
 
 cdef enum:
     PIECES = 44                     # of `dynafast.protocol.Op`
@@ -718,8 +719,10 @@ cdef class Connection:
         return True
 
     cdef bint owns(self, const uint8_t *key, Py_ssize_t size) noexcept:
-        """Whether a key begins with the prefix to which the caller is bound, in whichever Redis database."""
+        """Whether a key begins with the prefix to which the caller is bound, as an item or in a Redis database."""
         cdef Py_ssize_t length = PyBytes_GET_SIZE(self.prefix), skipped = PyBytes_GET_SIZE(_DATABASE) + 1
+        if name_offset(key, size):
+            return item_begins_with(key, size, self.prefix)
         if size > skipped and memcmp(key, PyBytes_AS_STRING(_DATABASE), skipped - 1) == 0:
             key += skipped
             size -= skipped

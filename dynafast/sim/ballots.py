@@ -6,8 +6,7 @@ One node without a seat sends the ballots, as a coordinator would that is slow, 
 from collections.abc import Mapping
 from typing import Any
 
-from xxhash import xxh3_64_intdigest
-
+from dynafast._ext.keys import position_of
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
@@ -20,7 +19,7 @@ from dynafast.storage.interface import object_key
 
 NAME = b"ballots"
 KEY = ATOMIC_PREFIX + NAME
-OBJECT_KEY = object_key(xxh3_64_intdigest(KEY), KEY)
+OBJECT_KEY = object_key(position_of(KEY), KEY)
 SLOW = 100_000  # a flush takes so many times longer: it does not end within a story's step
 ANSWERED = "answered"
 SILENT = "silent"

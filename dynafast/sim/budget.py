@@ -4,8 +4,7 @@ A disk may lose data (its last writes, a record, or everything) only if each ack
 that has seen that one, has an intact and synced copy on another disk.
 """
 
-from xxhash import xxh3_64_intdigest
-
+from dynafast._ext.keys import position_of
 from dynafast._ext.data.atomic import ACCEPTED
 from dynafast._ext.data.record import Record
 from dynafast.errors import CorruptRecordError
@@ -49,7 +48,7 @@ class Budget:
 
     def _agreed_elsewhere(self, host: Host, key: bytes) -> bool:
         """Whether another machine has accepted the state of an atomic key that *host* has, or a later one."""
-        position = xxh3_64_intdigest(key)
+        position = position_of(key)
         stored, partition = object_key(position, key), partition_at(position, self._sim.options.partitions)
         accepted = covered(host, stored, durable=False).get(ACCEPTED, 0)
         return not accepted or any(

@@ -5,8 +5,7 @@
 
 from collections.abc import Callable
 
-from xxhash import xxh3_64_intdigest
-
+from dynafast._ext.keys import position_of
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.sim.atomic import AtomicHistory
 from dynafast.sim.clocks import ClockWatch
@@ -68,7 +67,6 @@ class SimulatedCluster:
             )
             for number in range(options.keys)
         ]
-        self._positions = {history.key: xxh3_64_intdigest(history.key) for history in self.histories}
         self.atomics: list[AtomicHistory] = []
         self._wounds: dict[int, Callable[[], object]] = {}
         self._wound_count = 0
@@ -83,11 +81,7 @@ class SimulatedCluster:
 
     def position(self, key: bytes) -> int:
         """Return the position of a key on the ring."""
-        return self._positions[key]
-
-    def place(self, key: bytes) -> None:
-        """Compute the position of a new key."""
-        self._positions[key] = xxh3_64_intdigest(key)
+        return position_of(key)
 
     # ---- what faults use
 

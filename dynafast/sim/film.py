@@ -7,8 +7,7 @@ import re
 from collections import deque
 from typing import IO, Any
 
-from xxhash import xxh3_64_intdigest
-
+from dynafast._ext.keys import position_of
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.data.atomic import register_of
 from dynafast._ext.sim.wires import End
@@ -118,7 +117,7 @@ class Film:
             self._walls.append((now, walls))
         keys = [history.key for history in sim.histories] + [ATOMIC_PREFIX + each.key for each in sim.atomics]
         for key in keys:
-            place = object_key(xxh3_64_intdigest(key), key)
+            place = object_key(position_of(key), key)
             for host in sim.hosts:
                 try:
                     copy = host.disk.present(place)
@@ -180,7 +179,7 @@ class Film:
         return max(keys, key=lambda key: (self._differing(key), len(self._copies[key])), default=b"")
 
     def _partition(self, key: bytes) -> int:
-        return partition_at(xxh3_64_intdigest(key), self._sim.options.partitions) if self._sim is not None else 0
+        return partition_at(position_of(key), self._sim.options.partitions) if self._sim is not None else 0
 
     def _differing(self, key: bytes) -> int:
         """Return how many different copies the machines that serve a key have at the end."""

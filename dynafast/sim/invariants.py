@@ -204,7 +204,6 @@ def check_atomic(sim: SimulatedCluster, histories: list[AtomicHistory]) -> None:
         return
     for history in histories:
         key = ATOMIC_PREFIX + history.key
-        sim.place(key)
         now = sim.world.now
         record = merged_record(sim, key)
         register = Register() if record is None else register_of(record)

@@ -1,7 +1,6 @@
 """Reports a run: as lines for people, or as one JSON object."""
 
-from xxhash import xxh3_64_intdigest
-
+from dynafast._ext.keys import position_of
 from dynafast.protocol import partition_at
 from dynafast.sim.run import Result
 
@@ -33,7 +32,7 @@ def failure(result: Result, command: str) -> list[str]:
     lines = [f"seed {result.seed}", f"invariant {violation.invariant}: {violation.detail}"]
     if violation.history is not None:
         key, story = violation.history.key, violation.history.lines
-        partition = partition_at(xxh3_64_intdigest(key), result.options.partitions)
+        partition = partition_at(position_of(key), result.options.partitions)
         lines.append(f"history of {key.decode()} ({violation.history.kind.value}, partition {partition}):")
         if len(story) > HISTORY_LINES:
             lines.append(f"  ... {len(story) - HISTORY_LINES} lines before")

@@ -7,8 +7,7 @@ from dataclasses import replace
 from itertools import count, product
 from typing import Any
 
-from xxhash import xxh3_64_intdigest
-
+from dynafast._ext.keys import position_of
 from dynafast.protocol import Op, partition_at
 from dynafast.sim import invariants
 from dynafast.sim.disk import Disk
@@ -95,7 +94,7 @@ class Stage:
 
     def partition(self, key: bytes) -> int:
         """Return the partition of a key."""
-        return partition_at(xxh3_64_intdigest(key), self.sim.options.partitions)
+        return partition_at(position_of(key), self.sim.options.partitions)
 
     def key_in(self, partition: int) -> bytes:
         """Return a key that lies in *partition*."""
@@ -107,7 +106,6 @@ class Stage:
             history = KeyHistory(key, Kind.REGISTER, self.sim.facts.cluster, ordered=True, clocks=self.sim.clocks)
             self._histories[key] = history
             self.sim.histories.append(history)
-            self.sim.place(key)
         return self._histories[key]
 
     # ---- requests

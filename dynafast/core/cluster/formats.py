@@ -1,6 +1,7 @@
 """Which data format a node stores, and how far it has come in switching to the new one (docs/operations/upgrade.md).
 
-Format 3 adds collections, and keys under `RESERVED_PREFIX`. A release that knows only format 2 would misread them.
+Format 3 adds collections, and under `RESERVED_PREFIX` items and Redis databases. A release that knows only format 2
+would misread them.
 """
 
 from enum import IntEnum

@@ -201,7 +201,7 @@ class Links:
             "node": own.id,
             "name": own.name,
             **own.start.to_wire(),
-            **(self._upgrade.told() if fields["role"] == "peer" else {}),
+            **self._upgrade.told(),
             **({"ops": [op.value for op in Op]} if fields["role"] == "peer" else {}),
             **self._runner.task(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }

@@ -47,7 +47,7 @@ class StatusAnswers(BackgroundTask):
             raise BadRequestError("the key must be a byte string that is not empty, or null")
         if len(key) > KEY_MAX:
             raise TooLargeError(f"the key must have at most {KEY_MAX} bytes, got {len(key)}")
-        position = xxh3_64_intdigest(key)
+        position = self.runner.requests.position(key)
         partition = partition_at(position, self.cluster.facts.partitions)
         names = [self.cluster.membership.entries[id].name for id in self.cluster.preference(partition)]
         here = self._here(object_key(position, key))

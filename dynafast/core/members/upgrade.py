@@ -43,6 +43,7 @@ class Upgrade(BackgroundTask):
         self.reserved, self.enabled = stage >= Stage.RESERVED, stage >= Stage.ENABLED
         self.runner.requests.reserves_prefix = self.reserved
         self.runner.requests.new_format = stage >= Stage.RAISED
+        self.runner.requests.has_items = self.enabled
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -65,17 +66,25 @@ class Upgrade(BackgroundTask):
                 " install the current release there",
                 code="version-mismatch",
             )
-        if hello.get("stage") == Stage.ENABLED and not self.enabled:
-            try:
-                self._advance(Stage.ENABLED)
-            except StoreError as error:  # the next HELLO tries again
-                self.runner.trace("store.refused", what="data format", error=str(error))
+        if hello.get("stage") == Stage.ENABLED:
+            self._follow()
+
+    def _follow(self) -> None:
+        """Switch because a peer has. Its requests may be about items, whose positions depend on the format."""
+        try:
+            self._advance(Stage.ENABLED)
+        except StoreError as error:  # the next HELLO tries again
+            self.runner.requests.new_format = True
+            self.runner.trace("store.refused", what="data format", error=str(error))
 
     def _advance(self, stage: Stage) -> None:
         if stage > self.stage:
             save_stage(self.cluster.store, stage)
             self._enter(stage)
             self.runner.trace("format.changed", stage=stage.name.lower())
+            if self.enabled:  # a node that has joined during the switch has missed its rounds
+                peers = self.cluster.linked_peers()
+                self.runner.call_all(peers, Op.UPGRADE, ["follow", False], ANSWER_MS, lambda _answered: None)
 
     def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """UPGRADE [step, whether for all members] -> {"stage": that of this node, or the lowest of all}."""
@@ -91,6 +100,9 @@ class Upgrade(BackgroundTask):
                 self._round(ROUNDS[request], done)
             case [str(step), False] if connection.peer is not None and step in (*STEPS, "check", "release"):
                 self._do(step, done)
+            case ["follow", False] if connection.peer is not None:
+                self._follow()
+                done(self.stage, None)
             case _:
                 raise BadRequestError("UPGRADE must be [reserve, release or switch, true]")
 
