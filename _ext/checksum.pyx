@@ -39,19 +39,19 @@ def put_sealed(put not None, dict staged not None):
     return size
 
 
-def take_sealed(iterator not None, bytes end, Py_ssize_t limit, Py_ssize_t size_max):
+def take_sealed(iterator not None, bint reverse, Py_ssize_t limit, Py_ssize_t size_max):
     """Return the next entries of a RocksDB iterator as ``(key, value)``, with the error as the value if it is damaged.
 
-    Return at most *limit* entries, and only those below *end* if that is not None. Stop once the values have *size_max*
-    bytes. The iterator ends early at a damaged block: its ``status`` tells.
+    Return at most *limit* entries, going backwards with *reverse*. Stop once the values have *size_max* bytes. The
+    iterator ends early at a damaged block: its ``status`` tells.
     """
     cdef list found = []
     cdef Py_ssize_t size = 0
     cdef bytes key, stored
-    valid, key_of, value_of, go_on = iterator.valid, iterator.key, iterator.value, iterator.next
-    while len(found) < limit and size < size_max and valid():
+    key_of, value_of, go_on = iterator.key, iterator.value, iterator.prev if reverse else iterator.next
+    while len(found) < limit and size < size_max:
         key = key_of()
-        if end is not None and key >= end:
+        if key is None:                     # the iterator has ended
             break
         stored = value_of()
         size += PyBytes_GET_SIZE(stored)

@@ -91,6 +91,8 @@ class Op(IntEnum):
     PUBLISH = 42
     SAME = 43
     PIECES = 44
+    RANGE = 45
+    SLICE = 46
     STREAM = 47
     UPGRADE = 50
     COMPACT = 52

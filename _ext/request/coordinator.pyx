@@ -5,6 +5,7 @@ Source: Dynamo (SOSP 2007), sections 4.3, 4.5, 4.6 and 5: one state machine per 
 * coordinator of a client's request: `get`, `put` and `retry`, on top of `quorum`; `dots` issues versions;
 * `relay`, for keys that this node does not serve;
 * `responder`, the replica's side;
+* for ranges of items `ranges` and `page`, and on the replica's side `slices`;
 * for atomic keys `register`, `agreement` and `acceptor`, on top of `ballot`.
 
 They share a `table`, and wait in `pending`, `commit`, `backlog` or `deferred`. A record that only the disk has is read
@@ -34,13 +35,15 @@ from dynafast._ext.request.commit cimport GroupCommit
 from dynafast._ext.request.deferred cimport Deferred, start_waiting, wake_crowded
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.get cimport Reader
-from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, object_key_of
+from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, deadline_of, object_key_of
 from dynafast._ext.request.pending cimport Pending
 from dynafast._ext.request.put cimport Writer
 from dynafast._ext.request.quorum cimport Quorum
+from dynafast._ext.request.ranges cimport Query, Range
 from dynafast._ext.request.register cimport coordinate_change
 from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
+from dynafast._ext.request.slices cimport Span, on_slice
 from dynafast._ext.request.stats cimport SCANNING, Stats
 from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
 from dynafast._ext.request.view cimport Peer, View
@@ -182,6 +185,24 @@ cdef class Coordinator(RequestTable):
 
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t round, bytes proposal) except -1:
         return on_ballot(self, conn, id, key, round, 0, proposal)
+
+    def read_range(
+        self, Connection conn not None, uint64_t id, Span span not None, int need, int timeout_ms, list fields
+    ):
+        """Respond to a RANGE with a page from *need* seats. A relay passes *fields* on."""
+        cdef Query query = Query.__new__(Query)
+        if not self._takes(conn, id):
+            return
+        if not self.has_items:
+            conn.fail(id, "bad-request", _NO_ITEMS)
+            return
+        query.proposer, query.span, query.need, query.fields = self.proposer, span, need, fields
+        query.arrived_ns, query.deadline_ns = self.now_ns, deadline_of(self.now_ns, timeout_ms)
+        query.begin(conn, id)
+
+    def read_slice(self, Connection conn not None, uint64_t id, Span span not None, digest):
+        """Respond to a SLICE."""
+        on_slice(self, conn, id, span, digest)
 
     cdef bint _takes(self, Connection conn, uint64_t id) except -1:
         if self.draining:
@@ -365,10 +386,15 @@ cdef class Coordinator(RequestTable):
         return self.pending.count + len(self.commits.waiting)
 
     def busy_keys(self):
-        """Return the object keys of all requests in flight."""
+        """Return the object keys of all requests in flight, whose tombstones must not be collected yet.
+
+        Range reads are told instead that tombstones may be collected: a range that is polled would keep them forever.
+        """
         keys = set()
         for request in self.pending.all():
-            if isinstance(request, (Quorum, Deferred)):
+            if isinstance(request, Range):
+                (<Range>request).disturbed = True
+            elif isinstance(request, (Quorum, Deferred)):
                 keys.add((<Operation>request).object_key)
             elif isinstance(request, Relay):
                 key = (<Relay>request).key

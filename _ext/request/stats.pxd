@@ -19,7 +19,8 @@ cdef enum Kind:                     # of a request from a client, in `Stats`
     ATOMIC_READING = 3
     ATOMIC_CHANGING = 4
     SCANNING = 5
-    KINDS = 6
+    RANGING = 6
+    KINDS = 7
 
 
 cdef class Stats:

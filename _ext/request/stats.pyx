@@ -7,7 +7,7 @@ from dynafast._ext.wire.connection cimport CLIENT, Connection
 cdef extern from *:
     int __builtin_clzll(unsigned long long) noexcept nogil
 
-_KINDS = ("get", "put", "delete", "atomic-get", "atomic-change", "scan")     # the names of `Kind`, in its order
+_KINDS = ("get", "put", "delete", "atomic-get", "atomic-change", "scan", "range")    # the names of `Kind`, in order
 
 
 cdef inline int _bucket_of(int64_t took_ns) noexcept:

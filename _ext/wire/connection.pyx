@@ -49,6 +49,8 @@ from dynafast._ext.keys cimport item_begins_with, name_offset
 
 cdef enum:
     PIECES = 44                     # of `dynafast.protocol.Op`
+    RANGE = 45                      # of `dynafast.protocol.Op`
+    SLICE = 46                      # of `dynafast.protocol.Op`
     STREAM = 47                     # of `dynafast.protocol.Op`
     ID_SIZE = 16                    # of a write id
     NODE_ID_SIZE = 8
@@ -679,7 +681,8 @@ cdef class Connection:
         if (
             op in (PING, RING, STATUS, SCAN, LEAVE, REMOVE, WEIGHT, PLAN, COMPACT, CHECK, UPGRADE)
             or (self.role_code == PEER and (op == GOSSIP or CLAIM <= op <= HINT or PERMIT <= op <= LIST))
-            or (self.role_code == PEER and op in (PUBLISH, SAME, PIECES, STREAM))
+            or (self.role_code == PEER and op in (PUBLISH, SAME, PIECES, SLICE, STREAM))
+            or (self.role_code != JOINER and op == RANGE)
             or (self.role_code == JOINER and op == JOIN)
         ):
             return self._pass_to_node(body, <int>op, id[0])

@@ -23,6 +23,7 @@ from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.repair.trees import Checkpoints, Scrub, TreeBuilding
+from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.drop import Drop
@@ -46,6 +47,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Drop,
     Changes,
     Scans,
+    Ranges,
     CorruptionRepair,
     FileRepair,
     HintedHandoff,

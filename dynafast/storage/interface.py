@@ -174,12 +174,13 @@ class Store(Protocol):
         """
 
     def scan(
-        self, family: Family, start: bytes, end: bytes | None, *, limit: int
+        self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False
     ) -> list[tuple[bytes, bytes | CorruptRecordError]]:
         """Return the first entries with ``start <= key < end``, in key order. A damaged value is returned as its error.
 
-        The result has at most *limit* entries (1 or more), and ends early once its values have `SCAN_SIZE` bytes. So
-        only an empty result means that the range has no more entries. `walk` reads a whole range.
+        The result has at most *limit* entries (1 or more), and ends early once its sealed values have `SCAN_SIZE`
+        bytes. So a short result alone does not mean that the range has no more entries. `walk` reads a whole range.
+        With *reverse*, return the last entries, the highest key first.
 
         Raises:
             CorruptRecordError: a damaged file hides a part of the range, so it is unknown which keys are there.

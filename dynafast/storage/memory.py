@@ -114,7 +114,7 @@ class MemoryStore:
         return self._accept(changes, counts=bool(batch.ops or (self.journal and self.journal.entry())))
 
     def scan(
-        self, family: Family, start: bytes, end: bytes | None, *, limit: int
+        self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False
     ) -> list[tuple[bytes, bytes | CorruptRecordError]]:
         """See `Store`."""
         self._check_open()
@@ -122,9 +122,10 @@ class MemoryStore:
         keys = self._keys[family]
         result: list[tuple[bytes, bytes | CorruptRecordError]] = []
         size = 0
-        for index in range(bisect_left(keys, start), len(keys)):
+        indexes = range(bisect_left(keys, start), len(keys) if end is None else bisect_left(keys, end))
+        for index in reversed(indexes) if reverse else indexes:
             key = keys[index]
-            if len(result) >= limit or size >= SCAN_SIZE or (end is not None and key >= end):
+            if len(result) >= limit or size >= SCAN_SIZE:
                 break
             stored = self._stored[family][key]
             size += len(stored)

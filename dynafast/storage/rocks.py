@@ -183,7 +183,7 @@ class RocksStore(Database):
         return self.sequence
 
     def scan(
-        self, family: Family, start: bytes, end: bytes | None, *, limit: int
+        self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False
     ) -> list[tuple[bytes, bytes | CorruptRecordError]]:
         """See `Store`."""
         if self.staged:
@@ -191,12 +191,17 @@ class RocksStore(Database):
         bounds = ReadOptions()
         if end is not None:  # else RocksDB would step over all deleted keys behind the range
             bounds.set_iterate_upper_bound(end)  # keeps only a pointer: *end* must outlive the iterator
+        if reverse:
+            bounds.set_iterate_lower_bound(start)
         try:
             # Do not use `items()`: it stops at a damaged block as if the range ended there. Here `status` raises.
             iterator = self._families[family].iter(bounds)
             try:
-                iterator.seek(start)
-                result = take_sealed(iterator, end, limit, SCAN_SIZE)
+                if reverse:
+                    iterator.seek_to_last()  # below the upper bound
+                else:
+                    iterator.seek(start)
+                result = take_sealed(iterator, reverse, limit, SCAN_SIZE)
                 iterator.status()
             finally:
                 del iterator  # else the traceback of an error would keep it alive, and so keep the folder locked

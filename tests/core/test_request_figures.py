@@ -32,7 +32,7 @@ def test_each_kind_of_request_is_counted_at_the_node_that_the_client_asked() -> 
     client.ask(Op.CHANGE, b"n", "get", None, None, {})
     client.ask(Op.SCAN, None)
     assert counts(cluster, outside) == {
-        "get": 1, "put": 2, "delete": 1, "atomic-get": 1, "atomic-change": 1, "scan": 1,
+        "get": 1, "put": 2, "delete": 1, "atomic-get": 1, "atomic-change": 1, "scan": 1, "range": 0,
     }  # fmt: skip
     assert all(sum(counts(cluster, number).values()) == 0 for number in range(5) if number != outside)
 

@@ -4,6 +4,7 @@ import threading
 
 import pytest
 
+from itertools import product
 from dynafast._ext.checksum import seal
 from dynafast.errors import InvariantViolation, StoreError
 from dynafast.limits import KEY_MAX, VALUE_MAX
@@ -248,6 +249,9 @@ def test_scan_returns_start_inclusive_end_exclusive_in_byte_order(store: Store) 
     assert scan(b"b", b"a") == []
     assert scan(b"\xff\xff\xff", None) == []
     assert scan(b"", b"\0") == []
+    for start, end in product([b"", b"a\1", *keys], [None, b"a\1", *keys]):
+        found = entries(store.scan(Family.OBJECTS, start, end, limit=3, reverse=True))
+        assert [key for key, _ in found] == scan(start, end)[::-1][:3]
 
 
 def test_scan_sees_later_changes_and_no_deleted_key(store: Store) -> None:

@@ -8,7 +8,7 @@ const ANSWER_MS = 8000;
 const POINTS = 60; // of each chart
 const WINDOW = 5; // latencies are those of the last so many answers
 const VALUE_SHOWN = 200;
-const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan"];
+const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "range"];
 
 const $ = (id) => document.getElementById(id);
 const ring = new Ring($("ring"));

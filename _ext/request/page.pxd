@@ -1,0 +1,28 @@
+"""See ``_ext/request/page.pyx``."""
+
+from libc.stdint cimport int64_t, uint64_t
+
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.agreement cimport Proposer
+from dynafast._ext.request.slices cimport Span
+from dynafast._ext.request.table cimport Request
+from dynafast._ext.wire.connection cimport Connection
+
+
+cdef class RangePage(Request):
+    cdef Connection client          # None: it has its response
+    cdef uint64_t client_id
+    cdef int64_t arrived_ns
+    cdef int replicas               # that have responded
+    cdef Span span
+    cdef uint64_t now               # what has expired by this timestamp is left out
+    cdef list keys                  # object keys
+    cdef list rows                  # for each key its `Record`; of an atomic item its `Register`, or None if unsettled
+    cdef Py_ssize_t size            # bytes of names and values
+    cdef int unsettled
+    cdef bytes last                 # the object key after which the next page begins; None: there is no next page
+    cdef int fill(self, list keys, list records, set disputed, bytes last) except -1
+    cdef int add(self, bytes key, object row, Record record) except -1
+    cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1
+    cdef int settle(self, Proposer proposer) except -1
+    cdef int respond(self) except -1

@@ -1,0 +1,3 @@
+__all__ = ["cursor_name"]
+
+def cursor_name(cursor: bytes, key: bytes, reverse: bool) -> bytes: ...

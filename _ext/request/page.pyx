@@ -1,0 +1,170 @@
+"""The response to a range read: the items with a value, and the cursor.
+
+An atomic item is shown on the terms of a read in one round trip (`register.AtomicRead`): a majority has the same
+durable record, without a higher promise or an expired value. Any other atomic item is settled by an agreement first.
+"""
+
+from dynafast.errors import BadRequestError, StoreError
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.codec cimport ARRAY, Buffer, encode_item, put_bytes, put_head, put_uint
+from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
+from dynafast._ext.data.change cimport READ, Change
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.agreement cimport Proposer
+from dynafast._ext.request.ballot cimport ChangeRequest
+from dynafast._ext.request.messages cimport put_context, put_live
+from dynafast._ext.request.operation cimport timeout_of
+from dynafast._ext.request.stats cimport RANGING
+from dynafast._ext.request.table cimport Request, breaks
+from dynafast._ext.wire.connection cimport LARGE
+from dynafast._ext.xxh3 cimport hash_bytes
+
+cdef enum:
+    UNSETTLED_MAX = 64              # agreements that one page waits for
+    POSITION_SIZE = 8
+    CHECKSUM_SIZE = 8
+
+__all__ = ["cursor_name"]
+
+
+cdef bytes _cursor(bytes key, bint reverse, bytes name):
+    return (<object>hash_bytes(name, hash_bytes(key, reverse))).to_bytes(CHECKSUM_SIZE, "big") + name
+
+
+def cursor_name(bytes cursor not None, bytes key not None, bint reverse):
+    """Return the name of the item after which a cursor continues. *key* is as in a `Span`. Raises BadRequestError."""
+    cdef bytes name = cursor[CHECKSUM_SIZE:]
+    if cursor != _cursor(key, reverse, name):
+        raise BadRequestError(
+            "the cursor is not from a page of this key, kind of items and direction: pass it on unchanged"
+        )
+    return name
+
+
+cdef class RangePage(Request):
+    """One page. The coordinator calls `fill`, then `settle`."""
+
+    cdef int fill(self, list keys, list records, set disputed, bytes last) except -1:
+        """Take the first rows that fit.
+
+        Args:
+            keys, records: what the replicas have, in the direction of the span.
+            disputed: the keys of atomic items of which no majority has the same record; None: there are none.
+            last: as of a `Slice`.
+        """
+        cdef Record record
+        cdef Py_ssize_t i
+        self.keys, self.rows, self.last = [], [], last
+        if not self.span.atomic:
+            for record in records:
+                self.table.clock.observe(record.newest())
+        self.now = self.table.clock.now()
+        for i in range(len(keys)):
+            if len(self.rows) == self.span.limit or self.size >= self.span.size or self.unsettled == UNSETTLED_MAX:
+                self.last = keys[i - 1]
+                break
+            record = records[i]
+            if self.span.atomic:
+                self.add_atomic(keys[i], record, disputed is not None and keys[i] in disputed)
+            elif record.live_count(self.now):
+                self.add(keys[i], record, record)
+        return 0
+
+    cdef int add(self, bytes key, object row, Record record) except -1:
+        self.keys.append(key)
+        self.rows.append(row)
+        self.size += PyBytes_GET_SIZE(key) - PyBytes_GET_SIZE(self.span.head) + record.value_bytes()
+        self.unsettled += row is None
+        return 0
+
+    cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1:
+        cdef Register register
+        if disputed and not breaks(self.table, "range-without-agreement"):
+            return self.add(key, None, record)
+        if promised(record) != promise_of(accepted(record)) and not breaks(self.table, "range-below-promise"):
+            return self.add(key, None, record)
+        try:
+            register = register_of(record)
+        except StoreError:
+            return self.add(key, None, record)
+        if register.is_over(self.now):
+            return 0 if breaks(self.table, "range-expires-alone") else self.add(key, None, record)
+        return 0 if register.value is None else self.add(key, register, record)
+
+    cdef int settle(self, Proposer proposer) except -1:
+        """Have the replicas agree on the unsettled items, and respond once there are none."""
+        cdef ItemRead read
+        cdef Py_ssize_t i
+        if not self.unsettled:
+            return self.respond()
+        for i in range(len(self.rows)):
+            if self.rows[i] is None and self.client is not None:
+                read = ItemRead.__new__(ItemRead)
+                read.page, read.index, read.change = self, i, Change(READ)
+                self.table.enlist(read, timeout_of(self.deadline_ns, self.table.now_ns))
+                proposer.agree(self.keys[i], read)
+        return 0
+
+    cdef int respond(self) except -1:
+        client, self.client = self.client, None
+        if client is not None and not client.lost:
+            self.table.stats.note(client, RANGING, self.arrived_ns)
+            client.changed(self.client_id, self, self.size >= LARGE or not self.span.atomic)
+        self.room = None
+        return 0
+
+    cdef int fields(self, Buffer out) except -1:
+        cdef Py_ssize_t skipped = PyBytes_GET_SIZE(self.span.head), count = len(self.rows), i
+        cdef Register register
+        cdef bytes key
+        if self.span.atomic:
+            for register in self.rows:
+                count -= register.value is None
+        put_head(out, ARRAY, 4)
+        put_head(out, ARRAY, <uint64_t>count)
+        for i in range(len(self.rows)):
+            key = self.keys[i]
+            if not self.span.atomic:
+                put_head(out, ARRAY, 3)
+                put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
+                put_live(out, self.rows[i], self.now, False)
+                put_context(out, self.rows[i], key[POSITION_SIZE:], self.table.seal)
+                continue
+            register = self.rows[i]
+            if register.value is not None:
+                put_head(out, ARRAY, 4)
+                put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
+                put_bytes(out, PyBytes_AS_STRING(register.value), PyBytes_GET_SIZE(register.value))
+                put_uint(out, register.version)
+                put_uint(out, register.end)
+        cursor = None if self.last is None else _cursor(self.span.key, self.span.reverse, self.last[skipped:])
+        encode_item(out, cursor, 0)
+        put_uint(out, self.table.clock.now())
+        return put_uint(out, self.replicas)
+
+
+cdef class ItemRead(ChangeRequest):
+    """Takes part in the next agreement about an atomic item, and tells its page the outcome."""
+
+    cdef RangePage page
+    cdef Py_ssize_t index
+
+    cdef int answer(self, Register register) except -1:
+        if not self.over:
+            self.end()
+            self.page.rows[self.index] = register
+            self.page.unsettled -= 1
+            if not self.page.unsettled:
+                self.page.respond()
+        return 0
+
+    cdef int refuse(self, str code, str message) except -1:
+        client = None if self.over else self.page.client
+        self.end()
+        if client is not None:
+            self.page.client = self.page.room = None
+            client.fail(self.page.client_id, code, message)
+        return 0

@@ -1,0 +1,336 @@
+"""Range reads: a get of many items of one key (docs/internals/architecture.md, "Items").
+
+The coordinator reads its own slice, and sends the bounds and a digest to other replicas. They respond that they have
+the same, or with their slice. Only seats count, because a fallback has no more than some of the items.
+"""
+
+from contextlib import suppress
+
+from dynafast.errors import RequestError, StoreError
+from dynafast.protocol import Op, is_uint
+
+from libc.stdint cimport uint8_t, uint64_t
+
+from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, read_expect
+from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.deferred cimport Deferred
+from dynafast._ext.request.get cimport Get
+from dynafast._ext.request.messages cimport put_store
+from dynafast._ext.request.operation cimport timeout_of
+from dynafast._ext.request.page cimport RangePage
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
+from dynafast._ext.request.relay cimport asks_another, by_speed
+from dynafast._ext.request.slices cimport Slice, Span, decode_slice, read_slice
+from dynafast._ext.request.stats cimport RANGING
+from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.wire.connection cimport CLIENT, ERROR, LARGE, OK, PEER, REPAIR, Connection
+
+cdef enum:
+    DISPUTE_NS = 40_000_000         # how long further replicas are waited for, which may save agreements
+    REPAIRS_MAX = 128               # records that one range read repairs; anti-entropy does the rest
+    POSITION_SIZE = 8
+
+cdef int _RANGE = Op.RANGE, _SLICE = Op.SLICE
+
+
+cdef class Query:
+    """What a client wants of a range read. It may have to begin more than once."""
+
+    cdef int begin(self, Connection conn, uint64_t id) except -1:
+        """Coordinate the read, or relay it."""
+        cdef RequestTable table = self.proposer.table
+        cdef Py_ssize_t partition = table.view.locate(self.span.position)
+        cdef RangeRelay relay
+        cdef Range read
+        if table.view.mine(partition):
+            read = Range.__new__(Range)
+            read.query = self
+            try:
+                read.start(table, conn, id, self.span.key, self.span.position, self.need, 0, True)
+                read.open()
+            except RequestError as error:
+                conn.fail(id, error.code, str(error), error.details)
+        elif conn.role_code == PEER:
+            conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
+        else:
+            relay = RangeRelay.__new__(RangeRelay)
+            relay.query, relay.client, relay.client_id, relay.room = self, conn, id, table.room
+            relay.left = by_speed(table.view.holders[partition], self.span.atomic)
+            table.enlist(relay, timeout_of(self.deadline_ns, table.now_ns))
+            relay.next()
+        return 0
+
+
+cdef class DeferredRange(Deferred):
+    """A range read that waits for memory."""
+
+    cdef Query query
+
+    cdef int begin(self) except -1:
+        return self.query.begin(self.conn, self.id)
+
+
+cdef DeferredRange _deferred(Query query):
+    cdef DeferredRange later = DeferredRange.__new__(DeferredRange)
+    later.query = query
+    return later
+
+
+cdef class Range(Get):
+    """One page of a range. It chooses, hedges and counts replicas as a get does."""
+
+    cdef int open(self) except -1:
+        """Read this node's slice, and ask the other replicas unless it is enough."""
+        cdef RequestTable table = self.table
+        cdef int mine = self.place(table.me)
+        if self.query.span.atomic and self.hosts < self.wanted:     # as in a `Ballot`: then all seats must respond
+            self.wanted = table.view.replicas
+        self.slices = {}
+        self.found = table.replica.nothing
+        self.round = table.replica.round
+        self.room = table.room
+        self.arrived_ns, self.deadline_ns = self.query.arrived_ns, self.query.deadline_ns
+        try:
+            self.own = read_slice(table, self.query.span)
+        except StoreError:
+            self.slots[mine].state = FAILED
+        if self.own is not None and not self.takes(self.own.size):
+            return 0
+        if self.own is not None and not self.own.unsynced:
+            self.count_slice(mine, table.view.mine(self.partition), self.own)
+            if self.met():
+                return self.conclude_alone()
+        self.check_reachable()
+        table.pending.add(self)
+        table.pending.remind(self, self.keep_spares() if self.may_spare() else self.deadline_ns)
+        if self.slots[mine].state == ASKED:
+            self.slots[mine].expected = table.view.mine(self.partition)
+            table.commits.await_sync(self)
+        return self.ask_all()
+
+    cdef int covered(self) except -1:
+        cdef int mine = self.place(self.table.me)
+        if self.table.pending.has(self):
+            self.count_slice(mine, self.slots[mine].expected, self.own)
+            self.check_quorum()
+        return 0
+
+    cdef Deferred deferred(self):
+        return _deferred(self.query)
+
+    cdef int ask(self, int place) except -1:
+        cdef Peer peer = <Peer>self.slots[place].peer
+        cdef Span span = self.query.span
+        if self.slots[place].state == ASKED and not peer.me:
+            fields = span.request(None, None) if self.own is None else span.request(self.own.last, self.own.digest)
+            peer.link.request(_SLICE, self.rid, fields)
+        return 0
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef int place = self.place(who)
+        if place < 0 or self.slots[place].state != ASKED:
+            return 0
+        if op != OK:
+            return self.fail(place)
+        if not self.takes(rest.end - rest.at + (0 if self.own is None else self.own.size)):
+            return 0
+        result = decode_item(rest.at, rest.end - rest.at)
+        if not isinstance(result, list) or len(result) < 4 or not is_uint(result[0]) or not is_uint(result[1]):
+            raise ValueError("the result of SLICE must be [seats, epoch, complete, rows]")
+        if result[0] & 0xFF == 0:           # it has no seat any more
+            self.reroute()
+            return self.fail(place)
+        if result[3] is True and self.own is not None:
+            self.count_slice(place, result[0] & 0xFF, self.own)
+            return self.check_quorum()
+        self.count_slice(place, result[0] & 0xFF, decode_slice(self.query.span, result[3], result[2] is True))
+        self.round = min(self.round, <uint64_t>result[1])
+        if not self.differs and self.query.span.atomic:
+            self.table.pending.remind(self, min(self.table.now_ns + DISPUTE_NS, self.deadline_ns))
+        self.differs = True
+        self.ask_spares()
+        return self.check_quorum()
+
+    cdef int count_slice(self, int place, int seats, Slice found) except -1:
+        self.slots[place].state = DONE
+        self.slots[place].stated = <uint8_t>seats
+        self.slices[place] = found
+        return 0
+
+    cdef bint met(self) noexcept:
+        if self.differs and self.query.span.atomic and not self.impatient and self.waits():
+            return False
+        return Quorum.met(self)
+
+    cdef int expired(self) except -1:
+        self.impatient = self.differs
+        return self.conclude() if not self.replied and self.met() else Get.expired(self)
+
+    cdef int conclude(self) except -1:
+        # One replica may have shown a deleted value, and another nothing because the tombstone is collected.
+        if self.disturbed and self.differs and not self.query.span.atomic and not breaks(self.table, "range-across-gc"):
+            self.finish()
+            self.room = None
+            return self.query.begin(self.client, self.client_id)
+        return Get.conclude(self)
+
+    # ---- the page
+
+    cdef bytes reach(self):
+        """Return the object key up to which all slices are complete; None: to the end of the span."""
+        cdef bytes last = None if self.own is None else self.own.last
+        cdef Slice found
+        for found in () if breaks(self.table, "range-past-shortest") else self.slices.values():
+            if found.last is not None and self.query.span.precedes(found.last, last):
+                last = found.last
+        return last
+
+    cdef dict rows_by_key(self, bytes last):
+        """Return ``{object key: {slot: record}}`` of all slices up to *last*, in the direction of the span."""
+        cdef Span span = self.query.span
+        cdef dict rows = {}
+        cdef Slice found
+        for place, found in self.slices.items():
+            for key, record in zip(found.keys, found.records):
+                if key == last or span.precedes(key, last):
+                    rows.setdefault(key, {})[place] = record
+        return {key: rows[key] for key in sorted(rows, reverse=span.reverse)}
+
+    cdef object chosen(self, dict records):
+        """Return the record of an atomic item that a majority has, which may be the empty one; else None."""
+        cdef uint8_t[SLOTS_MAX] stated
+        cdef Record nothing = self.table.replica.nothing, candidate
+        cdef bint majority
+        cdef int i
+        for place in self.slices:
+            candidate = records.get(place, nothing)
+            for i in range(self.count):
+                stated[i] = self.slots[i].stated
+                if (<Record>records.get(i, nothing)).hash() != candidate.hash():
+                    self.slots[i].stated = 0
+            majority = Quorum.met(self)
+            for i in range(self.count):
+                self.slots[i].stated = stated[i]
+            if majority:
+                return candidate
+        return None
+
+    cdef int reply(self) except -1:
+        cdef RangePage page = RangePage.__new__(RangePage)
+        cdef bytes last = self.reach()
+        cdef dict rows
+        cdef list records = []
+        cdef set disputed = set()
+        page.table, page.client, page.client_id, page.room = self.table, self.client, self.client_id, self.room
+        page.span, page.arrived_ns, page.deadline_ns = self.query.span, self.arrived_ns, self.deadline_ns
+        page.replicas = self.seats(True, False, False)
+        if not self.differs:
+            page.fill(self.own.keys, self.own.records, None, last)
+            return page.settle(self.query.proposer)
+        rows = self.rows_by_key(last)
+        for key, copies in rows.items():
+            record = self.chosen(copies) if page.span.atomic else _merged(copies)
+            if record is None:
+                disputed.add(key)
+                record = _merged(copies)
+            records.append(record)
+        page.fill(list(rows), records, disputed, last)
+        return page.settle(self.query.proposer)
+
+    cdef int repair(self) except -1:
+        """Read repair of ordinary items, after the response. Agreements repair atomic ones."""
+        cdef RequestTable table = self.table
+        cdef int left = REPAIRS_MAX
+        cdef Record record
+        cdef dict copies
+        if not self.differs or self.query.span.atomic or breaks(table, "skip-repair"):
+            return 0
+        for key, copies in self.rows_by_key(self.reach()).items():
+            record = _merged(copies)
+            if table.replica.is_over(record) or table.replica.was_reaped(key, record):
+                continue
+            for place in self.slices:
+                if left and (place not in copies or (<Record>copies[place]).hash() != record.hash()):
+                    _repair(table, <Peer>self.slots[<int>place].peer, key, record, self.round)
+                    left -= 1
+        return 0
+
+
+cdef Record _merged(dict copies):
+    cdef Record merged = None, record
+    for record in copies.values():
+        merged = record if merged is None or merged is record else merged.merged(record)
+    return merged
+
+
+cdef int _repair(RequestTable table, Peer peer, bytes object_key, Record record, uint64_t round) except -1:
+    """Have a replica merge a record that was read in the GC epoch *round*."""
+    cdef Buffer out = table.scratch
+    cdef uint64_t rid
+    if peer.me:
+        if round >= table.replica.round and table.view.mine(table.replica.partition_of(object_key)):
+            with suppress(StoreError):      # a later read or anti-entropy repairs it
+                table.replica.merge(object_key, record)
+    elif peer.reachable():
+        out.size = 0
+        rid = table.pending.new_rid()       # no operation has this id, so the response is ignored
+        put_store(out, rid, object_key[POSITION_SIZE:], 0, REPAIR, round, record)
+        peer.link.send_message(rid, out.data, out.size)
+    return 0
+
+
+cdef class RangeRelay(Request):
+    """Passes a RANGE on to the replicas of its key, one after the other, and the first response back."""
+
+    cdef Query query
+    cdef Connection client
+    cdef uint64_t client_id
+    cdef list left                  # replicas not asked yet, the best last
+    cdef Peer asked
+
+    cdef int next(self) except -1:
+        key, options = self.query.fields
+        while self.left:
+            self.asked = self.left.pop()
+            if self.asked.reachable():
+                left_ms = max(1, (self.deadline_ns - self.table.now_ns) // 1_000_000)
+                self.asked.link.request(_RANGE, self.rid, [key, {**options, "timeout": left_ms}])
+                return 0
+        return self.fail("unavailable", "no replica of the key can serve the range")
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef RequestTable table = self.table
+        cdef Py_ssize_t size = rest.end - rest.at
+        cdef uint64_t fields = 0
+        cdef Deferred later
+        if who is not self.asked:
+            return 0
+        code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
+        if asks_another(code) and self.left:
+            return self.next()
+        table.pending.remove(self)
+        if size >= LARGE and not table.admit(self, self.client, self.client_id, size):
+            later = _deferred(self.query)
+            later.bind(table, self.client, self.client_id, self.query.span.key, self.query.span.head)
+            return later.await_memory(size, timeout_of(self.deadline_ns, table.now_ns))
+        if op == OK:
+            table.stats.note(self.client, RANGING, self.query.arrived_ns)
+        elif op == ERROR and self.client.role_code == CLIENT:
+            table.failed(code)
+        read_expect(body, ARRAY, &fields)
+        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
+
+    cdef int gone(self, Peer who) except -1:
+        return self.next() if who is self.asked else 0
+
+    cdef int suspected(self, Peer who) except -1:
+        return self.gone(who)
+
+    cdef int expired(self) except -1:
+        return self.fail("timeout", "the replicas of the key did not respond in time")
+
+    cdef int fail(self, str code, str message) except -1:
+        self.table.pending.remove(self)
+        self.client.fail(self.client_id, code, message)
+        return 0

@@ -1,0 +1,34 @@
+"""See ``_ext/request/slices.pyx``."""
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.wire.connection cimport Connection
+
+
+cdef class Span:
+    cdef bytes key
+    cdef bytes start
+    cdef bytes stop
+    cdef bint reverse
+    cdef Py_ssize_t limit
+    cdef Py_ssize_t size
+    cdef uint64_t position
+    cdef bytes head                 # what the object keys of the items begin with
+    cdef bint atomic
+    cdef bint precedes(self, bytes one, bytes other) except -1
+    cdef list request(self, bytes last, object digest)
+
+
+cdef class Slice:
+    cdef list keys                  # object keys, in the direction of the span
+    cdef list records               # one for each key
+    cdef bytes last                 # the key up to which this has all records; None: to the end of the span
+    cdef Py_ssize_t size            # bytes of names and values
+    cdef uint64_t digest
+    cdef bint unsynced              # a record of an atomic item is not durable yet, so it must not be shown
+
+
+cdef Slice read_slice(RequestTable table, Span span)
+cdef Slice decode_slice(Span span, object rows, bint complete)
+cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, object digest) except -1

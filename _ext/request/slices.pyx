@@ -1,0 +1,190 @@
+"""The replica's side of range reads: reads the records of some items of a key, and responds to SLICE.
+
+A slice is read in one turn of the event loop. It is bounded by the limits of its `Span`, and by ROWS_MAX.
+"""
+
+from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.storage.interface import SCAN_SIZE, Family
+
+from cpython.bytes cimport PyBytes_GET_SIZE
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.checksum cimport SEAL_BYTES
+from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
+from dynafast._ext.keys cimport position_of
+from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
+from dynafast._ext.request.operation cimport Operation, object_key_of
+from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.wire.connection cimport LARGE, Connection
+from dynafast._ext.xxh3 cimport hash_bytes
+
+cdef enum:
+    ROWS_MAX = 1024                 # records in a slice, tombstones included
+
+cdef object _OBJECTS = Family.OBJECTS
+cdef Py_ssize_t _SCAN_SIZE = SCAN_SIZE
+
+__all__ = ["Span"]
+
+
+cdef class Span:
+    """Which items of a key to read.
+
+    Args:
+        key: what the stored keys of the items begin with: the key of the item with the empty name.
+        start, stop: the lowest name, and the one above the highest; None: there is no upper bound.
+        reverse: whether to begin with the highest name.
+        limit: the most items with a value.
+        size: the bytes of names and values after which to stop.
+    """
+
+    def __init__(
+        self, bytes key not None, bytes start not None, bytes stop, bint reverse, Py_ssize_t limit, Py_ssize_t size
+    ):
+        self.key, self.start, self.stop = key, start, stop
+        self.reverse, self.limit, self.size = reverse, limit, size
+        self.position = position_of(key)
+        self.head = object_key_of(self.position, key)
+        self.atomic = is_atomic(self.head)
+
+    cdef bint precedes(self, bytes one, bytes other) except -1:
+        """Whether the object key *one* is read before *other*, which is None for the end of the span."""
+        return other is None or (one > other if self.reverse else one < other)
+
+    cdef list request(self, bytes last, object digest):
+        """Return the fields of a SLICE for the part of the span up to the object key *last*; None: for all of it."""
+        cdef bytes start = self.start, stop = self.stop
+        if last is not None and self.reverse:
+            start = last[len(self.head):]
+        elif last is not None:
+            stop = last[len(self.head):] + b"\0"
+        return [self.key, start, stop, self.reverse, self.limit, self.size, digest]
+
+
+cdef class Slice:
+    """The records that one replica has from the beginning of a span on, without a gap."""
+
+    def __cinit__(self):
+        self.keys = []
+        self.records = []
+
+
+cdef Slice read_slice(RequestTable table, Span span):
+    """Read this node's slice of a span. Raises StoreError: a record that cannot be read is never taken as absent."""
+    cdef Slice found = Slice.__new__(Slice)
+    cdef bytes key = None, start = span.head + span.start
+    cdef bytes end = span.head[:len(span.head) - 1] + b"\x02" if span.stop is None else span.head + span.stop
+    cdef Py_ssize_t wanted, size, live = 0, skipped = len(span.head)
+    cdef uint64_t now = table.clock.now()
+    cdef Record record
+    cdef list chunk
+    while start < end:
+        # One more than is needed tells whether the span goes on. After tombstones the chunks double.
+        wanted = 1 + min(max(span.limit - live, len(found.keys)), ROWS_MAX - len(found.keys))
+        chunk = _scan(table, start, end, wanted, span.reverse)
+        size = 0
+        for key, stored in chunk:
+            if live == span.limit or found.size >= span.size or len(found.keys) == ROWS_MAX:
+                found.last = found.keys[len(found.keys) - 1]
+                return found
+            record = _load(table, key, stored)
+            size += SEAL_BYTES + PyBytes_GET_SIZE(stored)
+            live += record.end() > now
+            found.keys.append(key)
+            found.records.append(record)
+            found.size += PyBytes_GET_SIZE(key) - skipped + record.value_bytes()
+            found.digest += hash_bytes(key, record.hash())
+            if span.atomic and table.replica.unsynced and key in table.replica.unsynced:
+                found.unsynced = not breaks(table, "range-unflushed")
+        if len(chunk) < wanted and size < _SCAN_SIZE:
+            break
+        if span.reverse:
+            end = key
+        else:
+            start = key + b"\0"
+    return found
+
+
+cdef list _scan(RequestTable table, bytes start, bytes end, Py_ssize_t limit, bint reverse):
+    table.commits.commit()                  # a response shows only what the store has accepted
+    try:
+        return table.replica.disk.scan(_OBJECTS, start, end, limit=limit, reverse=reverse)
+    except CorruptRecordError:
+        table.replica.broken.add(table.replica.partition_of(start))
+        raise
+
+
+cdef inline Record _load(RequestTable table, bytes key, object stored):
+    cdef Local local
+    try:
+        if not isinstance(stored, bytes):
+            raise stored
+        return load_stored(stored, &local)
+    except CorruptRecordError:
+        table.replica.damage(key)
+        raise
+
+
+cdef Slice decode_slice(Span span, object rows, bint complete):
+    """Return the slice in a response to SLICE. Raises ValueError."""
+    cdef Slice found = Slice.__new__(Slice)
+    if not isinstance(rows, list) or not (rows or complete):
+        raise ValueError("a slice that does not reach the end must have rows")
+    for row in rows:
+        if not isinstance(row, list) or [type(field) for field in row] != [bytes, bytes]:
+            raise ValueError("a row of a slice must be [name, record]")
+        found.keys.append(span.head + row[0])
+        found.records.append(decode_record(row[1]))
+    found.last = None if complete else found.keys[len(found.keys) - 1]
+    return found
+
+
+cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, object digest) except -1:
+    """Respond to SLICE. *digest*: of the coordinator's slice; None: it has none."""
+    cdef SliceAnswer answer = SliceAnswer.__new__(SliceAnswer)
+    cdef DeferredSlice later
+    cdef Slice found
+    cdef int seats = table.view.mine(table.view.locate(span.position))
+    if table.refuses_early(conn, id):
+        return 0
+    try:
+        found = read_slice(table, span) if seats else Slice.__new__(Slice)
+    except StoreError as error:
+        return table.fail_store(conn, id, error)
+    if found.last is None and digest == found.digest:
+        rows = True
+    elif found.size >= LARGE and table.room is None and not conn.has_room(id, found.size):
+        later = DeferredSlice.__new__(DeferredSlice)
+        later.span, later.digest = span, digest
+        later.bind(table, conn, id, span.key, span.head)
+        return later.await_memory(found.size, DEFERRED_MS)
+    else:
+        answer.room = conn.hold(found.size) if found.size >= LARGE else None
+        rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
+        if breaks(table, "range-without-tombstones"):
+            rows = [row for row, record in zip(rows, found.records) if record.end() > table.clock.now()]
+    answer.conn, answer.id, answer.result = conn, id, [seats, table.replica.round, found.last is None, rows]
+    return table.commits.await_sync(answer) if found.unsynced else answer.covered()
+
+
+cdef class SliceAnswer(Operation):
+    """A response to SLICE. It waits for an fsync if it shows atomic items that are not durable yet."""
+
+    cdef Connection conn
+    cdef uint64_t id
+    cdef list result
+
+    cdef int covered(self) except -1:
+        self.conn.reply(self.id, self.result)
+        return 0
+
+
+cdef class DeferredSlice(Deferred):
+    """A SLICE whose response waits for memory."""
+
+    cdef Span span
+    cdef object digest
+
+    cdef int begin(self) except -1:
+        return on_slice(self.table, self.conn, self.id, self.span, self.digest)
