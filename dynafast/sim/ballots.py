@@ -3,10 +3,10 @@
 One node without a seat sends the ballots, as a coordinator would that is slow, or that has lost sight of the others.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from dynafast._ext.keys import position_of
+from dynafast._ext.keys import item_key, position_of
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
@@ -17,12 +17,14 @@ from dynafast.sim.stage import Stage
 from dynafast.sim.world import EPOCH_MS, MS, SECOND
 from dynafast.storage.interface import object_key
 
-NAME = b"ballots"
+NAME = item_key(b"ballots", b"item")  # an item, so that a range can read it too
 KEY = ATOMIC_PREFIX + NAME
 OBJECT_KEY = object_key(position_of(KEY), KEY)
 SLOW = 100_000  # a flush takes so many times longer: it does not end within a story's step
 ANSWERED = "answered"
 SILENT = "silent"
+
+Read = Callable[[Stage, Host], object]
 
 
 def one_promise_for_each_ballot(stage: Stage) -> None:
@@ -46,6 +48,15 @@ def accepted_by_repair(stage: Stage) -> None:
 
 def read_below_a_promise(stage: Stage) -> None:
     """Two nodes have the same state by repair, and have promised more. A reader must settle that before it answers."""
+    _below_a_promise(stage, _get)
+
+
+def range_below_a_promise(stage: Stage) -> None:
+    """Two nodes have the same state by repair, and have promised more. A range read must settle that too."""
+    _below_a_promise(stage, _range)
+
+
+def _below_a_promise(stage: Stage, read: Read) -> None:
     one, two, three = stage.holders(KEY)
     first, second = _ballot(stage, 1), _ballot(stage, 2)
     for host in (one, two, three):
@@ -56,7 +67,7 @@ def read_below_a_promise(stage: Stage) -> None:
     _repair(three, one)
     _repair(one, three)
     stage.part([two], [one, three])
-    shown = _get(stage, one)
+    shown = read(stage, one)
     stage.unite([two], [one, three])
     stage.settle()
     for host in (one, two):
@@ -84,6 +95,35 @@ def read_before_a_flush(stage: Stage) -> None:
     host.slow = 1
 
 
+def range_before_a_flush(stage: Stage) -> None:
+    """Two nodes have accepted a state, and one has not synced it. Its slice does not count, whoever coordinates."""
+    one, two, three = stage.holders(KEY)
+    stage.wait(2)
+    one.slow = SLOW
+    ballot = _ballot(stage, 1)
+    for host in (one, two):
+        _accept(stage, host, ballot, b"value")
+    stage.part([three], [one, two])
+    for host in (one, two):
+        answer = stage.ask(host, Op.RANGE, b"ballots", {"atomic": True, "timeout": 200})
+        stage.expect(answer is not None and answer[0] == Op.ERROR, f"the range waits for the disk: {answer}")
+    stage.unite([three], [one, two])
+    one.slow = 1
+
+
+def range_of_a_half_done_change(stage: Stage) -> None:
+    """One node has accepted a state. A range read may show it only once a majority has."""
+    one, two, three = stage.holders(KEY)
+    stage.part([three], [one, two])
+    _accept(stage, one, _ballot(stage, 1), b"value")
+    shown = _range(stage, one)
+    stage.part([one], [two])
+    stage.unite([three], [two])
+    stage.until(lambda: two.node.cluster.peers[three.id].usable, "the other two are linked")
+    stage.expect(_get(stage, two) == shown == b"value", "the other two show what the range has shown")
+    stage.unite([one], [two, three])
+
+
 def ballot_from_an_earlier_round(stage: Stage) -> None:
     """A ballot arrives after a round, which may have deleted the record that the ballot is about."""
     host = stage.holders(KEY)[0]
@@ -109,11 +149,20 @@ def healed_voter(stage: Stage) -> None:
 
 def value_that_ended_for_one(stage: Stage) -> None:
     """For a node whose clock is ahead, a value has ended. Once that node has said so, no other may show the value."""
+    _ended_for_one(stage, _get)
+
+
+def item_that_expired_for_one(stage: Stage) -> None:
+    """For a node whose clock is ahead, an item has expired. Once its range lacks the item, no node may show it."""
+    _ended_for_one(stage, _range)
+
+
+def _ended_for_one(stage: Stage, read: Read) -> None:
     other, ahead, _ = stage.holders(KEY)  # the first one looks for values that have ended
     options = {"ttl": 40_000}
     stage.ask(other, Op.CHANGE, NAME, "set", b"value", bytes(16), options)
     ahead.node.cluster.clock.observe(_ballot(stage, 50))  # as from a client, and before its peers hear of it
-    shown = _get(stage, ahead)
+    shown = read(stage, ahead)
     stage.expect(shown is None or _get(stage, other) == shown, "all see the value")
     stage.expect(_get(stage, other) == shown, "what has ended for one has ended for all")
 
@@ -184,6 +233,10 @@ STORIES = (
     ballot_from_an_earlier_round,
     healed_voter,
     value_that_ended_for_one,
+    range_of_a_half_done_change,
+    range_below_a_promise,
+    range_before_a_flush,
+    item_that_expired_for_one,
 )
 
 
@@ -241,3 +294,10 @@ def _get(stage: Stage, host: Host) -> object:
     answer = stage.ask(host, Op.CHANGE, NAME, "get", None, None, {})
     stage.expect(answer is not None and answer[0] == Op.OK, f"a get is answered {answer}")
     return None if answer is None else answer[2][0]
+
+
+def _range(stage: Stage, host: Host) -> object:
+    """Do as `_get`, by a range read."""
+    answer = stage.ask(host, Op.RANGE, b"ballots", {"atomic": True})
+    stage.expect(answer is not None and answer[0] == Op.OK, f"a range read is answered {answer}")
+    return answer[2][0][0][1] if answer is not None and answer[2][0] else None

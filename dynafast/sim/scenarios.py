@@ -7,7 +7,7 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from dynafast.protocol import Op
-from dynafast.sim import ballots, clock_scenarios, corrupt_files, folders, recovery, streams
+from dynafast.sim import ballots, clock_scenarios, corrupt_files, folders, range_scenarios, recovery, streams
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
@@ -45,6 +45,7 @@ def play(
 for told in (
     *folders.STORIES,
     *ballots.STORIES,
+    *range_scenarios.STORIES,
     *corrupt_files.STORIES,
     *streams.STORIES,
     *clock_scenarios.SCENARIOS,

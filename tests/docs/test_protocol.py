@@ -10,6 +10,7 @@ from xxhash import xxh3_64_digest
 from dynafast import limits
 from dynafast._ext.codec import FrameReader, frame, loads
 from dynafast._ext.data.record import Record, open_context, seal_context
+from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import ERRORS, Op
 from tests.core.harness import Cluster, Pipe
 from tests.docs import document
@@ -34,7 +35,7 @@ CODE = re.compile(r"[a-z]+(-[a-z]+)*")
 
 def two_nodes() -> Cluster:
     """Start what the examples show: two nodes, two partitions, two replicas."""
-    return Cluster(2, partitions=2, replicas=2)
+    return Cluster(2, partitions=2, replicas=2, stage=Stage.ENABLED)
 
 
 def translated(item: Any, changes: dict[bytes, bytes]) -> Any:

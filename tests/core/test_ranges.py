@@ -1,0 +1,247 @@
+"""Items and RANGE on the wire."""
+
+from collections.abc import Iterator
+from itertools import count, product
+from typing import Any
+
+import pytest
+from xxhash import xxh3_64_intdigest
+
+from dynafast._ext.keys import item_key, position_of
+from dynafast.access import Level
+from dynafast.core.cluster.formats import Stage
+from dynafast.core.members.upgrade import Upgrade
+from dynafast.limits import ITEM_KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op
+from dynafast.storage.interface import Family, object_key
+from tests.core.harness import Cluster, Pipe
+from tests.core.test_access import Issued, code, encrypted, made
+
+NAMES = [b"", b"\0", b"a", b"a\0", b"ab", b"a\xff", b"b", b"\xff", b"\xff\xff"]
+IDS = (number.to_bytes(16, "big") for number in count(1))
+both_kinds = pytest.mark.parametrize("atomic", [False, True])
+
+
+@pytest.fixture(scope="module")
+def shared() -> Cluster:
+    return Cluster(4, stage=Stage.ENABLED)
+
+
+def write(pipe: Pipe, key: bytes, name: bytes, value: bytes = b"v", *, atomic: bool = False, **options: Any) -> Any:
+    if atomic:
+        return pipe.ask(Op.CHANGE, item_key(key, name), "set", value, next(IDS), options)
+    return pipe.ask(Op.PUT, item_key(key, name), value, None, next(IDS), options)
+
+
+def pages(pipe: Pipe, key: bytes, **options: Any) -> Iterator[list[Any]]:
+    while True:
+        answer = pipe.ask(Op.RANGE, key, options)
+        assert answer[0] == Op.OK, answer
+        yield list(answer[2][0])
+        options["cursor"] = answer[2][1]
+        if options["cursor"] is None:
+            return
+
+
+def names(pipe: Pipe, key: bytes, **options: Any) -> list[bytes]:
+    return [row[0] for page in pages(pipe, key, **options) for row in page]
+
+
+def stored(key: bytes, name: bytes) -> bytes:
+    return object_key(position_of(item_key(key, b"")), item_key(key, name))
+
+
+@both_kinds
+def test_bounds_prefix_direction_and_limit_at_every_node(shared: Cluster, *, atomic: bool) -> None:
+    pipes = [shared.client(number) for number in range(4)]
+    for name in NAMES:
+        assert code(write(pipes[0], b"k", name, b"v" + name, atomic=atomic)) == "done"
+    for neighbour in (b"", b"k\0", b"k\0\1", b"kk"):
+        write(pipes[0], neighbour, b"other", atomic=atomic)
+    cases = product((None, b"a", b"a\0"), (None, b"a\0", b"\xff"), (b"", b"a", b"\xff"), (False, True), (None, 2))
+    for number, (start, stop, prefix, reverse, limit) in enumerate(cases):
+        wanted = [n for n in NAMES if (start or b"") <= n and (stop is None or n < stop) and n.startswith(prefix)]
+        options = {"start": start, "stop": stop, "prefix": prefix, "reverse": reverse, "limit": limit}
+        assert names(pipes[number // 3 % 4], b"k", atomic=atomic, **options) == sorted(wanted, reverse=reverse)
+    assert [len(page) for page in pages(pipes[0], b"k", atomic=atomic, limit=3)] == [3, 3, 3]
+
+
+def test_a_row_is_what_a_read_of_the_item_returns(shared: Cluster) -> None:
+    pipe, key = shared.client(0), item_key(b"rows", b"a")
+    for value in (b"one", b"sibling"):
+        write(pipe, b"rows", b"a", value, ttl=100_000)
+    write(pipe, b"rows", b"a", b"atomic", atomic=True, ttl=100_000)
+    [[row]] = pages(pipe, b"rows")
+    assert [*row] == [b"a", *pipe.ask(Op.GET, key, None)[2:4]]
+    [[atomic_row]] = pages(pipe, b"rows", atomic=True)
+    assert [*atomic_row] == [b"a", *pipe.ask(Op.CHANGE, key, "get", None, None, {})[2][:3]]
+    pipe.ask(Op.PUT, key, None, row[2], next(IDS), None)
+    assert (names(pipe, b"rows"), names(pipe, b"rows", atomic=True)) == ([], [b"a"])
+
+
+@both_kinds
+def test_expired_items_are_left_out(shared: Cluster, *, atomic: bool) -> None:
+    pipe = shared.client(0)
+    write(pipe, b"ttl", b"brief", atomic=atomic, ttl=100)
+    write(pipe, b"ttl", b"lasting", atomic=atomic)
+    for _ in range(40):
+        shared.step()
+    assert names(pipe, b"ttl", atomic=atomic, limit=1) == [b"lasting"]
+
+
+@both_kinds
+def test_a_page_ends_with_the_item_that_reaches_its_size(shared: Cluster, *, atomic: bool) -> None:
+    for name in NAMES[:7]:
+        write(shared.client(0), b"large", name, bytes(400_000), atomic=atomic)
+    for number in range(4):
+        assert [len(page) for page in pages(shared.client(number), b"large", atomic=atomic)] == [3, 3, 1]
+    assert [len(page) for page in pages(shared.client(0), b"large", atomic=atomic, bytes=1)] == [1] * 7
+
+
+def test_a_client_that_does_not_read_its_pages_holds_bounded_memory() -> None:
+    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    member, pipe = cluster.members[0], cluster.client(0)
+    write(pipe, b"k", b"a", bytes(1_000_000))
+    pipe.connection.left(15_500_000)  # the socket has not taken earlier responses
+    pipe.send([Op.RANGE, 100, b"k", None])
+    assert pipe.answers() == []
+    pipe.connection.left(0)
+    pipe.connection.resume()
+    cluster.pump(member)
+    assert [answer[:2] for answer in pipe.answers()] == [[Op.OK, 100]]
+
+
+def test_tombstones_are_skipped_in_bounded_steps() -> None:
+    pipe = Cluster(1, replicas=1, r=1, w=1, group=False, stage=Stage.ENABLED).client(0)
+    for number in range(1100):
+        context = write(pipe, b"queue", b"%04d" % number)[4]
+        if number < 1090:
+            pipe.ask(Op.PUT, item_key(b"queue", b"%04d" % number), None, context, next(IDS), None)
+    assert [len(page) for page in pages(pipe, b"queue", limit=6)] == [0, 6, 4]
+
+
+@both_kinds
+def test_a_replica_that_has_missed_writes_shows_them(*, atomic: bool) -> None:
+    cluster = Cluster(3, stage=Stage.ENABLED)
+    stale, pipe = cluster.members[0], cluster.client(1)
+    for other in cluster.members[1:]:
+        cluster.hold(other, stale)
+    for name in NAMES:
+        write(pipe, b"k", name, atomic=atomic)
+    for other in cluster.members[1:]:
+        cluster.held[other.name, stale.name].clear()
+        cluster.release(other, stale)
+    assert stale.store.get(stored(b"k", b"a")) is None
+    assert names(cluster.client(0), b"k", atomic=atomic, limit=4) == NAMES
+    assert all((stale.store.get(stored(b"k", name)) is None) == atomic for name in NAMES), "read repair"
+
+
+def test_a_corrupt_record_is_no_answer_and_too_few_replicas_are_an_error() -> None:
+    cluster = Cluster(3, stage=Stage.ENABLED)
+    first, pipe = cluster.members[0], cluster.client(0)
+    write(pipe, b"k", b"a", w=3)
+    first.store._stored[Family.OBJECTS][stored(b"k", b"a")] += b"x"
+    assert code(pipe.ask(Op.RANGE, b"k", {"r": 3})) == "unavailable"
+    assert names(pipe, b"k") == [b"a"]
+    for member in cluster.members[1:]:
+        cluster.kill(member)
+    for options in ({}, {"atomic": True}, {"r": 1, "majority": True}):
+        assert code(pipe.ask(Op.RANGE, b"other", options)) == "unavailable"
+    assert names(pipe, b"other", r=1) == []
+
+
+@pytest.mark.parametrize(
+    ("key", "options", "error", "words"),
+    [
+        ("text", None, "bad-request", "key must be a byte string"),
+        (bytes(2100), None, "too-large", "at most 4088"),
+        (b"k", [], "bad-request", "map or null"),
+        (b"k", {"start": b"b", "stop": b"a"}, "bad-request", "start must not be above stop"),
+        (b"k", {"start": "a"}, "bad-request", "start must be a byte string"),
+        (b"k", {"prefix": bytes(5000)}, "too-large", "prefix must have at most"),
+        (b"k", {"limit": 0}, "bad-request", "1..1000"),
+        (b"k", {"limit": True}, "bad-request", "1..1000"),
+        (b"k", {"bytes": 1 << 23}, "bad-request", "1..4194304"),
+        (b"k", {"reverse": 1}, "bad-request", "boolean"),
+        (b"k", {"cursor": b""}, "bad-request", "cursor is not from"),
+        (b"k", {"r": 4}, "bad-request", "more than the 3 replicas"),
+        (b"k", {"r": 1, "atomic": True}, "bad-request", "do not apply"),
+        (b"k", {"sloppy": True}, "bad-request", "no option 'sloppy'"),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+def test_a_bad_range_is_refused(shared: Cluster, key: object, options: object, error: str, words: str) -> None:
+    for number in range(4):
+        answer = shared.client(number).ask(Op.RANGE, key, options)
+        assert (answer[2], words in answer[3]) == (error, True), answer
+
+
+def test_a_cursor_belongs_to_its_key_kind_and_direction(shared: Cluster) -> None:
+    pipe = shared.client(0)
+    for name in (b"a", b"b"):
+        write(pipe, b"cursor", name)
+    cursor = pipe.ask(Op.RANGE, b"cursor", {"limit": 1})[2][1]
+    others: list[tuple[bytes, dict[str, object]]] = [
+        (b"other", {}),
+        (b"cursor", {"atomic": True}),
+        (b"cursor", {"reverse": True}),
+        (b"cursor", {"cursor": cursor + b"x"}),
+    ]
+    assert {code(pipe.ask(Op.RANGE, key, {"cursor": cursor, **more})) for key, more in others} == {"bad-request"}
+
+
+@both_kinds
+def test_bad_items_are_refused(shared: Cluster, *, atomic: bool) -> None:
+    pipe, longest = shared.client(0), b"n" * (ITEM_KEY_MAX - len(item_key(b"long", b"")))
+    assert code(write(pipe, b"long", longest + b"n", atomic=atomic)) == "too-large"
+    for name in (longest, b"o"):
+        assert code(write(pipe, b"long", name, atomic=atomic)) == "done"
+    assert names(pipe, b"long", atomic=atomic, limit=1) == [longest, b"o"]
+    assert "reserved" in pipe.ask(Op.PUT, ITEM_PREFIX + b"no name", b"v", None, next(IDS), None)[3]
+    assert "Redis" in pipe.ask(Op.CHANGE, item_key(b"k", b"a"), "run", [[b"SADD", b"m"]], next(IDS), {})[3]
+
+
+def test_a_token_covers_the_key_or_under_the_empty_key_the_name() -> None:
+    keys = Issued()
+    keys.tokens = {"all": made(Level.WRITE), "some": made(Level.WRITE, prefix=b"a\0")}
+    cluster = Cluster(1, replicas=1, r=1, w=1, keys=keys, stage=Stage.ENABLED)
+    every, some = encrypted(cluster), encrypted(cluster)
+    every.hello(token="all")
+    some.hello(token="some")
+    for key, name in product((b"", b"a", b"a\0", b"a\0b", b"b"), (b"", b"a", b"a\0b")):
+        outcome = "done" if (key or name).startswith(b"a\0") else "forbidden"
+        assert [code(write(some, key, name, atomic=atomic)) for atomic in (False, True)] == [outcome] * 2
+        assert code(some.ask(Op.RANGE, key, None)) == (outcome if key else "done")
+        write(every, key, name)
+    assert names(some, b"") == names(some, b"", prefix=b"a", reverse=True) == [b"a\0b"]
+    assert code(some.ask(Op.RANGE, b"", {"prefix": b"b"})) == "forbidden"
+    assert code(some.ask(Op.CHANGE, ATOMIC_PREFIX + item_key(b"a\0", b""), "get", None, None, {})) == "forbidden"
+
+
+def test_items_come_with_the_switch_and_a_key_that_looks_like_one_stays_readable_until_then() -> None:
+    cluster = Cluster(3, stage=Stage.OLD)
+    pipe, key = cluster.client(0), item_key(b"k", b"name")
+    for answer in (write(pipe, b"k", b"a"), write(pipe, b"k", b"a", atomic=True), pipe.ask(Op.RANGE, b"k", None)):
+        assert "dynafast upgrade" in answer[3]
+    assert not any(member.store.usage()[0] for member in cluster.members)
+    pipe.ask(Op.PUT, b"plain", b"old", None, next(IDS), {"w": 3})
+    for member in cluster.members:  # as an earlier release has stored it
+        replica = member.node.cluster.replica
+        record = replica.read(object_key(position_of(b"plain"), b"plain"))
+        assert record is not None
+        replica.merge(object_key(xxh3_64_intdigest(key), key), record)
+    _, _, [version], context, *_ = pipe.ask(Op.GET, key, None)
+    assert version[4] == b"old"
+    assert code(pipe.ask(Op.PUT, key, None, context, next(IDS), None)) == "done"
+    for step in ("reserve", "switch"):
+        assert code(pipe.ask(Op.UPGRADE, step, True)) == "done"
+    write(pipe, b"k", b"a")
+    assert names(cluster.client(2), b"k") == [b"a"]
+
+
+def test_a_node_that_has_missed_the_rounds_of_the_switch_follows_its_peers() -> None:
+    cluster = Cluster(3, stage=Stage.OLD)
+    first = cluster.members[0]
+    first.node.runner.task(Upgrade)._advance(Stage.ENABLED)
+    cluster.pump(first)
+    assert all(member.node.coordinator.has_items for member in cluster.members)
