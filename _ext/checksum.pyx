@@ -39,19 +39,19 @@ def put_sealed(put not None, dict staged not None):
     return size
 
 
-def take_sealed(iterator not None, bint reverse, Py_ssize_t limit, Py_ssize_t size_max):
+def take_sealed(iterator not None, bytes down_to, Py_ssize_t limit, Py_ssize_t size_max):
     """Return the next entries of a RocksDB iterator as ``(key, value)``, with the error as the value if it is damaged.
 
-    Return at most *limit* entries, going backwards with *reverse*. Stop once the values have *size_max* bytes. The
-    iterator ends early at a damaged block: its ``status`` tells.
+    Return at most *limit* entries; unless *down_to* is None, go backwards as far as that key. Stop once the values have
+    *size_max* bytes. The iterator ends early at a damaged block: its ``status`` tells.
     """
     cdef list found = []
     cdef Py_ssize_t size = 0
     cdef bytes key, stored
-    key_of, value_of, go_on = iterator.key, iterator.value, iterator.prev if reverse else iterator.next
+    key_of, value_of, go_on = iterator.key, iterator.value, iterator.next if down_to is None else iterator.prev
     while len(found) < limit and size < size_max:
         key = key_of()
-        if key is None:                     # the iterator has ended
+        if key is None or (down_to is not None and key < down_to):
             break
         stored = value_of()
         size += PyBytes_GET_SIZE(stored)

@@ -6,10 +6,10 @@ One node without a seat sends the ballots, as a coordinator would that is slow, 
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from dynafast._ext.keys import item_key, position_of
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
+from dynafast._ext.keys import item_key, position_of
 from dynafast.errors import RequestError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.host import Host

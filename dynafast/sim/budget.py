@@ -4,9 +4,9 @@ A disk may lose data (its last writes, a record, or everything) only if each ack
 that has seen that one, has an intact and synced copy on another disk.
 """
 
-from dynafast._ext.keys import position_of
 from dynafast._ext.data.atomic import ACCEPTED
 from dynafast._ext.data.record import Record
+from dynafast._ext.keys import position_of
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX, partition_at
 from dynafast.sim.cluster import SimulatedCluster

@@ -7,9 +7,9 @@ import re
 from collections import deque
 from typing import IO, Any
 
-from dynafast._ext.keys import position_of
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.data.atomic import register_of
+from dynafast._ext.keys import position_of
 from dynafast._ext.sim.wires import End
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at

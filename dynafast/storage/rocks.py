@@ -191,8 +191,7 @@ class RocksStore(Database):
         bounds = ReadOptions()
         if end is not None:  # else RocksDB would step over all deleted keys behind the range
             bounds.set_iterate_upper_bound(end)  # keeps only a pointer: *end* must outlive the iterator
-        if reverse:
-            bounds.set_iterate_lower_bound(start)
+        # Do not use `set_iterate_lower_bound`: in rocksdict 0.3.29 it sets the upper bound.
         try:
             # Do not use `items()`: it stops at a damaged block as if the range ended there. Here `status` raises.
             iterator = self._families[family].iter(bounds)
@@ -201,7 +200,7 @@ class RocksStore(Database):
                     iterator.seek_to_last()  # below the upper bound
                 else:
                     iterator.seek(start)
-                result = take_sealed(iterator, reverse, limit, SCAN_SIZE)
+                result = take_sealed(iterator, start if reverse else None, limit, SCAN_SIZE)
                 iterator.status()
             finally:
                 del iterator  # else the traceback of an error would keep it alive, and so keep the folder locked

@@ -102,7 +102,7 @@ def test_a_client_that_does_not_read_its_pages_holds_bounded_memory() -> None:
     cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
     member, pipe = cluster.members[0], cluster.client(0)
     write(pipe, b"k", b"a", bytes(1_000_000))
-    pipe.connection.left(15_500_000)  # the socket has not taken earlier responses
+    pipe.connection.left(16_000_000)  # the socket has not taken earlier responses
     pipe.send([Op.RANGE, 100, b"k", None])
     assert pipe.answers() == []
     pipe.connection.left(0)

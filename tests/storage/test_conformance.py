@@ -1,10 +1,10 @@
 """What every store does: the same tests over both."""
 
 import threading
+from itertools import product
 
 import pytest
 
-from itertools import product
 from dynafast._ext.checksum import seal
 from dynafast.errors import InvariantViolation, StoreError
 from dynafast.limits import KEY_MAX, VALUE_MAX

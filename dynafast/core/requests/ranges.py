@@ -68,7 +68,9 @@ class Ranges(BackgroundTask):
                 stop = _lower(stop, name)
             else:
                 start = max(start, name if "range-repeats-cursor" in self.runner.broken_rules else name + b"\0")
-        return Span(stored, start, stop, reverse, options.get("limit", RANGE_MAX_COUNT), options.get("bytes", PAGE_SIZE))
+        return Span(
+            stored, start, stop, reverse, options.get("limit", RANGE_MAX_COUNT), options.get("bytes", PAGE_SIZE)
+        )
 
     def _slice(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """SLICE [key, start, stop, reverse, limit, bytes, digest] -> [seats, epoch, complete, rows or true]."""
