@@ -81,7 +81,8 @@ class _CythonNames(TreeVisitor):  # type: ignore[misc]
 def cython_names(*paths: Path) -> _CythonNames:
     found = _CythonNames()
     for path in paths:
-        found.visit(parse_from_strings(path.stem, path.read_text()))
+        level = "module_pxd" if path.suffix == ".pxd" else None
+        found.visit(parse_from_strings(path.stem, path.read_text(), level=level))
     return found
 
 

@@ -8,7 +8,7 @@ May not: write. A write must also update hints and Merkle trees, which the subcl
 """
 
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import ON_DISK, Family, partition_range
+from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Family, partition_range
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -147,6 +147,21 @@ cdef class Records:
         record.write_stored(out, local)
         store_be(out.data, checksum(object_key, out.data + SEAL_BYTES, out.size - SEAL_BYTES), SEAL_BYTES)
         return out.take()
+
+    def between(self, bytes start not None, bytes end not None, Py_ssize_t limit, bint reverse):
+        """Return what the store's `scan` finds between two object keys of one position, and whether more may follow."""
+        cdef Py_ssize_t size = 0
+        cdef list page
+        try:
+            page = self.disk.scan(_OBJECTS, start, end, limit=limit, reverse=reverse)
+        except CorruptRecordError:
+            self.broken.add(self.partition_of(start))
+            raise
+        if len(page) == limit:
+            return page, True
+        for _, stored in page:
+            size += SEAL_BYTES + PyBytes_GET_SIZE(stored) if isinstance(stored, bytes) else SCAN_SIZE
+        return page, size >= SCAN_SIZE
 
     # ---- reads in the background
 

@@ -4,12 +4,10 @@ A slice is read in one turn of the event loop. It is bounded by the limits of it
 """
 
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import SCAN_SIZE, Family
 
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
 from dynafast._ext.keys cimport position_of
@@ -21,9 +19,6 @@ from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     ROWS_MAX = 1024                 # records in a slice, tombstones included
-
-cdef object _OBJECTS = Family.OBJECTS
-cdef Py_ssize_t _SCAN_SIZE = SCAN_SIZE
 
 __all__ = ["Span"]
 
@@ -75,21 +70,21 @@ cdef Slice read_slice(RequestTable table, Span span):
     cdef Slice found = Slice.__new__(Slice)
     cdef bytes key = None, start = span.head + span.start
     cdef bytes end = span.head[:len(span.head) - 1] + b"\x02" if span.stop is None else span.head + span.stop
-    cdef Py_ssize_t wanted, size, live = 0, skipped = len(span.head)
+    cdef Py_ssize_t wanted, live = 0, skipped = len(span.head)
     cdef uint64_t now = table.clock.now()
     cdef Record record
     cdef list chunk
-    while start < end:
+    cdef bint more = start < end
+    table.commits.commit()                  # a response shows only what the store has accepted
+    while more:
         # One more than is needed tells whether the span goes on. After tombstones the chunks double.
         wanted = 1 + min(max(span.limit - live, len(found.keys)), ROWS_MAX - len(found.keys))
-        chunk = _scan(table, start, end, wanted, span.reverse)
-        size = 0
+        chunk, more = table.replica.between(start, end, wanted, span.reverse)
         for key, stored in chunk:
             if live == span.limit or found.size >= span.size or len(found.keys) == ROWS_MAX:
                 found.last = found.keys[len(found.keys) - 1]
                 return found
             record = _load(table, key, stored)
-            size += SEAL_BYTES + PyBytes_GET_SIZE(stored)
             live += record.end() > now
             found.keys.append(key)
             found.records.append(record)
@@ -97,22 +92,11 @@ cdef Slice read_slice(RequestTable table, Span span):
             found.digest += hash_bytes(key, record.hash())
             if span.atomic and table.replica.unsynced and key in table.replica.unsynced:
                 found.unsynced = not breaks(table, "range-unflushed")
-        if len(chunk) < wanted and size < _SCAN_SIZE:
-            break
-        if span.reverse:
+        if more and span.reverse:
             end = key
-        else:
+        elif more:
             start = key + b"\0"
     return found
-
-
-cdef list _scan(RequestTable table, bytes start, bytes end, Py_ssize_t limit, bint reverse):
-    table.commits.commit()                  # a response shows only what the store has accepted
-    try:
-        return table.replica.disk.scan(_OBJECTS, start, end, limit=limit, reverse=reverse)
-    except CorruptRecordError:
-        table.replica.broken.add(table.replica.partition_of(start))
-        raise
 
 
 cdef inline Record _load(RequestTable table, bytes key, object stored):
