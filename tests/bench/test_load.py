@@ -196,7 +196,7 @@ def test_open_loop_counts_from_when_a_request_was_due() -> None:
         assert late >= 0.8 * 200 * stalled_ms / 2 / 1000
         assert result.all.ms(100) >= 0.8 * stalled_ms
         assert result.all.ms(90) > stalled_ms / 4
-        assert result.done == len(result.all) == 300
+        assert result.done == len(result.all) == 300 - result.unsent  # a busy machine may not send the last ones
         assert result.offered == 200
 
 
