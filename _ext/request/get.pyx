@@ -31,6 +31,16 @@ cdef enum:
     SAMPLE_BITS = 5                 # one of 2**SAMPLE_BITS gets asks all replicas
 
 
+cdef inline bytes _context(RequestTable table, bytes key, Record found):
+    return close_context(found, key, table.seal) if found.entry_count else None
+
+
+cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record found, bint newest) except -1:
+    """Encode the fields of FOUND that precede the receipt."""
+    put_live(out, found, table.clock.now(), newest)
+    return put_context(out, found, key, table.seal)
+
+
 cdef class Reader(Outcome):
     """Coordinates the gets of one node. Where its own record is enough, it responds at once, without a `Get`."""
 
@@ -66,11 +76,10 @@ cdef class Reader(Outcome):
         return self.found
 
     cdef bytes context(self):
-        return close_context(self.found, self.key, self.table.seal) if self.found.entry_count else None
+        return _context(self.table, self.key, self.found)
 
     cdef int fields(self, Buffer out) except -1:
-        put_live(out, self.found, self.table.clock.now(), self.newest)
-        put_context(out, self.found, self.key, self.table.seal)
+        _put_found(out, self.table, self.key, self.found, self.newest)
         put_receipt(out, 1, 1, 0, 0, self.forwarded)
         return put_uint(out, self.table.clock.now())
 
@@ -334,11 +343,10 @@ cdef class Get(Quorum):
         return self.found
 
     cdef bytes context(self):
-        return close_context(self.found, self.key, self.table.seal) if self.found.entry_count else None
+        return _context(self.table, self.key, self.found)
 
     cdef int fields(self, Buffer out) except -1:
-        put_live(out, self.found, self.table.clock.now(), self.newest)
-        put_context(out, self.found, self.key, self.table.seal)
+        _put_found(out, self.table, self.key, self.found, self.newest)
         self.receipt(out)
         return put_uint(out, self.table.clock.now())
 
