@@ -33,6 +33,7 @@ class Crew:
         self.process: subprocess.Popen[bytes]
         self.addresses: list[str] = []
         self.resp: list[str] = []
+        self.redis: list[str] = []
 
     def launch(self) -> None:
         with self._log_path.open("ab") as log:
@@ -53,7 +54,8 @@ class Crew:
                 said += piece
         _, addresses, _, *more = ready[1].decode().split()
         self.addresses = addresses.split(",")
-        self.resp = more[0].removeprefix("resp=").split(",") if more else []
+        ports = {name: listed.split(",") for name, listed in (word.split("=") for word in more)}
+        self.resp, self.redis = ports.get("resp", []), ports.get("redis", [])
 
     def start(self) -> None:
         self.launch()
@@ -125,7 +127,7 @@ def complaint(folder: Path, *options: str) -> tuple[int, str]:
 
 
 def test_workers_serve_as_one_and_one_that_is_killed_comes_back(tmp_path: Path) -> None:
-    with running(tmp_path, "--partitions", "16", "--resp", "127.0.0.1:0") as crew:
+    with running(tmp_path, "--partitions", "16", "--resp", "127.0.0.1:0", "--redis", "127.0.0.1:0") as crew:
         for index, key in enumerate(KEYS):
             with Client([crew.addresses[index % 2]]) as client:
                 client.put(key, key)
@@ -141,6 +143,12 @@ def test_workers_serve_as_one_and_one_that_is_killed_comes_back(tmp_path: Path) 
             with socket.create_connection((host, int(port)), timeout=DEADLINE_S) as redis:
                 redis.sendall(b"GET k0\r\n")
                 assert redis.recv(100) == b"$2\r\nk0\r\n"
+        assert len(crew.redis) == 2
+        for count, address in enumerate(crew.redis, 1):
+            host, port = address.rsplit(":", 1)
+            with socket.create_connection((host, int(port)), timeout=DEADLINE_S) as redis:
+                redis.sendall(b"HINCRBY hash field 1\r\n")
+                assert redis.recv(100) == b":%d\r\n" % count
 
         os.kill(crew.pids(1)[0], signal.SIGKILL)
         os.kill(crew.pids(0)[0], signal.SIGTERM)  # in good order, and yet not what it was told to do
