@@ -286,7 +286,7 @@ class Client:
         self._library = Library(cluster, name, timeout_ms=habits.timeout_ms, made=self._begin_write, wake=self._woken)
         self._library.core.broken_rules = broken_rules
         self._library.core.sending = self._note_clock
-        self._expiring: Written | Operation | None = None  # the write under way, if it has a TTL
+        self._expiring: Written | Operation | None = None  # the write in flight, if it has a TTL
         self._step: Wait | None = None
         self._turn = 0
         self._stale: dict[bytes, Shown] = {}

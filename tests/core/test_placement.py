@@ -230,7 +230,7 @@ def test_lone_host_of_four_processes_shares_everything_by_weight() -> None:
     members = [node(i, host="only", weight=1 + i) for i in range(4)]
     placement = place(members, partitions=Q, replicas=N)
     check(placement, Q, N)
-    assert placement.warnings == ("1 hosts for 3 replicas: every partition has 1",)
+    assert placement.warnings == ("1 host for 3 replicas: every partition has 1",)
 
 
 def test_host_in_two_zones_counts_for_the_zone_of_its_first_node() -> None:

@@ -88,7 +88,8 @@ def place(members: Collection[Member], *, partitions: int, replicas: int) -> Pla
     hosts = _hosts(ordered, warnings)
     targets = min(replicas, len(hosts))
     if targets < replicas:
-        warnings.append(f"{len(hosts)} hosts for {replicas} replicas: every partition has {targets}")
+        counted = "1 host" if len(hosts) == 1 else f"{len(hosts)} hosts"
+        warnings.append(f"{counted} for {replicas} replicas: every partition has {targets}")
     fair = _fair_shares(hosts, targets, warnings)
     shares = _zone_shares(hosts, fair, targets, warnings)
     for last in (False, True):
