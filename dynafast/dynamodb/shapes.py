@@ -1,5 +1,6 @@
 """Validation of requests against botocore's model of the service: JSON types, required members, bounds and enums.
 
+Amazon words some of these errors differently from region to region; these are the forms that most regions use.
 Attribute values are left to `values`, which visits them anyway.
 """
 
@@ -33,7 +34,6 @@ _CORRECTIONS: dict[str, dict[str, Any]] = {
     "ScalarAttributeType": {"enum": ["B", "N", "S"]},
     "ProjectionType": {"enum": ["ALL", "INCLUDE", "KEYS_ONLY"]},
     "Select": {"enum": ["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"]},
-    "ReturnValue": {"enum": ["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"]},
     "ComparisonOperator": {"enum": None},
     "ConditionalOperator": {"enum": None},
     "BatchWriteItemRequestMap": {"min": None},
@@ -56,6 +56,11 @@ class Fault(NamedTuple):
         return self._replace(path=(*steps, *self.path))
 
     def __str__(self) -> str:
+        if self.path == ("ReturnValues",):  # misspelt as by Amazon
+            return (
+                "Failed to satisfy constraint: Member must satisfy enum value set: [ALL_OLD, UPDATED_OLD, ALL_NEW, "
+                "UPDATE_NEW, NONE]"
+            )
         value = "null" if self.value is None else f"'{_shown(self.value)}'"
         path = ".".join(step[:1].lower() + step[1:] for step in self.path)
         return f"Value {value} at '{path}' failed to satisfy constraint: Member must {self.constraint}"

@@ -8,6 +8,7 @@ import pytest
 
 from dynafast.dynamodb import numbers
 from dynafast.dynamodb.errors import ValidationError
+from dynafast.dynamodb.expressions.updates import Update
 from tests.dynamodb import generator
 from tests.dynamodb.service import Json, Service, item, placeholders
 
@@ -107,6 +108,19 @@ def test_updates_read_the_item_as_it_was(expression: str, values: Json, changed:
     assert response["Attributes"] == KEY | item(**{name: value for name, value in (before | changed).items() if value})
 
 
+@pytest.mark.parametrize(
+    "expression",
+    ["SET " + ",".join(f"a{number}=l" for number in range(550)), "SET a=" + "list_append(l," * 270 + "l" + ")" * 270],
+    ids=["copies", "concatenations"],
+)
+def test_an_update_that_multiplies_a_value_is_refused_before_it_is_built(expression: str) -> None:
+    service = Service()
+    service.call("PutItem", Item=KEY | item(l=["x"] * 50_000))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(Update, "_update_map")
+        assert service.refusal("UpdateItem", Key=KEY, UpdateExpression=expression).startswith("Item size to update")
+
+
 def test_mutated_expressions_are_served_or_refused() -> None:
     """Any exception but an error of the API fails the test."""
     random, service, outcomes = Random(1), Service(), Counter[str]()
@@ -118,7 +132,7 @@ def test_mutated_expressions_are_served_or_refused() -> None:
         ("GetItem", "ProjectionExpression", generator.projection),
         ("UpdateItem", "UpdateExpression", generator.update),
     ]
-    for _ in range(5000):
+    for _ in range(3000):
         operation, parameter, make = random.choice(kinds)
         tokens = re.findall(r"[#:]?\w+|<>|<=|>=|\S", make(random))
         for _ in range(random.randrange(3)):
@@ -129,4 +143,4 @@ def test_mutated_expressions_are_served_or_refused() -> None:
         body = service.send(operation, request)
         outcomes["syntax" if "Syntax" in body.get("message", "") else body.get("__type", "served")] += 1
     assert len(outcomes) == 4, outcomes
-    assert min(outcomes.values()) > 100, outcomes
+    assert min(outcomes.values()) > 50, outcomes

@@ -7,11 +7,30 @@ from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.expressions import paths
 from dynafast.dynamodb.expressions.scope import Scope
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, ExpressionError, Node, check_operands, wrong_operand_type
-from dynafast.dynamodb.values import DEPTH_MAX, SETS, Item, NestedTooDeeply, Value, depth_of, make_set, type_of
+from dynafast.dynamodb.values import (
+    DEPTH_MAX,
+    ITEM_MAX,
+    SETS,
+    Item,
+    NestedTooDeeply,
+    Value,
+    depth_of,
+    make_set,
+    type_of,
+    value_size,
+)
+
+_Operands = dict[paths.Path, Value]
 
 WRONG_TYPE = "An operand in the update expression has an incorrect data type"
 _OPERAND_TYPES = {"+": "N", "-": "N", "list_append": "L"}
 _TYPE_NAMES = {"S": "STRING", "N": "NUMBER", "B": "BINARY", "BOOL": "BOOLEAN", "NULL": "NULL", "L": "LIST", "M": "MAP"}
+
+
+class TooLarge(ValidationError):
+    """The updated item would exceed `ITEM_MAX`."""
+
+    default_message = "Item size to update has exceeded the maximum allowed size"
 
 
 class Action(NamedTuple):
@@ -46,42 +65,48 @@ class Update:
 
     def apply(self, item: Item) -> Item:
         """The updated item, which shares the unchanged values of ``item``."""
-        return self._update_map(item, self.tree, item)
+        operands, room = {}, ITEM_MAX
+        for path, (verb, operand) in self.actions.items():
+            if operand is not None:
+                operands[path] = _evaluate(operand, item, room)
+                room -= 0 if verb == "DELETE" else value_size(operands[path])
+                if room < 0:  # early, since a short expression can copy a large value hundreds of times
+                    raise TooLarge
+        return self._update_map(item, self.tree, operands)
 
-    def _update_map(self, members: Item, tree: paths.Tree, item: Item) -> Item:
+    def _update_map(self, members: Item, tree: paths.Tree, operands: _Operands) -> Item:
         updated = dict(members)
         for name, branch in tree.items():
-            value = self._update(members.get(name), branch, item)
+            value = self._update(members.get(name), branch, operands)
             if value is None:
                 updated.pop(name, None)
             else:
                 updated[name] = value
         return updated
 
-    def _update_list(self, elements: list[Value], tree: paths.Tree, item: Item) -> list[Value]:
+    def _update_list(self, elements: list[Value], tree: paths.Tree, operands: _Operands) -> list[Value]:
         updated: list[Value | None] = list(elements)
         for index in sorted(tree):
             if index < len(elements):
-                updated[index] = self._update(elements[index], tree[index], item)
+                updated[index] = self._update(elements[index], tree[index], operands)
             else:
-                updated.append(self._update(None, tree[index], item))
+                updated.append(self._update(None, tree[index], operands))
         return [element for element in updated if element is not None]
 
-    def _update(self, old: Value | None, branch: paths.Tree | paths.Path, item: Item) -> Value | None:
+    def _update(self, old: Value | None, branch: paths.Tree | paths.Path, operands: _Operands) -> Value | None:
         if not isinstance(branch, dict):
-            return self._act(branch, old, item)
+            return self._act(branch, old, operands)
         kind = "M" if isinstance(next(iter(branch)), str) else "L"
         if old is None or kind not in old:
             raise ValidationError("The document path provided in the update expression is invalid for update")
         if kind == "M":
-            return {"M": self._update_map(old["M"], branch, item)}
-        return {"L": self._update_list(old["L"], branch, item)}
+            return {"M": self._update_map(old["M"], branch, operands)}
+        return {"L": self._update_list(old["L"], branch, operands)}
 
-    def _act(self, path: paths.Path, old: Value | None, item: Item) -> Value | None:
-        verb, operand = self.actions[path]
-        if operand is None:
+    def _act(self, path: paths.Path, old: Value | None, operands: _Operands) -> Value | None:
+        verb, value = self.actions[path].verb, operands.get(path)
+        if value is None:
             return None
-        value = _evaluate(operand, item)
         if verb == "SET":
             if len(path) > 1 and len(path) - 1 + depth_of(value) > DEPTH_MAX:
                 raise NestedTooDeeply
@@ -99,7 +124,8 @@ class Update:
         return make_set(kind, members) if members else None
 
 
-def _evaluate(node: Node, item: Item) -> Value:
+def _evaluate(node: Node, item: Item, room: int) -> Value:
+    """The value of an operand. It builds no list with more elements than the item has ``room`` for."""
     name, operands = node.operator, node.operands
     if name == VALUE:
         value: Value = operands[0]
@@ -110,12 +136,15 @@ def _evaluate(node: Node, item: Item) -> Value:
             raise ValidationError("The provided expression refers to an attribute that does not exist in the item")
         return found
     if name == "if_not_exists":
-        return paths.find(item, operands[0].operands) or _evaluate(operands[1], item)
+        return paths.find(item, operands[0].operands) or _evaluate(operands[1], item, room)
     kind = _OPERAND_TYPES[name]
-    left, right = _evaluate(operands[0], item), _evaluate(operands[1], item)
+    left = _evaluate(operands[0], item, room)
+    right = _evaluate(operands[1], item, room - len(left.get("L", ())))
     if kind not in left or kind not in right:
         raise ValidationError(WRONG_TYPE)
     if kind == "L":
+        if len(left["L"]) + len(right["L"]) > room:
+            raise TooLarge
         return {"L": left["L"] + right["L"]}
     return {"N": (numbers.add if name == "+" else numbers.subtract)(left["N"], right["N"])}
 

@@ -8,7 +8,7 @@ from dynafast.dynamodb.expressions import legacy, paths
 from dynafast.dynamodb.expressions.conditions import compile_condition, holds
 from dynafast.dynamodb.expressions.scope import Scope
 from dynafast.dynamodb.expressions.syntax import VALUE
-from dynafast.dynamodb.expressions.updates import compile_update
+from dynafast.dynamodb.expressions.updates import TooLarge, compile_update
 from dynafast.dynamodb.requests import rules
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.schema import Sized, Table
@@ -103,7 +103,9 @@ class Update(Check):
             for path, (verb, operand) in self.update.actions.items()
             if verb == "SET" and len(path) == 1 and operand is not None and operand.operator == VALUE
         }
-        self.size = item_size(self._constants)
+        for name, value in self._constants.items():
+            if self.size <= ITEM_MAX:  # beyond that the update fails anyway
+                self.size += item_size({name: value})
 
     def check(self, table: Table) -> None:
         """Refuse an update that does not suit the table, whatever the item is."""
@@ -120,5 +122,5 @@ class Update(Check):
         rules.check_index_keys(table, {name: item[name] for name in self.update.tree if name in item}, updating=True)
         size = item_size(item)
         if size > ITEM_MAX:
-            raise ValidationError("Item size to update has exceeded the maximum allowed size")
+            raise TooLarge
         return Sized(item, size)

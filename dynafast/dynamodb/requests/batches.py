@@ -53,7 +53,7 @@ def batch_get_item(context: Context, request: Json) -> Operation[Json]:
     _check_distinct((tables[name], key) for name, key in wanted)
     items = yield from together(storage.get(context, tables[name], key) for name, key in wanted)
     responses: Json = {name: [] for name in batch}
-    unprocessed: Json = {}
+    unprocessed: dict[str, Json] = {}
     meter, size = capacity.Meter(request), 0
     for (name, key), item in zip(wanted, items, strict=True):
         shown = actions.selected(item, trees[name]) if item else None

@@ -163,6 +163,8 @@ def _check_start(key: KeySchema, start: Item, partition: Value, on_sort: tuple[A
     if key.sort and on_sort and not TESTS[on_sort[0]](start[key.sort], *on_sort[1:]):
         raise ValidationError("The provided starting key does not match the range key predicate")
     if start[key.partition] != partition:
+        if on_sort:
+            raise ValidationError("The query can return at most one row and cannot be restarted")
         raise ValidationError("The provided starting key is outside query boundaries based on provided conditions")
 
 
@@ -199,8 +201,5 @@ def _segment(request: Json) -> tuple[int, int]:
         raise ValidationError(f"The Segment {absent} parameter TotalSegments is present")
     segment, segments = request.get("Segment", 0), request.get("TotalSegments", 1)
     if segment >= segments:
-        raise ValidationError(
-            "The Segment parameter is zero-based and must be less than parameter TotalSegments: "
-            f"Segment: {segment} is not less than TotalSegments: {segments}"
-        )
+        raise ValidationError("The Segment parameter is zero-based and must be less than parameter TotalSegments")
     return segment, segments
