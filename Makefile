@@ -54,8 +54,13 @@ $(VENV)/libraries: pyproject.toml $(VENV)/built
 	@$(PIP) --requirement $(VENV)/libraries-requires.txt
 	@touch $@
 
+# A peer of the DynamoDB gateway in tests and benchmarks. Needs Node.js and npm.
+$(VENV)/dynalite/installed: $(VENV)/installed
+	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix $(VENV)/dynalite dynalite@4.0.0
+	@touch $@
+
 # Tests that measure latency run first, with the machine to themselves.
-test-slow: $(VENV)/libraries
+test-slow: $(VENV)/libraries $(VENV)/dynalite/installed
 	@$(BIN)/python -m pytest --quiet -m alone
 	@$(PYTEST) -m 'not alone' $(SLOW)
 

@@ -55,6 +55,8 @@ def update(random: Random) -> str:
     clauses = []
     for verb in random.sample(["SET", "REMOVE", "ADD", "DELETE"], random.choice([1, 1, 2])):
         path, other, value = random.choice(PATHS), random.choice(PATHS), random.choice(list(VALUES))
+        if path != other and path.startswith(other):  # dynalite dies of a value that is put into itself
+            other = "b"
         operands = {
             "SET": [value, other, f"{other} + :n", f"if_not_exists({other}, :n) - :x", f"list_append({other}, :l)"],
             "REMOVE": [""],
@@ -89,8 +91,11 @@ def on_item(random: Random, key: Json) -> tuple[str, Json]:
     old = {"ReturnValues": random.choice(["NONE", "ALL_OLD"])}
     returned = {"ReturnValues": random.choice(["NONE", "ALL_OLD", "ALL_NEW", "UPDATED_OLD", "UPDATED_NEW"])}
     change = {"Action": random.choice(["PUT", "ADD", "DELETE"]), "Value": VALUES[random.choice([":n", ":ss"])]}
+    write = random.choice([{"PutRequest": {"Item": key | attributes(random)}}, {"DeleteRequest": {"Key": key}}])
     return random.choice(
         [
+            ("BatchWriteItem", {"RequestItems": {"things": [write] * random.randint(1, 2)}}),
+            ("BatchGetItem", {"RequestItems": {"things": {"Keys": [key] * random.randint(1, 2)}}}),
             ("GetItem", {"Key": key, "ProjectionExpression": projection(random)}),
             ("PutItem", {"Item": key | attributes(random), "ConditionExpression": condition(random), **old}),
             ("PutItem", {"Item": key | item(z=1), "Expected": _legacy_comparison(random), **old}),

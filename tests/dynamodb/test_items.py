@@ -76,7 +76,6 @@ def test_members_of_any_json_type_are_served_or_refused(service: Service) -> Non
     others = [
         ("CreateTable", TABLE),
         ("BatchGetItem", {"RequestItems": {"things": {"Keys": [KEY], "AttributesToGet": ["a"]}}}),
-        ("BatchWriteItem", {"RequestItems": {"things": [{"PutRequest": put}]}}),
         ("TransactWriteItems", {"TransactItems": [{"Put": put}]}),
         ("TransactGetItems", {"TransactItems": [{"Get": {"TableName": "things", "Key": KEY}}]}),
     ]

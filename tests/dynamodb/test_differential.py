@@ -1,0 +1,131 @@
+"""Generated requests against moto and dynalite: where those two agree, so must we.
+
+DYNAFAST_DIFFERENTIAL sets the number of cases. `make test-slow` installs both.
+"""
+
+import http.client
+import os
+import re
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import orjson
+import pytest
+
+from tests.dynamodb import generator
+from tests.dynamodb.service import TABLE, Json, Service, item
+
+CASES = int(os.environ.get("DYNAFAST_DIFFERENTIAL", "300"))
+DYNALITE = Path(sys.prefix) / "dynalite/node_modules/dynalite/cli.js"
+HEADERS = {
+    "Content-Type": "application/x-amz-json-1.0",
+    "X-Amz-Date": "20260101T000000Z",
+    "Authorization": "AWS4-HMAC-SHA256 Credential=unused/20260101/us-east-1/dynamodb/aws4_request, "
+    "SignedHeaders=host, Signature=unused",
+}
+# Where we follow Amazon against both peers: the reason, and whether it applies to a case's requests, written as JSON.
+EXCEPTIONS: dict[str, Callable[[str], object]] = {
+    "the API reference allows only a string or binary for the legacy BEGINS_WITH": (
+        re.compile(r'"BEGINS_WITH","AttributeValueList":\[{"N"').search
+    ),
+    "an update that only removes does not create an absent item": (
+        re.compile(r'^\[\["UpdateItem"(?!.*(SET|ADD|PUT))(?=.*(REMOVE|DELETE))').search
+    ),
+}
+Send = Callable[[str, Json], Json]
+
+
+def post(port: int, operation: str, request: Json) -> Json:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        connection.request(
+            "POST", "/", orjson.dumps(request), HEADERS | {"X-Amz-Target": f"DynamoDB_20120810.{operation}"}
+        )
+        response = connection.getresponse()
+        body = response.read()
+    return orjson.loads(body) if response.status < 500 else {"__type": "crashed"}
+
+
+@contextmanager
+def serving(*command: str | Path) -> Iterator[Send]:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    arguments = [*command, "--host", "127.0.0.1", "--port", str(port)]
+    with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        try:
+            deadline = time.monotonic() + 60
+            while True:
+                try:
+                    assert "TableDescription" in post(port, "CreateTable", TABLE)
+                    break
+                except ConnectionRefusedError:
+                    assert server.poll() is None and time.monotonic() < deadline, f"{command} did not start"  # noqa: PT018
+                    time.sleep(0.1)
+            yield partial(post, port)
+        finally:
+            server.kill()
+
+
+@pytest.fixture(scope="module")
+def peers() -> Iterator[list[Send]]:
+    with (
+        serving("node", DYNALITE, "--createTableMs", "0") as dynalite,
+        serving(sys.executable, "-m", "moto.server") as moto,
+    ):
+        yield [dynalite, moto]
+
+
+def comparable(body: Any) -> Any:
+    """A response without the order of its sets, or an error's type. Both peers have outdated messages."""
+    if isinstance(body, list):
+        return [comparable(element) for element in body]
+    if not isinstance(body, dict):
+        return body
+    if "__type" in body:
+        return body["__type"].rpartition("#")[2]
+    return {
+        name: sorted(value) if name in ("SS", "NS", "BS") else comparable(value)
+        for name, value in body.items()
+        if name not in ("ConsumedCapacity", "ItemCollectionMetrics") and (name, value) != ("Attributes", {})
+    }
+
+
+def case(seed: int) -> list[tuple[str, Json]]:
+    """A query or scan; or an operation on an item, which usually exists, and a removal that shows the result."""
+    random = Random(seed)
+    if seed % 4 == 0:
+        return [generator.on_partition(random)]
+    key = item(pk="changing", sk=seed)
+    creation = [("PutItem", {"Item": key | generator.attributes(random)})] if random.random() < 0.85 else []
+    return [*creation, generator.on_item(random, key), ("DeleteItem", {"Key": key, "ReturnValues": "ALL_OLD"})]
+
+
+def test_we_agree_where_moto_and_dynalite_do(peers: list[Send]) -> None:
+    systems = [Service().send, *peers]
+
+    def outcomes(requests: list[tuple[str, Json]]) -> list[Any]:
+        complete = [
+            (name, generator.with_placeholders({"TableName": "things", **request})) for name, request in requests
+        ]
+        return [[comparable(send(*request)) for request in complete] for send in systems]
+
+    fixed = [item(pk="fixed", sk=number, gk="fixed") | generator.attributes(Random(number)) for number in range(12)]
+    assert outcomes([("PutItem", {"Item": one}) for one in fixed]) == [[{}] * len(fixed)] * 3
+    agreed, wrong = 0, []
+    for seed in range(CASES):
+        ours, dynalite, moto = outcomes(case(seed))
+        agreed += dynalite == moto
+        if dynalite == moto != ours and not any(
+            applies(orjson.dumps(case(seed)).decode()) for applies in EXCEPTIONS.values()
+        ):
+            wrong.append(f"seed {seed}: {case(seed)}\n  ours:   {ours}\n  theirs: {moto}")
+    print(f"the peers agree on {agreed} of {CASES} cases")
+    assert not wrong, f"{len(wrong)} differences:\n" + "\n".join(wrong[:5])
+    assert agreed > CASES / 2
