@@ -125,6 +125,7 @@ bench: build
 	-$(BENCH) instructions --json $(RESULTS)/instructions.json
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
 	-$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
+	-$(BENCH) items $(QUICK) --json $(RESULTS)/items.json
 	-$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
 	$(BENCH) report
 

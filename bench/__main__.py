@@ -13,6 +13,7 @@ BENCHMARKS = {
     "footprint": "bench.footprint",
     "gossip": "bench.gossip",
     "instructions": "bench.instructions",
+    "items": "bench.items",
     "listing": "bench.listing",
     "load": "bench.load.command",
     "maintenance": "bench.maintenance",

@@ -76,6 +76,7 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "sla": _sla,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
     "instructions": lambda found: table(["request", "instructions, all nodes"], list(found["found"].items())),
+    "items": lambda found: str(found["text"]),
     "cold": lambda found: cold.tables(found["found"]),
     "paper": _paper,
 }

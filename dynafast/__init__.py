@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 from dynafast import _python  # noqa: F401 - refuses an unsupported Python before anything else fails
 from dynafast.client.blocking import Client
-from dynafast.client.results import AtomicValue, GetResult, PutResult, Receipt, Version, lww
+from dynafast.client.maps.aio import AsyncAtomicSortedMap, AsyncSortedMap
+from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
+from dynafast.client.results import AtomicValue, GetResult, Page, PutResult, Receipt, Version, lww
 from dynafast.errors import (
     AccessDeniedError,
     BadContextError,
@@ -34,7 +36,10 @@ __version__ = "0.2.0.dev0"
 
 __all__ = [
     "AccessDeniedError",
+    "AsyncAtomicSortedMap",
     "AsyncClient",
+    "AsyncSortedMap",
+    "AtomicSortedMap",
     "AtomicValue",
     "BadContextError",
     "BadRequestError",
@@ -46,11 +51,13 @@ __all__ = [
     "GetResult",
     "NotReachedError",
     "OverloadedError",
+    "Page",
     "PutResult",
     "Receipt",
     "RefusedError",
     "RequestError",
     "RequestTimeoutError",
+    "SortedMap",
     "TooLargeError",
     "UnavailableError",
     "Version",

@@ -250,7 +250,7 @@ ROOMS = {
 
 def room(module: str) -> str:
     parts = module.split(".")[1:]
-    if not parts or parts[0] in (*PURE, "monotonic") or parts[:2] == ["_ext", "clock"]:  # these import nothing of ours
+    if not parts or parts[0] in (*PURE, "monotonic") or parts[:2] in (["_ext", "clock"], ["_ext", "keys"]):
         return "base"
     if parts[0] == "_ext":
         return "native.sim" if parts[1:2] == ["sim"] else "native"

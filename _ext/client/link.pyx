@@ -11,12 +11,31 @@ given up cannot be taken for another one, and is dropped.
 May not: touch a socket, a clock or a random source.
 """
 
-from dynafast.errors import DynafastError, InvariantViolation, PeerProtocolError, RefusedError, RequestError
+from dynafast.errors import (
+    BadRequestError,
+    DynafastError,
+    InvariantViolation,
+    PeerProtocolError,
+    RefusedError,
+    RequestError,
+)
+from dynafast.protocol import Op
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.dict cimport PyDict_Values
 
-from dynafast._ext.client.messages cimport PART, PING, Receipted, hello, read_decoded, read_hello, read_receipted
+from dynafast._ext.client.messages cimport (
+    CHANGE,
+    GET,
+    PART,
+    PING,
+    PUT,
+    Receipted,
+    hello,
+    read_decoded,
+    read_hello,
+    read_receipted,
+)
 from dynafast._ext.codec cimport (
     ARRAY,
     Cursor,
@@ -26,6 +45,7 @@ from dynafast._ext.codec cimport (
     read_expect,
     read_uint,
 )
+from dynafast._ext.keys cimport item_start
 
 OUTSTANDING_MAX_COUNT = 512  # requests that are handed and have no answer; a node refuses more than 1024
 OUTSTANDING_MAX_BYTES = 32 * 1024 * 1024  # the frames of these requests; no further one is handed above this size
@@ -114,6 +134,8 @@ cdef class Link:
         self.next += 1
         if self.state == CLOSED:
             ticket.failure = DynafastError("the connection is closed")
+        elif self.predates_items and _is_for_items(request):
+            ticket.answer = _refusal_of_items(self.address)
         else:
             self.queue[ticket.number] = ticket
         return ticket
@@ -251,12 +273,19 @@ cdef class Link:
         return 0 if ticket is None else self.settle(ticket, answer)
 
     cdef int greeted(self, list item, double now) except -1:
+        cdef Ticket ticket
         cluster, self.time = read_hello(item)
         if self.cluster is not None and cluster != self.cluster:
             raise RefusedError(f"{self.address} belongs to another cluster, {cluster.hex()}", code="wrong-cluster")
         self.cluster = cluster
         self.state = OPEN
         self.since = now
+        self.predates_items = "formats" not in item[2]
+        for ticket in PyDict_Values(self.queue) if self.predates_items else ():
+            if _is_for_items(ticket.request):
+                del self.queue[ticket.number]
+                ticket.answer = _refusal_of_items(self.address)
+                self.settled.append(ticket)
         return 0
 
     cdef int settle(self, Ticket ticket, answer) except -1:
@@ -274,3 +303,15 @@ cdef class Link:
                     del self.handed[ticket.number]
                     self.handed_bytes -= ticket.size
         return len(self.handed) < _OUTSTANDING_MAX_COUNT and self.handed_bytes < _OUTSTANDING_MAX_BYTES
+
+
+cdef bint _is_for_items(Request request) except -1:
+    if request.op == GET or request.op == PUT or request.op == CHANGE:
+        return item_start(bytes(request.fields[0])) != 0
+    return request.op == Op.RANGE
+
+
+cdef object _refusal_of_items(str address):
+    return BadRequestError(
+        f"{address} runs a release without items: install this one on all nodes, then run dynafast upgrade"
+    )

@@ -1,10 +1,11 @@
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeAlias, final
+from typing import Any, TypeAlias, TypeVar, final
 
 from typing_extensions import disjoint_base
 
-__all__ = ["Answer", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "rows_of"]
+__all__ = ["Answer", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "read_listed"]
 
+_Found = TypeVar("_Found", bound=Found)
 _Row: TypeAlias = tuple[int, int, int, bytes, bytes, int]
 _Receipt: TypeAlias = tuple[int, int, int, int, int, bool, bool]
 
@@ -67,4 +68,6 @@ class Written(Receipted):
 
 def hello(cluster: bytes | None, token: str | None) -> list[Any]: ...
 def read_hello(item: list[Any]) -> tuple[bytes, int]: ...
-def rows_of(versions: object) -> tuple[Any, ...]: ...
+def read_listed(
+    rows: list[Any], kind: type[_Found], receipt: Sequence[Any], resolver: Callable[[list[bytes]], bytes] | None
+) -> list[tuple[bytes, _Found]]: ...

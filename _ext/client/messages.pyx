@@ -40,7 +40,7 @@ cdef enum:
 cdef Py_ssize_t _FRAME_MAX = FRAME_MAX
 cdef tuple _NOTHING = ()
 
-__all__ = ["Answer", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "rows_of"]
+__all__ = ["Answer", "Done", "Found", "Receipted", "Request", "Written", "hello", "read_hello", "read_listed"]
 
 
 cdef class Request:
@@ -353,15 +353,14 @@ def _age(tuple row):
     return row[2], row[0], row[1]
 
 
-cdef Found _read_found(Cursor *c, Request request):
-    cdef Found found = _new(Found, Found if request is None or request.op != GET else request.result)
+cdef inline bint _read_versions(Cursor *c, Found found) except -1:
     cdef Version one
     cdef uint64_t count
     if not read_expect(c, ARRAY, &count):
-        return None
+        return False
     if count == 1:
         if not _read_version(c, &one):
-            return None
+            return False
         found.dot_and_time = [one.actor, one.counter, one.time]
         found.end = one.end
         memcpy(found.write_id, one.write_id, ID_SIZE)
@@ -369,8 +368,15 @@ cdef Found _read_found(Cursor *c, Request request):
     else:
         found.rows = _read_rows(c, count)
         if found.rows is None:
-            return None
+            return False
     found._count = <Py_ssize_t>count
+    return True
+
+
+cdef Found _read_found(Cursor *c, Request request):
+    cdef Found found = _new(Found, Found if request is None or request.op != GET else request.result)
+    if not _read_versions(c, found):
+        return None
     found.resolver = None if request is None else request.resolver
     if _read_context(c, found) and _read_receipt(c, found.receipt_numbers) and read_uint(c, &found.told) and c.at == c.end:
         return found
@@ -391,20 +397,34 @@ cdef Written _read_written(Cursor *c, Request request):
     return None
 
 
-def rows_of(versions):
-    """Return the rows of the versions that SCAN lists for a key, the oldest first. Raises PeerProtocolError."""
+def read_listed(list rows not None, type kind not None, receipt, resolver):
+    """Return a name and a *kind* of `Found` for each row of a SCAN or RANGE. Raises PeerProtocolError."""
     cdef Buffer out = Buffer()
     cdef Cursor c
-    cdef uint64_t count
-    cdef tuple rows = None
-    encode_item(out, versions, 0)
-    c.at = out.data
-    c.end = out.data + out.size
-    if read_expect(&c, ARRAY, &count):
-        rows = _read_rows(&c, count)
-    if rows is None:
-        raise PeerProtocolError("a version must be [actor, counter, time, write id, value], perhaps with its end")
-    return rows
+    cdef Found found, first = None
+    cdef list row, listed = []
+    if not issubclass(kind, Found):
+        raise TypeError("the type of the results must be derived from Found")
+    for entry in rows:
+        row = entry if type(entry) is list else []
+        if len(row) != 3 or type(row[0]) is not bytes or not (row[2] is None or type(row[2]) is bytes):
+            raise PeerProtocolError("a row with values must be [name, versions, context]")
+        out.size = 0
+        encode_item(out, row[1], 0)     # so that one parser reads all versions
+        c.at = out.data
+        c.end = out.data + out.size
+        found = _new(Found, kind)
+        if not _read_versions(&c, found):
+            raise PeerProtocolError("a version must be [actor, counter, time, write id, value], perhaps with its end")
+        found.context = row[2]
+        found.resolver = resolver
+        if first is None:
+            first = found
+            first.set_receipt(receipt)
+        else:
+            memcpy(found.receipt_numbers, first.receipt_numbers, RECEIPT_SIZE * sizeof(uint64_t))
+        listed.append((row[0], found))
+    return listed
 
 
 cdef object _error(list item):

@@ -12,6 +12,7 @@ import dynafast
 import dynafast.core.redis.service
 from dynafast.cli.main import cli
 from dynafast.client.atomic import Atomic
+from dynafast.client.maps.blocking import BaseMap
 from dynafast.config import OPTIONS, default_of, names_of
 from dynafast.core.redis import table
 from dynafast.core.redis.differences import DIFFERENCES
@@ -186,10 +187,10 @@ def _signature(name: str, function: object) -> str:
     return f"```py\n{text}\n```\n\n"
 
 
-def _class(name: str, kind: type, *, methods: bool = True) -> str:
-    text = f"## {name}\n\n" + (_signature(name, kind) if methods else "") + _prose(kind)
+def _class(name: str, kind: type, *, methods: bool = True, signature: bool = True) -> str:
+    text = f"## {name}\n\n" + (_signature(name, kind) if methods and signature else "") + _prose(kind)
     for method, function in vars(kind).items():
-        if method.startswith("_") or not methods:
+        if method.startswith("_") or not methods or getattr(function, "__isabstractmethod__", False):
             continue
         if isinstance(function, property):
             text += f"### {name}.{method}\n\n{_prose(function)}"
@@ -204,10 +205,15 @@ def _python() -> str:
         "`help(dynafast.Client)` shows the same text. The [client guide](../guide/client.md) has examples.\n\n"
         + _class("Client", dynafast.Client)
         + _class("Client.atomic", Atomic)
+        + _class("SortedMap", dynafast.SortedMap, signature=False)
+        + _class("AtomicSortedMap", dynafast.AtomicSortedMap, signature=False)
+        + _class("BaseMap", BaseMap, signature=False)
         + _class("AsyncClient", dynafast.AsyncClient, methods=False)
         + "The methods are those of `Client`, with `await`.\n\n"
+        + _class("AsyncSortedMap", dynafast.AsyncSortedMap, methods=False)
+        + _class("AsyncAtomicSortedMap", dynafast.AsyncAtomicSortedMap, methods=False)
     )
-    names = [name for name in dynafast.__all__ if name not in ("Client", "AsyncClient", "Conflict")]
+    names = [name for name in dynafast.__all__ if not name.endswith(("Client", "SortedMap", "Conflict"))]
     errors = [name for name in names if isinstance(getattr(dynafast, name), type(Exception))]
     errors = [name for name in errors if issubclass(getattr(dynafast, name), Exception)]
     for name in (name for name in names if name not in errors):

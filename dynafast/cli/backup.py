@@ -50,7 +50,7 @@ _file_argument = click.argument("file", type=click.Path(dir_okay=False, path_typ
 @json_option
 @node_options()
 def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str, timeout: float) -> None:
-    """Save all keys with their values in FILE, atomic keys too.
+    """Save all keys with their values in FILE, atomic keys and items too.
 
     Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
@@ -180,6 +180,7 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     "--format", "kind", type=click.Choice(["jsonl", "json", "csv", "tsv"]), help="Default: by content and name."
 )
 @click.option("--key", "field", metavar="FIELD", help="For your own data: the column or field that holds the key.")
+@click.option("--item", "item_field", metavar="FIELD", help="With --key: store each row as the item with this name.")
 @click.option(
     "--delimiter",
     metavar="CHAR|tab",
@@ -197,6 +198,7 @@ def import_(
     file: Path,
     kind: str | None,
     field: str | None,
+    item_field: str | None,
     delimiter: str | None,
     encoding: str | None,
     as_new: bool,
@@ -212,6 +214,8 @@ def import_(
     Rows of a text file replace the values of their keys. With --key, each value is the whole row, as JSON. The file
     may be gzipped. It is checked completely first: if a row is refused, nothing is written.
     """
+    if item_field is not None and field is None:
+        raise click.UsageError("--item names the items under a key: add --key FIELD")
     try:
         with file.open("rb") as opened:
             if not opened.seekable():
@@ -225,7 +229,7 @@ def import_(
                 if source.is_export:
                     task.load_records(as_new=as_new)
                 else:
-                    task.load_text(table, field, as_new=as_new)
+                    task.load_text(table, field, item_field, as_new=as_new)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -255,7 +259,7 @@ class _Import:
         self.failure: DynafastError | None = None
         self._protected = False  # whether keys of the cluster took precedence over the file
 
-    def load_text(self, table: Table | None, field: str | None, *, as_new: bool) -> None:
+    def load_text(self, table: Table | None, field: str | None, item_field: str | None, *, as_new: bool) -> None:
         """Check all of a table, or else of a JSON file, and then import it."""
         cluster = self._client.status()["cluster"]["id"]
 
@@ -266,7 +270,7 @@ class _Import:
                         f"line {row.line}: this is an export of this cluster, and --key would overwrite values with"
                         " whole lines. Leave out --key, or confirm with --as-new"
                     )
-                yield row
+                yield row if item_field is None else lines.as_item(row, item_field)
 
         warnings = Warnings()
         try:

@@ -1,18 +1,22 @@
 """``dynafast put``, ``get`` and ``delete``: each makes one call of the blocking client."""
 
 import base64
+import os
 import sys
 from collections.abc import Iterator
 from typing import Any
 
 import click
 
-from dynafast import AtomicValue, Client, GetResult, PutResult
+from dynafast import AtomicSortedMap, AtomicValue, Client, GetResult, PutResult, SortedMap
 from dynafast._ext.clock import to_ms
 from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
 from dynafast.cli.options import (
+    QUORUM,
     Function,
+    as_bytes,
+    bound_options,
     context_text,
     json_option,
     key_argument,
@@ -23,10 +27,9 @@ from dynafast.cli.options import (
     read_value,
 )
 from dynafast.cli.output import GAP, count_text, open_stdout, print_json, print_text, screen_width
-from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.client.atomic import Atomic
 from dynafast.wording import size_text
 
-_QUORUM = click.IntRange(1, REPLICAS_MAX_COUNT)
 _context_option = click.option(
     "--context", metavar="C", help="A context that --json printed: only what was read then is replaced or deleted."
 )
@@ -37,6 +40,9 @@ _sloppy_option = click.option(
 )
 _atomic_option = click.option(
     "--atomic", is_flag=True, help="Use the atomic key of that name, which is separate from the ordinary one."
+)
+_item_option = click.option(
+    "--item", metavar="NAME", callback=as_bytes, help="Use this item of KEY, not the key's own value."
 )
 _if_version_option = click.option(
     "--if-version",
@@ -57,12 +63,30 @@ def _check_atomic_options(*, atomic: bool, if_version: int | None = None, **othe
             )
 
 
+def _ordinary(client: Client, key: bytes, item: bytes | None) -> Client | SortedMap:
+    """Return what has the key, or else its item. Both have the same methods."""
+    return client if item is None else client.sorted_map(key)
+
+
+def _atomic(client: Client, key: bytes, item: bytes | None) -> Atomic | AtomicSortedMap:
+    """Return what has the atomic key, or else its item."""
+    return client.atomic if item is None else client.atomic.sorted_map(key)
+
+
+def _noun(item: bytes | None) -> str:
+    return "key" if item is None else "item"
+
+
+def _overwrite_command(item: bytes | None) -> str:
+    return "dynafast put --overwrite KEY VALUE" + ("" if item is None else " --item NAME")
+
+
 def _write_options(command: Function) -> Function:
     """Give a command that writes the options for how many replicas of which kind must store the write."""
     options = (
-        click.option("--w", type=_QUORUM, help="Replicas that must store the write. Default: the cluster's W."),
-        click.option("--pw", type=_QUORUM, help="How many of them must be primaries: nodes that serve the key."),
-        click.option("--dw", type=_QUORUM, help="Replicas that must have synced the write to disk."),
+        click.option("--w", type=QUORUM, help="Replicas that must store the write. Default: the cluster's W."),
+        click.option("--pw", type=QUORUM, help="How many of them must be primaries: nodes that serve the key."),
+        click.option("--dw", type=QUORUM, help="Replicas that must have synced the write to disk."),
         _sloppy_option,
     )
     for option in reversed(options):
@@ -73,6 +97,7 @@ def _write_options(command: Function) -> Function:
 @click.command()
 @key_argument
 @click.argument("value", metavar="VALUE|-|@FILE")
+@_item_option
 @_context_option
 @_write_options
 @click.option("--overwrite", is_flag=True, help="Replace all values of KEY, without having read them.")
@@ -85,6 +110,7 @@ def put(
     *,
     key: bytes,
     value: str,
+    item: bytes | None,
     context: str | None,
     overwrite: bool,
     atomic: bool,
@@ -104,34 +130,45 @@ def put(
     if overwrite and context is not None:
         raise click.UsageError("--overwrite replaces everything and --context just what was read: give one of them")
     seen, data = parse_context(context), read_value(value)
+    name = key if item is None else item
     with open_client(at, timeout) as client:
         if atomic:
-            version = client.atomic.put(key, data, if_version=if_version, ttl=ttl)
+            version = _atomic(client, key, item).put(name, data, if_version=if_version, ttl=ttl)
             if as_json:
                 print_json({"version": str(version)})
             return
-        written = client.put(key, data, context=seen, overwrite=overwrite, ttl=ttl, **needs)
+        written = _ordinary(client, key, item).put(name, data, context=seen, overwrite=overwrite, ttl=ttl, **needs)
     if as_json:
         print_json(_written_object(written))
     if written.live > 1:
         print_text(
-            f"dynafast: the key has {written.live} values now: this one, and what it does not replace. "
-            "To replace them all: dynafast put --overwrite KEY VALUE",
+            f"dynafast: the {_noun(item)} has {written.live} values now: this one, and what it does not replace. "
+            f"To replace them all: {_overwrite_command(item)}",
             err=True,
         )
 
 
 @click.command()
 @key_argument
-@click.option("--r", type=_QUORUM, help="Replicas that must respond. Default: the cluster's R.")
-@click.option("--pr", type=_QUORUM, help="How many of them must be primaries: nodes that serve the key.")
+@_item_option
+@click.option("--r", type=QUORUM, help="Replicas that must respond. Default: the cluster's R.")
+@click.option("--pr", type=QUORUM, help="How many of them must be primaries: nodes that serve the key.")
 @_sloppy_option
 @_atomic_option
 @json_option
 @node_options()
 @click.pass_context
 def get(
-    ctx: click.Context, /, *, key: bytes, atomic: bool, as_json: bool, at: str, timeout: float, **needs: Any
+    ctx: click.Context,
+    /,
+    *,
+    key: bytes,
+    item: bytes | None,
+    atomic: bool,
+    as_json: bool,
+    at: str,
+    timeout: float,
+    **needs: Any,
 ) -> None:
     """Write the value of KEY to stdout, byte for byte.
 
@@ -140,8 +177,9 @@ def get(
     always written to stdout.
     """
     _check_atomic_options(atomic=atomic, **needs)
+    name = key if item is None else item
     with open_client(at, timeout) as client:
-        found = client.atomic.get(key) if atomic else client.get(key, **needs)
+        found = _atomic(client, key, item).get(name) if atomic else _ordinary(client, key, item).get(name, **needs)
     if as_json:
         print_json(_atomic_object(found) if isinstance(found, AtomicValue) else _found_object(found))
     elif not found:
@@ -150,7 +188,7 @@ def get(
         ctx.exit(Exit.NOT_FOUND)
     if isinstance(found, GetResult) and len(found.versions) > 1:
         if not as_json:
-            _show_versions(found)
+            _show_versions(found, item)
         ctx.exit(Exit.SEVERAL_VERSIONS)
     if not as_json:
         value = found.value or b""
@@ -162,8 +200,11 @@ def get(
 
 @click.command()
 @optional_key_argument
-@click.option("--prefix", metavar="P", help="Delete all keys that begin with P, after confirmation.")
-@click.option("--yes", is_flag=True, help="With --prefix: do not ask.")
+@_item_option
+@click.option("--items", is_flag=True, help="Delete all items of KEY, or a range of them, after confirmation.")
+@bound_options
+@click.option("--prefix", metavar="P", help="Delete all keys, or with --items all items, that begin with P.")
+@click.option("--yes", is_flag=True, help="With --prefix or --items: do not ask.")
 @_context_option
 @_write_options
 @_atomic_option
@@ -173,6 +214,10 @@ def get(
 def delete(
     *,
     key: bytes | None,
+    item: bytes | None,
+    items: bool,
+    start: bytes | None,
+    stop: bytes | None,
     prefix: str | None,
     yes: bool,
     atomic: bool,
@@ -185,32 +230,53 @@ def delete(
 ) -> None:
     """Delete KEY. With --context, delete only what was read then.
 
-    It is not an error if KEY does not exist. With --prefix, delete many keys: the command says how many it has found,
-    and asks. If it is interrupted, it can be run again.
+    It is not an error if KEY does not exist. Its items stay. With --prefix, delete many keys, and with --items, many
+    items: the command says how many it has found, and asks. If it is interrupted, it can be run again.
     """
-    if (key is None) == (prefix is None) or (prefix is not None and context is not None):
-        raise click.UsageError("give KEY, perhaps with --context, or --prefix")
-    if prefix is not None and if_version is not None:
-        raise click.UsageError("--if-version is for one KEY, not for --prefix")
+    if items and (key is None or item is not None or context is not None):
+        raise click.UsageError("--items needs KEY, and takes neither --item nor --context")
+    if not items and (start is not None or stop is not None):
+        raise click.UsageError("--start and --stop are for a range of items: add --items")
+    if not items and ((key is None) == (prefix is None) or (prefix is not None and (context, item) != (None, None))):
+        raise click.UsageError("give KEY, perhaps with --item and --context, or --prefix")
+    if (items or prefix is not None) and if_version is not None:
+        raise click.UsageError("--if-version is for one KEY, not for --prefix or --items")
     _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
     seen = parse_context(context)
     with open_client(at, timeout) as client:
-        if prefix is not None:
-            deleted = _delete_all(client, prefix, ask=not yes, atomic=atomic, needs=needs)
+        if key is None or items:
+            if key is None:
+                deleted = _delete_all(client, prefix or "", ask=not yes, atomic=atomic, needs=needs)
+            else:
+                bounds = {"start": start, "stop": stop, "prefix": os.fsencode(prefix or "")}
+                deleted = _delete_items(
+                    (client.atomic if atomic else client).sorted_map(key), bounds, needs, ask=not yes
+                )
             if as_json:
                 print_json({"deleted": deleted})
             else:
                 click.echo(f"deleted {deleted}")
             return
-        assert key is not None
+        name = key if item is None else item
         if atomic:
-            existed = client.atomic.delete(key, if_version=if_version)
+            existed = _atomic(client, key, item).delete(name, if_version=if_version)
             if as_json:
                 print_json({"deleted": existed})
             return
-        written = client.delete(key, context=seen, **needs)
+        written = _ordinary(client, key, item).delete(name, context=seen, **needs)
     if as_json:
         print_json({"deleted": written is not None, **({} if written is None else _written_object(written))})
+
+
+def _delete_items(
+    items: SortedMap | AtomicSortedMap, bounds: dict[str, Any], needs: dict[str, Any], *, ask: bool
+) -> int:
+    """Delete a range of items, after a question if *ask*; return how many."""
+    if ask:
+        if (number := items.count(**bounds)) == 0:
+            return 0
+        click.confirm(f"Delete {count_text(number, 'item')}?", abort=True, err=True)
+    return items.delete_range(**bounds, **needs)
 
 
 def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: dict[str, Any]) -> int:
@@ -237,14 +303,14 @@ def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: 
     return deleted
 
 
-def _show_versions(found: GetResult) -> None:
+def _show_versions(found: GetResult, item: bytes | None) -> None:
     """Show on stderr the beginning of each value, and how to replace them all by one."""
     count = len(found.versions)
-    click.echo(f"dynafast: the key has {count} values, of writes that did not know of each other:", err=True)
+    click.echo(f"dynafast: the {_noun(item)} has {count} values, of writes that did not know of each other:", err=True)
     for version in found.versions:
         click.echo(f"  {_glimpse(version.value, screen_width() - 2)}", err=True)
     print_text(
-        "To replace them all with one: dynafast put --overwrite KEY VALUE. To replace just these: get --json shows "
+        f"To replace them all with one: {_overwrite_command(item)}. To replace just these: get --json shows "
         "them whole, with the context for put --context.",
         err=True,
     )

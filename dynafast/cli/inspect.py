@@ -5,6 +5,7 @@ from typing import Any
 
 import click
 
+from dynafast._ext.keys import item_key
 from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
@@ -62,15 +63,16 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
 
 @click.command()
 @key_argument
+@click.option("--items", is_flag=True, help="Where the items of KEY are: they have a position of their own.")
 @json_option
 @node_options()
-def ring(*, key: bytes, as_json: bool, at: str, timeout: float) -> None:
+def ring(*, key: bytes, items: bool, as_json: bool, at: str, timeout: float) -> None:
     """Show the partition of KEY and its preference list.
 
     The list has all nodes: first those that should store KEY, then those that stand in for them.
     """
     with open_client(at, timeout) as client:
-        found = client.ring(key, at=at)
+        found = client.ring(item_key(key, b"") if items else key, at=at)
     if as_json:
         print_json({name: found[name] for name in ("position", "partition", "preference")})
     else:

@@ -57,6 +57,7 @@ _COMMANDS = {
     "put": "data",
     "get": "data",
     "delete": "data",
+    "items": "items",
     "scan": "listing",
     "count": "listing",
     "export": "backup",
@@ -88,6 +89,8 @@ _OTHER_NAMES = {
     "del": "delete",
     "list": "scan",
     "ls": "scan",
+    "range": "items",
+    "query": "items",
     "start": "serve",
 }
 

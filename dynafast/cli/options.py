@@ -18,14 +18,15 @@ from dynafast.cli.output import JSON
 from dynafast.client.secure import SCHEME
 from dynafast.config import DEFAULT_ADDRESS
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
-from dynafast.limits import TIMEOUT_MAX_MS, VALUE_MAX
+from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
 
 Function = TypeVar("Function", bound=Callable[..., object])
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
+QUORUM = click.IntRange(1, REPLICAS_MAX_COUNT)
 
 
-def _as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) -> bytes | None:
+def as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) -> bytes | None:
     """Return an argument as the bytes that the shell has passed, whatever their encoding."""
     return None if value is None else os.fsencode(value)
 
@@ -36,8 +37,15 @@ def _finite(ctx: click.Context, param: click.Parameter, value: float) -> float:
     return value
 
 
-key_argument = click.argument("key", callback=_as_bytes)
-optional_key_argument = click.argument("key", callback=_as_bytes, required=False)
+key_argument = click.argument("key", callback=as_bytes)
+optional_key_argument = click.argument("key", callback=as_bytes, required=False)
+
+
+def bound_options(command: Function) -> Function:
+    """Give a command the options ``--start`` and ``--stop`` of a range of items."""
+    start = click.option("--start", metavar="NAME", callback=as_bytes, help="Only items from this name on.")
+    stop = click.option("--stop", metavar="NAME", callback=as_bytes, help="Only items before this name.")
+    return start(stop(command))
 
 
 def _remember_json(ctx: click.Context, _: click.Parameter, value: bool) -> bool:  # noqa: FBT001 - click calls it so

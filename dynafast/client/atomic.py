@@ -7,139 +7,30 @@ does not see what is written here.
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from secrets import token_bytes
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
-from dynafast._ext.client.arguments import check_value, ttl_ms
-from dynafast._ext.client.exchange import Wait
-from dynafast._ext.clock import to_seconds
-from dynafast.client.calls import Call, CallSteps, Step, asked
+from dynafast._ext.client.arguments import check_value
+from dynafast.client.calls import Call, CallSteps
+from dynafast.client.changes import acquire, change, delete, increment, put, read, release, update
+from dynafast.client.maps.aio import AsyncAtomicSortedMap
+from dynafast.client.maps.blocking import AtomicSortedMap
+from dynafast.client.paging import Runs, async_entries, entries
 from dynafast.client.results import AtomicValue
-from dynafast.errors import BadRequestError, DynafastError, RefusedError, WriteUncertainError
+from dynafast.errors import DynafastError, WriteUncertainError
 
-LOCK_PAUSE_S = 0.05  # the longest pause between two tries to take a lock
 LOCK_ID_SIZE = 16
 
 _T = TypeVar("_T")
-
-
-class _Runs(Protocol):
-    def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
 
 
 class _Streams(Protocol):
     def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> Awaitable[_T]: ...
     def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> Awaitable[None]: ...
     def needed(self) -> AbstractContextManager[None]: ...
-
-
-# ---- the calls, written once for both clients
-
-
-def read(call: Call, key: bytes, timeout: float | None) -> Generator[Step, Any, AtomicValue]:
-    """Read a key."""
-    value, version, end, _ = yield from call.change(key, "get", None, {}, timeout=timeout)
-    return _value(value, version, end)
-
-
-def change(
-    call: Call,
-    key: bytes,
-    action: str,
-    argument: object = None,
-    *,
-    version: int | None = None,
-    fence: int | None = None,
-    ttl: float | None = None,
-    timeout: float | None = None,
-) -> Generator[Step, Any, Any]:
-    """Change a key, and return the result."""
-    options: dict[str, object] = {}
-    if version is not None:
-        options["version"] = _number("if_version", version)
-    if fence is not None:
-        options["fence"] = _number("fence", fence)
-    if ttl is not None:
-        options["ttl"] = ttl_ms(ttl)
-    return (yield from call.change(key, action, argument, options, timeout=timeout))[0]
-
-
-def update(
-    call: Call,
-    key: bytes,
-    function: Callable[[bytes | None], bytes],
-    *,
-    ttl: float | None,
-    timeout: float | None,
-) -> Generator[Step, Any, bytes]:
-    """Replace the value of a key by what *function* makes of it, and return that."""
-    found = yield from read(call, key, timeout)
-    while True:
-        new = yield from asked(function, found.value)
-        check_value(new)
-        try:
-            yield from change(call, key, "set", new, version=found.version, ttl=ttl)
-        except RefusedError as error:
-            if error.code != "conflict":
-                raise
-            found = yield from read(call, key, None)
-        else:
-            return new
-
-
-def acquire(call: Call, name: bytes, id: bytes, ttl: float, timeout: float | None) -> Generator[Step, Any, int]:
-    """Take a lock as soon as nobody holds it, and return the version of its key."""
-    while True:
-        try:
-            version: int = yield from change(call, name, "set", id, version=0, ttl=ttl, timeout=timeout)
-        except RefusedError as error:
-            timeout = None  # the time of the call goes on
-            pause_s = call.random(LOCK_PAUSE_S)
-            if error.code != "conflict" or not call.has_time(pause_s + LOCK_PAUSE_S):  # the next try takes time too
-                raise
-            yield Wait(call.after(pause_s), None)
-        else:
-            return version
-
-
-def release(call: Call, name: bytes, id: bytes) -> Generator[Step, Any, None]:
-    """Free a lock if the holder with this *id* has it."""
-    found = yield from read(call, name, None)
-    if found.value == id:
-        yield from change(call, name, "delete", version=found.version)
-
-
-def _value(value: bytes | None, version: int, end: int) -> AtomicValue:
-    return AtomicValue(value, 0 if value is None else version, to_seconds(end) if end else None)
-
-
-def _integer(name: str, number: object) -> int:
-    if not isinstance(number, int) or isinstance(number, bool):
-        raise TypeError(f"{name} must be an integer, not {type(number).__name__}")
-    return number
-
-
-def _number(name: str, value: object) -> int:
-    number = _integer(name, value)
-    if not 0 <= number < 2**63:
-        raise BadRequestError(f"{name} must be a version or a fencing token, got {number}")
-    return number
-
-
-def _addend(value: object) -> int:
-    number = _integer("by", value)
-    if not -(2**63) <= number < 2**63:
-        raise BadRequestError(f"by must be an integer of 64 bits, got {number}")
-    return number
-
-
-def _condition(if_version: int | None, *, if_absent: bool) -> int | None:
-    if if_absent and if_version is not None:
-        raise BadRequestError("give if_version or if_absent, not both")
-    return 0 if if_absent else if_version
 
 
 class Atomic:
@@ -156,7 +47,7 @@ class Atomic:
     *timeout* is the number of seconds for the call; None: the timeout of the client.
     """
 
-    def __init__(self, run: _Runs) -> None:
+    def __init__(self, run: Runs) -> None:
         self._run = run
 
     def get(self, key: bytes, *, timeout: float | None = None) -> AtomicValue:
@@ -186,29 +77,25 @@ class Atomic:
             ttl: seconds after which the value expires; None: never.
             timeout: seconds for this call; None: the timeout of the client.
         """
-        check_value(value)
-        version = _condition(if_version, if_absent=if_absent)
-        result: int = self._run(
-            lambda call: change(call, key, "set", value, version=version, fence=fence, ttl=ttl, timeout=timeout),
-            size=len(value),
+        return self._run(
+            lambda call: put(
+                call, key, value, if_version=if_version, if_absent=if_absent, fence=fence, ttl=ttl, timeout=timeout
+            ),
+            size=check_value(value),
         )
-        return result
 
     def delete(
         self, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
     ) -> bool:
         """Delete a key; return whether it had a value. The options are those of `put`."""
-        return bool(
-            self._run(lambda call: change(call, key, "delete", version=if_version, fence=fence, timeout=timeout))
-        )
+        return bool(self._run(lambda call: delete(call, key, if_version=if_version, fence=fence, timeout=timeout)))
 
     def increment(self, key: bytes, by: int = 1, *, ttl: float | None = None, timeout: float | None = None) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
 
         Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
         """
-        result: int = self._run(lambda call: change(call, key, "add", _addend(by), ttl=ttl, timeout=timeout))
-        return result
+        return self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
 
     def expire(self, key: bytes, ttl: float | None, *, timeout: float | None = None) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
@@ -234,15 +121,21 @@ class Atomic:
 
         A key that has a value from beginning to end comes exactly once. *timeout*: seconds for each page of keys.
         """
-        cursor = None
-        while True:
-            begin = partial(Call.atomic_page, prefix=prefix, cursor=cursor, timeout=timeout)
-            page, cursor = self._run(begin)
-            for key, (value, version, end, _) in page:
-                if value is not None:
-                    yield key, _value(value, version, end)
-            if cursor is None:
-                return
+        yield from entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout))
+
+    def sorted_map(self, key: bytes) -> AtomicSortedMap:
+        """Return the atomic items of *key* as a sorted map. This sends no request."""
+        return AtomicSortedMap(key, self._run)
+
+    def scan(self, prefix: bytes = b"", *, timeout: float | None = None) -> Iterator[bytes]:
+        """Yield the keys that `items` yields, and also those that hold a Redis collection."""
+        return entries(self._run, partial(Call.atomic_keys, prefix=prefix, timeout=timeout))
+
+    def scan_items(
+        self, prefix: bytes = b"", *, timeout: float | None = None
+    ) -> Iterator[tuple[bytes, bytes, AtomicValue]]:
+        """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
+        return entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
 
     @contextmanager
     def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> Iterator[int]:
@@ -329,20 +222,19 @@ class AsyncAtomic:
             ttl: seconds after which the value expires; None: never.
             timeout: seconds for this call; None: the timeout of the client.
         """
-        check_value(value)
-        version = _condition(if_version, if_absent=if_absent)
-        result: int = await self._run(
-            lambda call: change(call, key, "set", value, version=version, fence=fence, ttl=ttl, timeout=timeout),
-            size=len(value),
+        return await self._run(
+            lambda call: put(
+                call, key, value, if_version=if_version, if_absent=if_absent, fence=fence, ttl=ttl, timeout=timeout
+            ),
+            size=check_value(value),
         )
-        return result
 
     async def delete(
         self, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
     ) -> bool:
         """Delete a key; return whether it had a value. The options are those of `put`."""
         return bool(
-            await self._run(lambda call: change(call, key, "delete", version=if_version, fence=fence, timeout=timeout))
+            await self._run(lambda call: delete(call, key, if_version=if_version, fence=fence, timeout=timeout))
         )
 
     async def increment(
@@ -352,8 +244,7 @@ class AsyncAtomic:
 
         Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
         """
-        result: int = await self._run(lambda call: change(call, key, "add", _addend(by), ttl=ttl, timeout=timeout))
-        return result
+        return await self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
 
     async def expire(self, key: bytes, ttl: float | None, *, timeout: float | None = None) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
@@ -381,15 +272,22 @@ class AsyncAtomic:
 
         A key that has a value from beginning to end comes exactly once. *timeout*: seconds for each page of keys.
         """
-        cursor = None
-        while True:
-            begin = partial(Call.atomic_page, prefix=prefix, cursor=cursor, timeout=timeout)
-            page, cursor = await self._run(begin)
-            for key, (value, version, end, _) in page:
-                if value is not None:
-                    yield key, _value(value, version, end)
-            if cursor is None:
-                return
+        async for entry in async_entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout)):
+            yield entry
+
+    def sorted_map(self, key: bytes) -> AsyncAtomicSortedMap:
+        """Return the atomic items of *key* as a sorted map. This sends no request."""
+        return AsyncAtomicSortedMap(key, self._run)
+
+    def scan(self, prefix: bytes = b"", *, timeout: float | None = None) -> AsyncIterator[bytes]:
+        """Yield the keys that `items` yields, and also those that hold a Redis collection."""
+        return async_entries(self._run, partial(Call.atomic_keys, prefix=prefix, timeout=timeout))
+
+    def scan_items(
+        self, prefix: bytes = b"", *, timeout: float | None = None
+    ) -> AsyncIterator[tuple[bytes, bytes, AtomicValue]]:
+        """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
+        return async_entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
 
     @asynccontextmanager
     async def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> AsyncIterator[int]:

@@ -12,6 +12,8 @@ from dynafast._ext.client.core import Core
 from dynafast.client.atomic import Atomic
 from dynafast.client.calls import Call, batches
 from dynafast.client.entropy import Entropy
+from dynafast.client.maps.blocking import SortedMap
+from dynafast.client.paging import entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.sockets import Sockets
@@ -369,6 +371,7 @@ class Client:
         *,
         cursor: bytes | None = None,
         atomic: bool = False,
+        items: bool | None = None,
         r: int | None = None,
         timeout: float | None = None,
     ) -> Iterator[tuple[list[tuple[bytes, GetResult]], bytes | None]]:
@@ -376,14 +379,32 @@ class Client:
 
         With a *cursor* of an earlier scan with the same prefix, resume from there. Any node takes it, at any later
         time, also when nodes have come or gone. With *atomic*, atomic keys come too, by names that `restore_many`
-        takes.
+        takes. So do the *items* of sorted maps; None: if atomic keys do.
         """
         while True:
-            begin = partial(Call.items, prefix=prefix, cursor=cursor, atomic=atomic, r=r, timeout=timeout)
+            begin = partial(
+                Call.items, prefix=prefix, cursor=cursor, atomic=atomic, with_items=items, r=r, timeout=timeout
+            )
             page, cursor = self._run(begin)
             yield page, cursor
             if cursor is None:
                 return
+
+    def sorted_map(self, key: bytes) -> SortedMap:
+        """Return the ordinary items of *key* as a sorted map. This sends no request.
+
+        The items of a key are separate from its own value: `get`, `put`, `delete` and `scan` do not touch them.
+        """
+        return SortedMap(key, self._run)
+
+    def scan_items(
+        self, prefix: bytes = b"", *, r: int | None = None, timeout: float | None = None
+    ) -> Iterator[tuple[bytes, bytes, GetResult]]:
+        """Yield the ordinary items of all keys that begin with *prefix*: key, name, and what a `get` would return.
+
+        The keys are unsorted, and the items of each come together, in order. The options are those of `scan`.
+        """
+        return entries(self._run, partial(Call.item_page, prefix=prefix, atomic=False, r=r, timeout=timeout))
 
     def status(self, *, at: str | None = None, config: bool = False) -> dict[str, Any]:
         """Return the state of the cluster and its members, as one node sees it (docs/reference/protocol.md, section 5).

@@ -9,7 +9,7 @@ has seen; a put with that context replaces it. A *receipt* says how many replica
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import total_ordering
-from typing import Any, ClassVar, Literal, NamedTuple, Self, SupportsIndex
+from typing import Any, ClassVar, Generic, Literal, NamedTuple, Self, SupportsIndex, TypeVar
 
 from dynafast._ext.client.messages import Found, Written
 from dynafast._ext.clock import to_seconds
@@ -17,6 +17,7 @@ from dynafast.errors import ConflictError
 
 Resolver = Callable[[list[bytes]], bytes]
 Restored = Literal["written", "left", "deleted"]  # what `Client.restore_many` did with a key
+_T = TypeVar("_T")
 
 
 class Version(NamedTuple):
@@ -53,6 +54,18 @@ class AtomicValue(NamedTuple):
 
     def __bool__(self) -> bool:
         return self.value is not None
+
+
+class Page(NamedTuple, Generic[_T]):
+    """One page of a range of items.
+
+    Attributes:
+        items: the name of each item with what `get` returns for it, in order.
+        cursor: pass it to the call for the next page; None: the range has no more items.
+    """
+
+    items: list[_T]
+    cursor: bytes | None
 
 
 class Receipt(NamedTuple):

@@ -4,21 +4,61 @@ import base64
 from typing import Any
 
 from dynafast._ext.clock import to_seconds
-from dynafast.errors import AccessDeniedError, DynafastError
+from dynafast._ext.keys import item_key
+from dynafast.client.results import AtomicValue, GetResult
+from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError, TooLargeError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.web.keys import versions_of
 from dynafast.web.view import ANSWER_S, View
 
+ITEMS_SHOWN = 20
+
 
 async def find(view: View, key: bytes) -> dict[str, Any]:
-    """Return the result for an ordinary key. Its field ``atomic`` has that for the atomic key, or None."""
+    """Return the result for an ordinary key.
+
+    Its field ``atomic`` has that for the atomic key, or None, and ``items`` the first items of each kind that it has.
+    """
     result = _shown(await view.place(key), atomic=False)
     try:
         result["versions"] = versions_of(await view.client.get(key))
     except DynafastError as error:
         result["error"] = str(error)
-    return {**result, "atomic": await _find_atomic(view, key)}
+    items = [found for atomic in (False, True) if (found := await _find_items(view, key, atomic=atomic))]
+    return {**result, "atomic": await _find_atomic(view, key), "items": items}
+
+
+async def _find_items(view: View, key: bytes, *, atomic: bool) -> dict[str, Any] | None:
+    try:
+        items = (view.client.atomic if atomic else view.client).sorted_map(key)
+        found, cursor = await items.page(limit=ITEMS_SHOWN + 1, timeout=ANSWER_S)
+    except (BadRequestError, TooLargeError):  # the cluster's data format has no items, or the key is too long for any
+        return None
+    except DynafastError as error:
+        return {"atomic": atomic, "error": str(error)}
+    if not found and cursor is None:
+        return None
+    try:
+        place = await view.client.ring(item_key(key, b""))
+    except DynafastError:
+        place = {"partition": None, "preference": []}
+    return {
+        "atomic": atomic,
+        "first": [_item(name, result) for name, result in found[:ITEMS_SHOWN]],
+        "more": cursor is not None or len(found) > ITEMS_SHOWN,
+        "partition": place["partition"],
+        "preference": place["preference"],
+    }
+
+
+def _item(name: bytes, found: GetResult | AtomicValue) -> dict[str, Any]:
+    values = found.values if isinstance(found, GetResult) else [found.value or b""]
+    return {"name": _encoded(name), "values": [_encoded(value) for value in values]}
+
+
+def _encoded(data: bytes) -> dict[str, Any]:
+    return {"size": len(data), "base64": base64.b64encode(data).decode()}
 
 
 async def _find_atomic(view: View, key: bytes) -> dict[str, Any] | None:
@@ -42,8 +82,7 @@ async def _find_atomic(view: View, key: bytes) -> dict[str, Any] | None:
         "id": newest,
         "version": str(found.version),  # too large for a number of JavaScript
         "expires": found.expires,
-        "size": len(found.value),
-        "base64": base64.b64encode(found.value).decode(),
+        **_encoded(found.value),
     }
     return {**result, "versions": [value]}
 

@@ -62,13 +62,20 @@ def said_by(folder: Path) -> list[Path]:
     return sorted(folder.glob("said-*"))
 
 
-@pytest.mark.parametrize("page", ["docs/guide/modelling.md", "docs/guide/client.md"])
+@pytest.mark.parametrize("page", ["docs/guide/modelling.md", "docs/guide/client.md", "docs/guide/items.md"])
 def test_programs_print_what_their_comments_say(three: Cluster, tmp_path: Path, page: str) -> None:
     programs = [text for text, is_program in examples(page) if is_program]
     assert programs
     with Typist(tmp_path, {**places(three), "10_000": "1_000"}) as reader:
         for program in programs:
             reader.run(program)
+
+
+def test_the_commands_for_items_work(three: Cluster, tmp_path: Path) -> None:
+    with Typist(tmp_path, places(three)) as reader:
+        said = [reader.type(text).strip() for text, is_program in examples("docs/guide/items.md") if not is_program]
+    assert said[1:3] == ["2", '{"item": "milk", "value": "2"}']
+    assert "cart/eve\tmilk" in said[3]
 
 
 def test_a_cluster_is_saved_and_brought_back(three: Cluster, tmp_path: Path) -> None:

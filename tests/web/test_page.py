@@ -84,6 +84,16 @@ def test_the_address_names_a_key_even_if_it_is_not_percent_encoded(cluster: Clus
     expect(tab.locator("#found .replicas .same b")).to_have_text(replicas, timeout=WAIT_MS)
 
 
+def test_the_items_of_a_key_are_listed(cluster: Cluster, tab: Page, page: str) -> None:
+    with cluster.client() as client:
+        client.sorted_map(b"basket").put_many({b"milk": b"1", b"<i>tea</i>": b"2"})
+        client.atomic.sorted_map(b"basket")[b"seat"] = b"ada"
+    tab.goto(f"{page}/#basket")
+    expect(tab.locator("#found h3")).to_have_text(["Items", "Atomic items"], timeout=WAIT_MS)
+    expect(tab.locator("#found .values code")).to_have_text(["<i>tea</i>", "2", "milk", "1", "seat", "ada"])
+    assert tab.locator("#ring .badges .badge").count() == 3
+
+
 def test_a_key_is_shown_on_each_of_its_replicas_and_kept_for_one_that_is_down(cluster: Cluster, tab: Page) -> None:
     with cluster.client() as client:
         client.put(b"cart", "Käse".encode())

@@ -4,6 +4,9 @@ A line of an export is a JSON object with ``key``, ``value``, the id of the ``cl
 ``expires`` in Unix seconds. What is not UTF-8 is written in base64, as ``key_b64`` or ``value_b64``. A key with several
 values has a list ``values`` of objects with ``value`` and ``expires``, the oldest first.
 
+An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``. An earlier release therefore
+refuses the line, where it would otherwise overwrite the key's own value.
+
 People's own files have any fields. One of them is the key, and the value is the whole object.
 """
 
@@ -13,11 +16,13 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from dynafast import BadRequestError, GetResult
+from dynafast import BadRequestError, GetResult, TooLargeError
 from dynafast._ext.clock import from_ms, to_seconds
+from dynafast._ext.keys import split_item
 from dynafast.cli.formats.objects import Item, read_objects
 from dynafast.cli.formats.rows import Row, excerpt, find_name, name_list, version_of
 from dynafast.cli.formats.source import Source
+from dynafast.client.calls.items import Items
 from dynafast.limits import RECORD_MAX, TTL_MAX_MS, VALUE_MAX, VERSIONS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX
 
@@ -28,14 +33,34 @@ _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would mak
 
 
 def line_of(key: bytes, found: GetResult, cluster: str) -> str:
-    """Return the line that exports a key of the cluster with the id *cluster*."""
+    """Return the line that exports a key or an item of the cluster with the id *cluster*."""
+    if (names := split_item(key)) is None:
+        fields = named("key", key)
+    else:
+        fields = named("item_of", names[0]) | named("item", names[1])
+        if key.startswith(ATOMIC_PREFIX):
+            fields["atomic"] = True
+    return _as_json(fields | value_fields(found) | {"cluster": cluster})
+
+
+def value_fields(found: GetResult) -> dict[str, Any]:
+    """Return the fields for the value of a key, or for its several values."""
     values = []
     for version in found.versions:
-        value = _named("value", version.value)
+        value = named("value", version.value)
         if version.end:
             value["expires"] = to_seconds(version.end)
         values.append(value)
-    return _as_json(_named("key", key) | (values[0] if len(values) == 1 else {"values": values}) | {"cluster": cluster})
+    return values[0] if len(values) == 1 else {"values": values}
+
+
+def as_item(row: Row, field: str) -> Row:
+    """Return a row of a user's file as an item of its key, whose name is in *field*."""
+    try:
+        name = _identifier(json.loads(row.versions[0].value), field, "--item")
+        return row._replace(key=Items(row.key, atomic=False).wire_key(name))
+    except (ValueError, TypeError, TooLargeError) as error:
+        raise BadRequestError(f"line {row.line}: {error}") from error
 
 
 def read_rows(source: Source, field: str | None, cluster: str) -> Iterator[Row]:
@@ -55,30 +80,45 @@ def read_rows(source: Source, field: str | None, cluster: str) -> Iterator[Row]:
             row = _exported_row(item, own=own) if field is None else _user_row(item, field, own=own)
         except UnicodeEncodeError:
             raise BadRequestError(f"line {item.line}: a \\u escape is half of a surrogate pair: correct it") from None
-        except (ValueError, TypeError) as error:
+        except (ValueError, TypeError, TooLargeError) as error:
             raise BadRequestError(f"line {item.line}: {error}") from error
         yield row
 
 
 def _user_row(item: Item, field: str, *, own: bool) -> Row:
-    fields = item.fields
+    key = _identifier(item.fields, field, "--key")
+    own = own and not item.fields.keys().isdisjoint(("value", "value_b64", "values"))
+    return Row(item.line, key, [version_of(item.one_line().encode())], own)
+
+
+def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
+    """Return the key or the name of an item, from the *field* that the user has named with *option*."""
     if field not in fields:
         names = list(fields)
         if (index := find_name(names, field)) is None:
-            raise _missing(field, fields, "name one of them with --key, or add the field")
+            raise _missing(field, fields, f"name one of them with {option}, or add the field")
         field = names[index]
-    key = fields[field]
-    if not isinstance(key, str | int) or isinstance(key, bool) or key == "":
+    value = fields[field]
+    if not isinstance(value, str | int) or isinstance(value, bool) or value == "":
         raise TypeError(
-            f"the field {field!r} must be a text or an integer to be a key, got {excerpt(_as_json(key))}:"
-            " correct it, or name another field with --key"
+            f"the field {field!r} must be a text or an integer to be {'a key' if option == '--key' else 'a name'},"
+            f" got {excerpt(_as_json(value))}: correct it, or name another field with {option}"
         )
-    own = own and not fields.keys().isdisjoint(("value", "value_b64", "values"))
-    return Row(item.line, str(key).encode(), [version_of(item.one_line().encode())], own)
+    return str(value).encode()
+
+
+def _stored_key(fields: dict[str, Any]) -> bytes:
+    """Return the key of an exported line, as `Client.restore_many` takes it."""
+    if fields.keys().isdisjoint(("item_of", "item_of_b64")):
+        return _unnamed("key", fields)
+    if not isinstance(atomic := fields.get("atomic", False), bool):
+        raise TypeError("the field 'atomic' must be true or false: correct it")
+    key = Items(_unnamed("item_of", fields), atomic=atomic).wire_key(_unnamed("item", fields))
+    return ATOMIC_PREFIX + key if atomic else key
 
 
 def _exported_row(item: Item, *, own: bool) -> Row:
-    key, default = _unnamed("key", item.fields), item.fields.get("expires", 0)
+    key, default = _stored_key(item.fields), item.fields.get("expires", 0)
     values = item.fields.get("values", [item.fields])
     if not isinstance(values, list) or not all(isinstance(value, dict) for value in values):
         raise TypeError("the field 'values' must be a list of objects. For other data, name the key with --key FIELD")
@@ -110,7 +150,8 @@ def _expiry(expires: object, key: bytes) -> int:
     return from_ms(int(expires * 1000))
 
 
-def _named(name: str, data: bytes) -> dict[str, Any]:
+def named(name: str, data: bytes) -> dict[str, Any]:
+    """Return the field *name* with *data* as text; if that is not UTF-8, the field ``NAME_b64``."""
     try:
         return {name: data.decode()}
     except UnicodeDecodeError:

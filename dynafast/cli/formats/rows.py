@@ -6,6 +6,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from dynafast import BadRequestError, DynafastError, Version
+from dynafast._ext.keys import split_item
 from dynafast.limits import KEY_MAX, VALUE_MAX
 
 WARNINGS_MAX = 10  # shown of each kind; the rest are counted
@@ -103,7 +104,8 @@ def check(rows: Iterable[Row], warnings: Warnings, show: Callable[[int], None]) 
             count = database.executemany("INSERT INTO keys VALUES (?, ?)", keys()).rowcount
             database.execute("CREATE INDEX by_key ON keys (key)")
             for key, line, first in database.execute(_DUPLICATES):
-                shown = excerpt(key.decode(errors="backslashreplace"))
+                parts = split_item(key) or [key]
+                shown = " with item ".join(excerpt(part.decode(errors="backslashreplace")) for part in parts)
                 warnings.add("duplicate keys", line, f"duplicate key {shown}, first in line {first}; the last row wins")
     except sqlite3.OperationalError as error:
         raise DynafastError(f"the keys cannot be checked ({error}): point TMPDIR to a disk with free space") from error

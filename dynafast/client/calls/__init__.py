@@ -11,13 +11,14 @@ May not: touch a socket, a clock or a random source; wait.
 from dynafast.client.calls.admin import CHECK_S, AdminCalls
 from dynafast.client.calls.base import CallSteps, Run, Step, asked
 from dynafast.client.calls.bulk import batches
+from dynafast.client.calls.items import ItemCalls
 from dynafast.client.calls.keys import KeyCalls
 from dynafast.client.calls.restore import RestoreCalls
 
 __all__ = ["CHECK_S", "Call", "CallSteps", "Run", "Step", "asked", "batches"]
 
 
-class Call(KeyCalls, RestoreCalls, AdminCalls):
+class Call(KeyCalls, ItemCalls, RestoreCalls, AdminCalls):
     """One call of a client. Each public method begins one kind of call, and returns its steps.
 
     `Caller` describes the arguments.

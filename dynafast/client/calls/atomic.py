@@ -8,7 +8,9 @@ from dynafast._ext.client.arguments import (
 )
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
+from dynafast._ext.clock import to_seconds
 from dynafast.client.calls.base import BaseCalls, Step
+from dynafast.client.results import AtomicValue
 from dynafast.errors import (
     DynafastError,
     PeerProtocolError,
@@ -72,6 +74,11 @@ class AtomicCalls(BaseCalls):
             case [_, version, end, time] if is_uint(version) and is_uint(end) and is_uint(time):
                 return list(answer.result)
         raise PeerProtocolError("an answer to CHANGE must be [result, version, end, time]")
+
+
+def atomic_value(value: bytes | None, version: int, end: int) -> AtomicValue:
+    """Return what a node has read of an atomic key as users see it."""
+    return AtomicValue(value, 0 if value is None else version, to_seconds(end) if end else None)
 
 
 def is_wrong_type(error: DynafastError) -> bool:

@@ -61,7 +61,7 @@ class BulkCalls(BaseCalls):
         written = yield from self._together(
             self._writing, [(PutResult, key, value, None, options, None) for key, value in items]
         )
-        _note_failures(failed, [key for key, _ in items], written)
+        note_failures(failed, [key for key, _ in items], written)
 
     def delete_many(
         self,
@@ -77,7 +77,7 @@ class BulkCalls(BaseCalls):
         """Delete several keys at the same time, and add to *failed* the error of each that failed."""
         options = write_options(w, pw, dw, sloppy, overwrite=True)
         read = yield from self._get_all(keys, read_options(None, None, sloppy), timeout)
-        _note_failures(failed, keys, read)
+        note_failures(failed, keys, read)
         writes = [
             (PutResult, key, None, found.context, options, None)
             for key, found in zip(keys, read, strict=True)
@@ -85,7 +85,7 @@ class BulkCalls(BaseCalls):
         ]
         self._limit_anew(timeout)
         deleted = yield from self._together(self._writing, writes)
-        _note_failures(failed, [key for _, key, *_ in writes], deleted)
+        note_failures(failed, [key for _, key, *_ in writes], deleted)
 
 
 def batches(
@@ -108,7 +108,7 @@ def batches(
         yield batch, size
 
 
-def _note_failures(failed: dict[bytes, DynafastError], keys: Sequence[bytes], results: Sequence[object]) -> None:
+def note_failures(failed: dict[bytes, DynafastError], keys: Sequence[bytes], results: Sequence[object]) -> None:
     """Add to *failed* the errors among the results of *keys*. Raise the last one if there are too many."""
     for key, result in zip(keys, results, strict=True):
         if isinstance(result, DynafastError):

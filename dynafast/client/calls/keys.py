@@ -74,12 +74,13 @@ class KeyCalls(BaseCalls):
         dw: int | None = None,
         timeout: float | None = None,
         sloppy: bool | None = None,
+        overwrite: bool = True,
     ) -> Generator[Step, Any, PutResult | None]:
         """Delete what *context* covers; without one, all values. Return None if there was nothing to delete.
 
-        Without a context the delete is an overwrite, so it also takes what is written between its read and its write.
+        Without a context and with *overwrite*, the delete also takes what is written between its read and its write.
         """
-        options = write_options(w, pw, dw, sloppy, overwrite=context is None)
+        options = write_options(w, pw, dw, sloppy, overwrite=overwrite and context is None)
         self._limit(timeout)
         if context is None:
             found = yield from self._reading(GetResult, key, read_options(r, pr, sloppy))

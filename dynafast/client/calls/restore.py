@@ -10,6 +10,7 @@ from dynafast._ext.client.arguments import (
 )
 from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import to_ms
+from dynafast._ext.keys import item_start
 from dynafast.client.calls.atomic import AtomicCalls, is_wrong_type
 from dynafast.client.calls.base import Step
 from dynafast.client.calls.bulk import BulkCalls
@@ -122,7 +123,8 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         asked: list[tuple[Any, ...]] = []
         for stored, version in wanted.items():
             options: dict[str, object] = {} if replace else {"version": 0}
-            if stored.startswith(ATOMIC_PREFIX + RESERVED_PREFIX):  # a cluster refuses this before its format switch
+            if stored.startswith(ATOMIC_PREFIX + RESERVED_PREFIX) and not item_start(stored):
+                # A cluster refuses this before its format switch.
                 kind = b"collection" if stored.startswith(COLLECTION_PREFIX) else b"string"
                 load = [b"LOAD", kind, version.value, b"%d" % to_ms(version.end)]
                 asked.append((_atomic_name(stored), "run", [load], options))

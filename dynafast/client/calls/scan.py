@@ -1,16 +1,19 @@
 """Calls that list keys, one page at a time."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
+from functools import partial
 from typing import Any
 
 from dynafast._ext.client.arguments import (
     read_options,
 )
-from dynafast._ext.client.messages import Request, rows_of
-from dynafast.client.calls.atomic import AtomicCalls
+from dynafast._ext.client.messages import Request, read_listed
+from dynafast._ext.keys import items_prefix, split_item
+from dynafast.client.calls.atomic import AtomicCalls, atomic_value
 from dynafast.client.calls.base import Step
-from dynafast.client.results import GetResult, Receipt, Resolver, Version
+from dynafast.client.results import AtomicValue, GetResult, Receipt, Resolver, Version
 from dynafast.errors import (
+    BadRequestError,
     PeerProtocolError,
     RefusedError,
 )
@@ -37,25 +40,68 @@ class ScanCalls(AtomicCalls):
         return keys, cursor, replicas
 
     def items(
-        self, prefix: bytes, cursor: bytes | None, *, r: int | None, timeout: float | None, atomic: bool = False
+        self,
+        prefix: bytes,
+        cursor: bytes | None,
+        *,
+        r: int | None,
+        timeout: float | None,
+        atomic: bool = False,
+        with_items: bool | None = None,
     ) -> Generator[Step, Any, tuple[list[tuple[bytes, GetResult]], bytes | None]]:
-        """Return the next keys that begin with *prefix*, with their values, and a cursor, as `keys` does."""
-        found, cursor, replicas = yield from self._scan(prefix, cursor, r, timeout, atomic=atomic, values=True)
-        page = _items(found, replicas, self._resolver)
+        """Return the next keys that begin with *prefix*, with their values, and a cursor, as `keys` does.
+
+        *with_items*: whether the items of these keys come too, under their stored keys; None: if *atomic* keys do.
+        """
+        scan = partial(self._scan, prefix, cursor, r, timeout, atomic=atomic, values=True)
+        if not (atomic or with_items):
+            found, cursor, replicas = yield from scan()
+        else:
+            try:
+                found, cursor, replicas = yield from scan(items=with_items is not False)
+            except BadRequestError:  # a node of an earlier release does not know the option, and has no items
+                found, cursor, replicas = yield from scan()
+        page = listed_results(found, replicas, self._resolver)
         return ((yield from self._with_atomic(page, timeout)) if atomic else page), cursor
 
     def atomic_page(
         self, prefix: bytes, cursor: bytes | None, *, timeout: float | None
-    ) -> Generator[Step, Any, tuple[list[tuple[bytes, list[Any]]], bytes | None]]:
-        """Return the next atomic keys that begin with *prefix*, each as `change` reads it, and the cursor for the rest.
+    ) -> Generator[Step, Any, tuple[list[tuple[bytes, AtomicValue]], bytes | None]]:
+        """Return the next atomic keys that begin with *prefix*, each with its value, and the cursor for the rest."""
+        found, cursor = yield from self._atomic_states(prefix, cursor, timeout)
+        return [(key, atomic_value(*state[:3])) for key, state in found if state is not None], cursor
+
+    def atomic_keys(
+        self, prefix: bytes, cursor: bytes | None, *, timeout: float | None
+    ) -> Generator[Step, Any, tuple[list[bytes], bytes | None]]:
+        """Return the keys that `atomic_page` would, and those of Redis collections."""
+        found, cursor = yield from self._atomic_states(prefix, cursor, timeout)
+        return [key for key, _ in found], cursor
+
+    def item_page(
+        self, prefix: bytes, cursor: bytes | None, *, atomic: bool, r: int | None = None, timeout: float | None
+    ) -> Generator[Step, Any, tuple[list[tuple[bytes, bytes, Any]], bytes | None]]:
+        """Return the next items of the keys that begin with *prefix*, as (key, item, result), and a cursor."""
+        start = items_prefix(_checked_prefix(prefix))
+        found: Sequence[tuple[bytes, object]]
+        if atomic:
+            found, cursor = yield from self.atomic_page(start, cursor, timeout=timeout)
+        else:
+            found, cursor = yield from self.items(start, cursor, r=r, timeout=timeout)
+        return [(*names, result) for key, result in found if (names := split_item(key))], cursor
+
+    def _atomic_states(
+        self, prefix: bytes, cursor: bytes | None, timeout: float | None
+    ) -> Generator[Step, Any, tuple[list[tuple[bytes, list[Any] | None]], bytes | None]]:
+        """Return the next atomic keys that have a value, each as `_read_atomic` reads it, and a cursor.
 
         The nodes list every key that may have a value, and then each key is read.
         """
-        start = ATOMIC_PREFIX + prefix
+        start = ATOMIC_PREFIX + _checked_prefix(prefix)
         found, cursor, _ = yield from self.keys(start, cursor, r=None, timeout=timeout, atomic=True)
         keys = [key.removeprefix(ATOMIC_PREFIX) for key in found]
-        states = yield from self._read_atomic(keys, timeout)
-        return [(key, state) for key, state in zip(keys, states, strict=True) if state is not None], cursor
+        states = zip(keys, (yield from self._read_atomic(keys, timeout)), strict=True)
+        return [(key, state) for key, state in states if state is None or state[0] is not None], cursor
 
     def _scan(
         self,
@@ -66,11 +112,12 @@ class ScanCalls(AtomicCalls):
         *,
         atomic: bool,
         values: bool = False,
+        items: bool | None = None,
     ) -> Generator[Step, Any, tuple[list[Any], bytes | None, int]]:
         """Return what one SCAN lists, its cursor, and how many replicas have answered."""
-        if not isinstance(prefix, bytes):
-            raise TypeError(f"a prefix must be bytes, not {type(prefix).__name__}")
-        options = {**read_options(r, None, None), "prefix": prefix, "values": values, "atomic": atomic}
+        options = {**read_options(r, None, None), "prefix": _checked_prefix(prefix), "values": values, "atomic": atomic}
+        if items is not None:
+            options["items"] = items
         if cursor is not None:
             options["cursor"] = cursor
         self._limit(timeout)
@@ -112,13 +159,13 @@ class ScanCalls(AtomicCalls):
         return found
 
 
-def _items(found: list[Any], replicas: int, resolver: Resolver | None) -> list[tuple[bytes, GetResult]]:
-    """Return the keys and values that an answer to SCAN lists."""
+def listed_results(rows: list[Any], replicas: int, resolver: Resolver | None) -> list[tuple[bytes, GetResult]]:
+    """Return the names and results in the rows of a SCAN or RANGE, which *replicas* primaries have answered."""
     receipt = Receipt(replicas, replicas, replicas, 0, 0, sloppy=False, forwarded=False)
-    page = []
-    for item in found:
-        key, versions, context = item if isinstance(item, list) and len(item) == 3 else (None, [], None)
-        if not isinstance(key, bytes) or not (context is None or isinstance(context, bytes)):
-            raise PeerProtocolError("an answer to SCAN with values must list [key, versions, context]")
-        page.append((key, GetResult(rows_of(versions), context, receipt, resolver)))
-    return page
+    return read_listed(rows, GetResult, receipt, resolver)
+
+
+def _checked_prefix(prefix: object) -> bytes:
+    if not isinstance(prefix, bytes):
+        raise TypeError(f"a prefix must be bytes, not {type(prefix).__name__}")
+    return prefix

@@ -167,11 +167,30 @@ function has(here, current) {
   return [ids.some((id) => current.includes(id)) ? "has some of the versions" : "has an older version", "other"];
 }
 
-/** Show the ordinary key, the atomic key of the same name, or both if both have a value. */
+/** Show the ordinary key, the atomic key of the same name and its items: whichever exist, or else the first. */
 function showFound(found) {
-  const ordinary = !found.atomic || found.error || found.versions.length;
-  if (found.atomic?.partition === null && !ordinary) ring.hideKey();
-  fill($("found"), ...(found.atomic ? describe(found.atomic, true) : []), ...(ordinary ? describe(found, false) : []));
+  const exists = found.atomic || found.items.some((items) => !items.error);
+  const ordinary = !exists || found.error || found.versions.length;
+  if (!ordinary && [found.atomic, ...found.items].every((it) => (it?.partition ?? null) === null)) ring.hideKey();
+  const items = found.items.flatMap(describeItems); // first, so that the ring frames the key itself if it has a value
+  fill($("found"), ...(found.atomic ? describe(found.atomic, true) : []), ...(ordinary ? describe(found, false) : []), ...items);
+}
+
+/** Frame the items of a key in the ring, and return the elements that list the first of them. */
+function describeItems(items) {
+  const kind = items.atomic ? "Atomic items" : "Items";
+  if (items.error) return [make("p", { class: "hint" }, `${kind} cannot be read now: ${items.error}`)];
+  const { partitions, replicas } = history.at(-1).cluster;
+  const names = items.preference.slice(0, replicas);
+  const notes = items.more ? ["There may be more: dynafast items KEY lists them all."] : [];
+  if (items.partition !== null) {
+    const marks = names.map((name, i) => ({ name, label: String(i + 1), kind: "same" }));
+    ring.showKey(items.partition / partitions, (items.partition + 1) / partitions, marks);
+    notes.push(`The items are in partition ${items.partition} of ${partitions}, on ${names.join(", ")}.`);
+  }
+  const rows = items.first.map(({ name, values }) =>
+    make("li", {}, make("code", {}, text(name)), ...values.map((value) => make("code", {}, text(value)))));
+  return [make("h3", {}, kind), make("ul", { class: "values" }, ...rows), make("p", { class: "hint" }, notes.join(" "))];
 }
 
 /** Frame a key in the ring, and return the elements that describe it. */

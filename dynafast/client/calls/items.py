@@ -1,0 +1,249 @@
+"""Calls on the items of one key: ranges, and bulk writes. A single item is read and written like a key."""
+
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from dynafast._ext.client.arguments import check_value, read_options, ttl_ms, write_options
+from dynafast._ext.client.exchange import Exchange
+from dynafast._ext.client.messages import Done, Request
+from dynafast._ext.keys import item_key
+from dynafast.client.calls.atomic import AtomicCalls, atomic_value
+from dynafast.client.calls.base import BATCH_COUNT, Step
+from dynafast.client.calls.bulk import BulkCalls, batches, note_failures
+from dynafast.client.calls.scan import listed_results
+from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
+from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError
+from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
+from dynafast.protocol import Op, is_uint
+
+NAMES_MAX = ITEM_KEY_MAX - len(item_key(b"", b""))  # bytes of a key and the name of an item together
+
+
+class Items:
+    """The ordinary or the atomic items of one key."""
+
+    __slots__ = ("atomic", "head", "key")
+
+    def __init__(self, key: bytes, *, atomic: bool) -> None:
+        self.key, self.atomic = _bytes("a key", key), atomic
+        self.head = item_key(bytes(key), b"")  # the wire keys of all items begin with it
+        self.wire_key(b"")
+
+    def wire_key(self, item: bytes) -> bytes:
+        """Return the key under which an item is read and written."""
+        key = self.head + _bytes("the name of an item", item)
+        if len(key) > ITEM_KEY_MAX:
+            raise TooLargeError(
+                f"a key and the name of an item must have at most {NAMES_MAX} bytes together (a zero byte in the key "
+                f"counts twice), got {len(key) - ITEM_KEY_MAX + NAMES_MAX}",
+                {"limit": NAMES_MAX},
+            )
+        return key
+
+    def check_options(self, **ordinary: object) -> None:
+        """Raise an error if atomic items are given an option that only *ordinary* ones have."""
+        for name, value in ordinary.items():
+            if self.atomic and value is not None:
+                raise BadRequestError(f"{name} does not apply to atomic items, which always use a majority")
+
+
+class ItemCalls(BulkCalls, AtomicCalls):
+    """Pages of a range, and writes of one batch of items."""
+
+    __slots__ = ()
+
+    def range_page(
+        self,
+        items: Items,
+        cursor: bytes | None,
+        *,
+        start: bytes | None = None,
+        stop: bytes | None = None,
+        prefix: bytes = b"",
+        reverse: bool = False,
+        limit: int | None = None,
+        r: int | None = None,
+        pr: int | None = None,
+        timeout: float | None = None,
+    ) -> Generator[Step, Any, Page[Any]]:
+        """Read the next items of a range, each with a `GetResult` or an `AtomicValue`."""
+        items.check_options(r=r, pr=pr)
+        options = read_options(r, pr, None)
+        for name, value in (("start", start), ("stop", stop), ("cursor", cursor)):
+            if value is not None:
+                options[name] = _bytes(name, value)
+        if start is not None and stop is not None and start > stop:
+            raise BadRequestError("start must not be above stop: they are the low and high bound, also with reverse")
+        if not isinstance(reverse, bool):
+            raise TypeError(f"reverse must be a boolean, not {type(reverse).__name__}")
+        options |= {"atomic": items.atomic, "prefix": _bytes("prefix", prefix), "reverse": reverse}
+        if _checked_limit(limit) == 0:
+            raise BadRequestError("the limit of a page must be at least 1")
+        if limit is not None:
+            options["limit"] = min(limit, RANGE_MAX_COUNT)
+        self._limit(timeout)
+        request = Request(Op.RANGE, (items.key,), options, timed=True)
+        exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, key=items.head)
+        match (yield from exchange).result:
+            case [list(rows), None | bytes() as cursor, _, replicas, *_] if is_uint(replicas):
+                return Page(
+                    _atomic_rows(rows) if items.atomic else listed_results(rows, replicas, self._resolver), cursor
+                )
+        raise PeerProtocolError("an answer to RANGE must be [rows, cursor, time, replicas]")
+
+    def put_items(
+        self,
+        items: Items,
+        pairs: Sequence[tuple[bytes, bytes]],
+        failed: dict[bytes, DynafastError],
+        *,
+        overwrite: bool = False,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        **quorum: Any,
+    ) -> Generator[Step, Any, None]:
+        """Write several items at the same time, and add to *failed* the error of each that failed."""
+        options = _write_options(items, overwrite=overwrite and not items.atomic, **quorum)
+        if ttl is not None:
+            options["ttl"] = ttl_ms(ttl)
+
+        def begin(item: bytes, value: bytes) -> Exchange[Any]:
+            check_value(value)
+            if items.atomic:
+                return self._changing(items.wire_key(item), "set", value, options)
+            return self._writing(PutResult, items.wire_key(item), value, None, options, None)
+
+        self._limit(timeout)
+        note_failures(failed, [item for item, _ in pairs], (yield from self._together(begin, pairs)))
+
+    def delete_items(
+        self,
+        items: Items,
+        names: Sequence[bytes],
+        failed: dict[bytes, DynafastError],
+        *,
+        timeout: float | None = None,
+        **quorum: Any,
+    ) -> Generator[Step, Any, None]:
+        """Delete several items at the same time, and add to *failed* the error of each that failed."""
+        options = _write_options(items, **quorum)
+        removals: list[tuple[bytes, bytes | None]] = [(item, None) for item in names]
+        if not items.atomic:
+            reads = read_options(None, None, quorum.get("sloppy"))
+
+            def begin(item: bytes) -> Exchange[GetResult]:
+                return self._reading(GetResult, items.wire_key(item), reads)
+
+            read = yield from self._in_parts(begin, [(item,) for item in names], GetResult._size, timeout)
+            note_failures(failed, names, read)
+            removals = [
+                (item, found.context)
+                for item, found in zip(names, read, strict=True)
+                if isinstance(found, GetResult) and found
+            ]
+        note_failures(
+            failed, [item for item, _ in removals], (yield from self._remove(items, removals, options, timeout))
+        )
+
+    def delete_page(
+        self,
+        items: Items,
+        cursor: bytes | None,
+        *,
+        start: bytes | None = None,
+        stop: bytes | None = None,
+        prefix: bytes = b"",
+        timeout: float | None = None,
+        **quorum: Any,
+    ) -> Generator[Step, Any, Page[bytes]]:
+        """Delete the next items of a range, and return their names. Raises the first error."""
+        options = _write_options(items, **quorum)
+        found, cursor = yield from self.range_page(
+            items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout
+        )
+        removals = [(item, None if items.atomic else result.context) for item, result in found]
+        for answer in (yield from self._remove(items, removals, options, timeout)):
+            if isinstance(answer, DynafastError):
+                raise answer
+        return Page([item for item, _ in found], cursor)
+
+    def _remove(
+        self,
+        items: Items,
+        removals: Sequence[tuple[bytes, bytes | None]],
+        options: dict[str, object],
+        timeout: float | None,
+    ) -> Generator[Step, Any, list[Any]]:
+        """Delete items; of an ordinary one only what its context covers, so that a concurrent write survives."""
+
+        def begin(item: bytes, context: bytes | None) -> Exchange[Any]:
+            if items.atomic:
+                return self._changing(items.wire_key(item), "delete", None, options)
+            return self._writing(PutResult, items.wire_key(item), None, context, options, None)
+
+        self._limit_anew(timeout)
+        return (yield from self._together(begin, removals))
+
+
+class RangeReader:
+    """Reads a range page by page, until its limit is reached.
+
+    Deleted items can make pages short. Each request therefore asks for twice as many items as the last one, and what
+    exceeds the limit is dropped.
+    """
+
+    def __init__(self, items: Items, *, limit: int | None = None, **options: Any) -> None:
+        self._items, self._options = items, options
+        self._left = self._count = _checked_limit(limit)
+
+    def page(self, call: ItemCalls, cursor: bytes | None) -> Generator[Step, Any, Page[Any]]:
+        """Read the next page. The one that reaches the limit has no cursor."""
+        count = None if self._count is None else max(1, self._count)
+        page = yield from call.range_page(self._items, cursor, limit=count, **self._options)
+        if self._left is None or count is None:
+            return page
+        found = page.items[: self._left]
+        self._left -= len(found)
+        self._count = min(2 * count, RANGE_MAX_COUNT)
+        return Page(found, page.cursor if self._left else None)
+
+
+def pair_batches(
+    pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes],
+) -> Iterator[tuple[list[tuple[bytes, bytes]], int]]:
+    """Divide pairs of name and value, or a mapping, as `batches` does."""
+    return batches(pairs.items() if isinstance(pairs, Mapping) else pairs, lambda pair: pair[1:])
+
+
+def _bytes(what: str, value: object) -> bytes:
+    if not isinstance(value, bytes):
+        raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
+    return value
+
+
+def _checked_limit(limit: object) -> int | None:
+    if limit is not None and (not isinstance(limit, int) or isinstance(limit, bool)):
+        raise TypeError(f"limit must be an integer or None, not {type(limit).__name__}")
+    if limit is not None and limit < 0:
+        raise BadRequestError(f"limit must not be negative, got {limit}")
+    return limit
+
+
+def _write_options(
+    items: Items,
+    *,
+    w: int | None = None,
+    pw: int | None = None,
+    dw: int | None = None,
+    sloppy: bool | None = None,
+    overwrite: bool = False,
+) -> dict[str, object]:
+    items.check_options(w=w, pw=pw, dw=dw, sloppy=sloppy)
+    return write_options(w, pw, dw, sloppy, overwrite)
+
+
+def _atomic_rows(rows: list[Any]) -> list[tuple[bytes, AtomicValue]]:
+    try:
+        return [(item, atomic_value(value, version, end)) for item, value, version, end in rows]
+    except (TypeError, ValueError):
+        raise PeerProtocolError("an atomic row of RANGE must be [item, value, version, end]") from None

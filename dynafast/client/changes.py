@@ -1,0 +1,141 @@
+"""The calls on an atomic key or item, written once for both clients.
+
+May not: touch a socket, a clock or a random source; wait.
+"""
+
+from collections.abc import Callable, Generator
+from typing import Any
+
+from dynafast._ext.client.arguments import check_value, ttl_ms
+from dynafast._ext.client.exchange import Wait
+from dynafast.client.calls import Call, Step, asked
+from dynafast.client.calls.atomic import atomic_value
+from dynafast.client.results import AtomicValue
+from dynafast.errors import BadRequestError, RefusedError
+
+LOCK_PAUSE_S = 0.05  # the longest pause between two tries to take a lock
+
+
+def read(call: Call, key: bytes, timeout: float | None = None) -> Generator[Step, Any, AtomicValue]:
+    """Read a key."""
+    value, version, end, _ = yield from call.change(key, "get", None, {}, timeout=timeout)
+    return atomic_value(value, version, end)
+
+
+def change(
+    call: Call,
+    key: bytes,
+    action: str,
+    argument: object = None,
+    *,
+    version: int | None = None,
+    fence: int | None = None,
+    ttl: float | None = None,
+    timeout: float | None = None,
+) -> Generator[Step, Any, Any]:
+    """Change a key, and return the result."""
+    options: dict[str, object] = {}
+    if version is not None:
+        options["version"] = _number("if_version", version)
+    if fence is not None:
+        options["fence"] = _number("fence", fence)
+    if ttl is not None:
+        options["ttl"] = ttl_ms(ttl)
+    return (yield from call.change(key, action, argument, options, timeout=timeout))[0]
+
+
+def put(
+    call: Call,
+    key: bytes,
+    value: bytes,
+    *,
+    if_version: int | None = None,
+    if_absent: bool = False,
+    fence: int | None = None,
+    ttl: float | None = None,
+    timeout: float | None = None,
+) -> Generator[Step, Any, int]:
+    """Write a value, and return the new version."""
+    if if_absent and if_version is not None:
+        raise BadRequestError("give if_version or if_absent, not both")
+    version = 0 if if_absent else if_version
+    return change(call, key, "set", value, version=version, fence=fence, ttl=ttl, timeout=timeout)
+
+
+def delete(
+    call: Call, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
+) -> Generator[Step, Any, object]:
+    """Delete a key. The result is true if it had a value."""
+    return change(call, key, "delete", version=if_version, fence=fence, timeout=timeout)
+
+
+def increment(
+    call: Call, key: bytes, by: int, *, ttl: float | None, timeout: float | None = None
+) -> Generator[Step, Any, int]:
+    """Add to the number in a key, and return the sum."""
+    return change(call, key, "add", _addend(by), ttl=ttl, timeout=timeout)
+
+
+def update(
+    call: Call,
+    key: bytes,
+    function: Callable[[bytes | None], bytes],
+    *,
+    ttl: float | None,
+    timeout: float | None = None,
+) -> Generator[Step, Any, bytes]:
+    """Replace the value of a key by what *function* makes of it, and return that."""
+    found = yield from read(call, key, timeout)
+    while True:
+        new = yield from asked(function, found.value)
+        check_value(new)
+        try:
+            yield from change(call, key, "set", new, version=found.version, ttl=ttl)
+        except RefusedError as error:
+            if error.code != "conflict":
+                raise
+            found = yield from read(call, key, None)
+        else:
+            return new
+
+
+def acquire(call: Call, name: bytes, id: bytes, ttl: float, timeout: float | None) -> Generator[Step, Any, int]:
+    """Take a lock as soon as nobody holds it, and return the version of its key."""
+    while True:
+        try:
+            version: int = yield from change(call, name, "set", id, version=0, ttl=ttl, timeout=timeout)
+        except RefusedError as error:
+            timeout = None  # the time of the call goes on
+            pause_s = call.random(LOCK_PAUSE_S)
+            if error.code != "conflict" or not call.has_time(pause_s + LOCK_PAUSE_S):  # the next try takes time too
+                raise
+            yield Wait(call.after(pause_s), None)
+        else:
+            return version
+
+
+def release(call: Call, name: bytes, id: bytes) -> Generator[Step, Any, None]:
+    """Free a lock if the holder with this *id* has it."""
+    found = yield from read(call, name, None)
+    if found.value == id:
+        yield from change(call, name, "delete", version=found.version)
+
+
+def _integer(name: str, number: object) -> int:
+    if not isinstance(number, int) or isinstance(number, bool):
+        raise TypeError(f"{name} must be an integer, not {type(number).__name__}")
+    return number
+
+
+def _number(name: str, value: object) -> int:
+    number = _integer(name, value)
+    if not 0 <= number < 2**63:
+        raise BadRequestError(f"{name} must be a version or a fencing token, got {number}")
+    return number
+
+
+def _addend(value: object) -> int:
+    number = _integer("by", value)
+    if not -(2**63) <= number < 2**63:
+        raise BadRequestError(f"by must be an integer of 64 bits, got {number}")
+    return number

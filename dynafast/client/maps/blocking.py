@@ -1,0 +1,238 @@
+"""Sorted maps of the blocking client."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from typing import Generic, TypeVar, Unpack
+
+from dynafast._ext.client.arguments import check_value
+from dynafast.client import changes
+from dynafast.client.calls import Call, batches
+from dynafast.client.calls.items import Items, RangeReader, pair_batches
+from dynafast.client.maps.options import (
+    AtomicPutOptions,
+    ChangeOptions,
+    Conditions,
+    DeleteRangeOptions,
+    PutOptions,
+    RangeOptions,
+    ReadOptions,
+    Timeout,
+    UpdateOptions,
+    WriteOptions,
+)
+from dynafast.client.paging import Runs, entries
+from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
+from dynafast.errors import DynafastError
+
+_Found = TypeVar("_Found", GetResult, AtomicValue)
+
+
+class BaseMap(ABC, Generic[_Found]):
+    """What the maps of ordinary and of atomic items have in common.
+
+    A map holds no data and no connection: each method asks the cluster. It supports ``m[item]``, ``m[item] = value``,
+    ``del m[item]``, ``item in m``, ``bool(m)``, ``iter(m)`` and ``reversed(m)``, but not ``len(m)``: see `count`.
+    """
+
+    def __init__(self, items: Items, run: Runs) -> None:
+        self._items, self._run = items, run
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._items.key!r}>"
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self.keys()
+
+    def __reversed__(self) -> Iterator[bytes]:
+        return self.keys(reverse=True)
+
+    def __bool__(self) -> bool:
+        return self.count(limit=1) > 0
+
+    def range(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[bytes, _Found]]:
+        """Yield the items in the order of their names, each name with what `get` returns for it.
+
+        Items are read page by page, so a range is not a snapshot. An item that exists throughout comes exactly once.
+
+        Args:
+            options: any of the following.
+            start: the lowest name, inclusive. To begin after a name, append a zero byte to it.
+            stop: the end of the range, exclusive. It is the high bound also with *reverse*.
+            prefix: only names that begin with it.
+            reverse: begin with the highest name.
+            limit: stop after this many items.
+            r, pr: for ordinary items, how many replicas must respond. Fallbacks never count.
+            timeout: seconds for each page.
+        """
+        return entries(self._run, RangeReader(self._items, **options).page)
+
+    def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, _Found]]:
+        """Read one page of `range`, in one request. For the next one, pass its cursor with the same options.
+
+        A page has at most *limit* items, 1000 items and about 1 MiB. It can be short or empty and still have a cursor:
+        only a cursor of None means the end. Any client can resume from a cursor, at any later time.
+        """
+        return self._run(lambda call: call.range_page(self._items, cursor, **options))
+
+    def keys(self, **options: Unpack[RangeOptions]) -> Iterator[bytes]:
+        """Yield the names of the items of a `range`."""
+        return (item for item, _ in self.range(**options))
+
+    def values(self, **options: Unpack[RangeOptions]) -> Iterator[bytes]:
+        """Yield the values of the items of a `range`."""
+        return (value for _, value in self.items(**options))
+
+    def items(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the name and the value of each item of a `range`. Siblings go through the client's resolver."""
+        return ((item, found.value or b"") for item, found in self.range(**options))
+
+    def count(self, **options: Unpack[RangeOptions]) -> int:
+        """Return how many items a `range` has. This reads all of them."""
+        return sum(1 for _ in self.range(**options))
+
+    def put_many(
+        self, pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes], **options: Unpack[PutOptions]
+    ) -> dict[bytes, DynafastError]:
+        """Write pairs of name and value, or a dict, as `Client.put_many` does. Return the error of each that failed.
+
+        Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
+        """
+        failed: dict[bytes, DynafastError] = {}
+        for batch, size in pair_batches(pairs):
+            self._run(partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options), size=size)
+        return failed
+
+    def delete_many(self, names: Iterable[bytes], **options: Unpack[WriteOptions]) -> dict[bytes, DynafastError]:
+        """Delete many items, each as `delete` does. Return the error of each item that failed."""
+        failed: dict[bytes, DynafastError] = {}
+        for batch, _ in batches(names):
+            self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
+        return failed
+
+    def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
+        """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted.
+
+        The items are read and deleted page by page, so one that is added meanwhile may stay. After an error, some are
+        deleted already: call it again. The other options are those of `delete_many`.
+        """
+        return sum(1 for _ in entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
+
+    @abstractmethod
+    def get(self, item: bytes) -> _Found:
+        """Read an item."""
+
+    @abstractmethod
+    def delete(self, item: bytes) -> object:
+        """Delete an item. The result is false if there was none."""
+
+    def __contains__(self, item: bytes) -> bool:
+        return bool(self.get(item))
+
+    def __getitem__(self, item: bytes) -> bytes:
+        if (value := self.get(item).value) is None:
+            raise KeyError(item)
+        return value
+
+    def __delitem__(self, item: bytes) -> None:
+        if not self.delete(item):
+            raise KeyError(item)
+
+
+class SortedMap(BaseMap[GetResult]):
+    """The ordinary items of one key, from `Client.sorted_map`. Each item has its own versions and its own TTL.
+
+    Writes of different items never conflict. ``m[item] = value`` is a `put` with *overwrite*. `BaseMap` has the
+    other operators, the ranges and the bulk writes.
+    """
+
+    def __init__(self, key: bytes, run: Runs) -> None:
+        super().__init__(Items(key, atomic=False), run)
+
+    def __setitem__(self, item: bytes, value: bytes) -> None:
+        self.put(item, value, overwrite=True)
+
+    def get(self, item: bytes, **options: Unpack[ReadOptions]) -> GetResult:
+        """Read an item, as `Client.get` reads a key."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: call.get(key, **options))
+
+    def put(
+        self, item: bytes, value: bytes, *, context: bytes | None = None, **options: Unpack[PutOptions]
+    ) -> PutResult:
+        """Write an item, as `Client.put` writes a key. Without *context* or *overwrite*, it keeps its other values."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: call.put(key, value, context=context, **options), size=check_value(value))
+
+    def delete(
+        self, item: bytes, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
+    ) -> PutResult | None:
+        """Delete what *context* covers, or else what a read finds now. Return None if there was nothing to delete.
+
+        A concurrent write of the item survives. The options are those of `Client.delete`.
+        """
+        key = self._items.wire_key(item)
+        return self._run(lambda call: call.delete(key, context=context, overwrite=False, **options))
+
+    def update(
+        self, item: bytes, function: Callable[[bytes | None], bytes], **options: Unpack[UpdateOptions]
+    ) -> PutResult:
+        """Replace the value of an item by what *function* makes of it, as `Client.update` does."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: call.update(key, function, **options))
+
+    def touch(self, item: bytes, ttl: float | None, **options: Unpack[ChangeOptions]) -> PutResult | None:
+        """Let an item expire *ttl* seconds from now, as `Client.touch` does."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: call.touch(key, ttl, **options))
+
+
+class AtomicSortedMap(BaseMap[AtomicValue]):
+    """The atomic items of one key, from `Client.atomic.sorted_map`. They are separate from its ordinary items.
+
+    Each item is linearizable, also within a range, and has its own version and TTL. No call spans several atomically.
+    `BaseMap` has the operators, the ranges and the bulk writes.
+    """
+
+    def __init__(self, key: bytes, run: Runs) -> None:
+        super().__init__(Items(key, atomic=True), run)
+
+    def __setitem__(self, item: bytes, value: bytes) -> None:
+        self.put(item, value)
+
+    def get(self, item: bytes, **options: Unpack[Timeout]) -> AtomicValue:
+        """Read an item, as `Client.atomic.get` reads a key."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: changes.read(call, key, **options))
+
+    def put(self, item: bytes, value: bytes, **options: Unpack[AtomicPutOptions]) -> int:
+        """Write an item and return its new version. The options are those of `Client.atomic.put`."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: changes.put(call, key, value, **options), size=check_value(value))
+
+    def delete(self, item: bytes, **options: Unpack[Conditions]) -> bool:
+        """Delete an item; return whether it had a value. The options are those of `Client.atomic.delete`."""
+        key = self._items.wire_key(item)
+        return bool(self._run(lambda call: changes.delete(call, key, **options)))
+
+    def increment(self, item: bytes, by: int = 1, *, ttl: float | None = None, **options: Unpack[Timeout]) -> int:
+        """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: changes.increment(call, key, by, ttl=ttl, **options))
+
+    def expire(self, item: bytes, ttl: float | None, **options: Unpack[Timeout]) -> bool:
+        """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
+        key = self._items.wire_key(item)
+        return bool(self._run(lambda call: changes.change(call, key, "expire", ttl=ttl, **options)))
+
+    def update(
+        self,
+        item: bytes,
+        function: Callable[[bytes | None], bytes],
+        *,
+        ttl: float | None = None,
+        **options: Unpack[Timeout],
+    ) -> bytes:
+        """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
+        key = self._items.wire_key(item)
+        return self._run(lambda call: changes.update(call, key, function, ttl=ttl, **options))

@@ -1,0 +1,79 @@
+"""The keyword options of the methods of sorted maps, for type checkers and editors."""
+
+from typing import TypedDict
+
+
+class Timeout(TypedDict, total=False):
+    """What every call takes."""
+
+    timeout: float | None
+
+
+class ReadOptions(Timeout, total=False):
+    """Those of `Client.get`."""
+
+    r: int | None
+    pr: int | None
+    sloppy: bool | None
+
+
+class WriteOptions(Timeout, total=False):
+    """The quorum of a write."""
+
+    w: int | None
+    pw: int | None
+    dw: int | None
+    sloppy: bool | None
+
+
+class ChangeOptions(ReadOptions, WriteOptions, total=False):
+    """Those of a call that reads and then writes."""
+
+
+class UpdateOptions(ChangeOptions, total=False):
+    """Those of `Client.update`."""
+
+    ttl: float | None
+    keep_ttl: bool
+
+
+class PutOptions(WriteOptions, total=False):
+    """Those of `Client.put_many`."""
+
+    overwrite: bool
+    ttl: float | None
+
+
+class Conditions(Timeout, total=False):
+    """Those of `Client.atomic.delete`."""
+
+    if_version: int | None
+    fence: int | None
+
+
+class AtomicPutOptions(Conditions, total=False):
+    """Those of `Client.atomic.put`."""
+
+    if_absent: bool
+    ttl: float | None
+
+
+class Bounds(Timeout, total=False):
+    """Which items a call applies to."""
+
+    start: bytes | None
+    stop: bytes | None
+    prefix: bytes
+
+
+class RangeOptions(Bounds, total=False):
+    """Those of a range read."""
+
+    reverse: bool
+    limit: int | None
+    r: int | None
+    pr: int | None
+
+
+class DeleteRangeOptions(Bounds, WriteOptions, total=False):
+    """Those of the deletion of a range."""

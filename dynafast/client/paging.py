@@ -1,0 +1,47 @@
+"""Turns a call that reads one page into an iterator over the entries of all pages."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import Protocol, TypeVar
+
+from dynafast.client.calls import Call, CallSteps
+
+_T = TypeVar("_T")
+
+# Takes a `Call` and the keyword ``cursor``. Returns some entries, and the cursor for the rest, or None.
+ReadsPage = Callable[..., CallSteps[tuple[Sequence[_T], bytes | None]]]
+
+
+class Runs(Protocol):
+    """Runs one call of a blocking client."""
+
+    def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T:
+        """Return the result of the call. *size*: bytes of its values."""
+
+
+class AsyncRuns(Protocol):
+    """Runs one call of an asynchronous client."""
+
+    def __call__(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> Awaitable[_T]:
+        """Return the result of the call. *size*: bytes of its values."""
+
+
+def entries(run: Runs, read_page: ReadsPage[_T]) -> Iterator[_T]:
+    """Yield the entries of all pages. Each page is one call."""
+    cursor = None
+    while True:
+        found, cursor = run(partial(read_page, cursor=cursor))
+        yield from found
+        if cursor is None:
+            return
+
+
+async def async_entries(run: AsyncRuns, read_page: ReadsPage[_T]) -> AsyncIterator[_T]:
+    """Yield the entries of all pages. Each page is one call."""
+    cursor = None
+    while True:
+        found, cursor = await run(partial(read_page, cursor=cursor))
+        for entry in found:
+            yield entry
+        if cursor is None:
+            return
