@@ -40,12 +40,29 @@ def nested(levels: int) -> Any:
         ("Scan", {"Limit": 0}, f"{ONE}Value at 'Limit' failed to satisfy constraint"),
         ("Scan", {"IndexName": "global", "ConsistentRead": True}, "Consistent reads are not supported"),
         ("Scan", {"FilterExpression": "a = b", **placeholders(v=1)}, "Value provided in ExpressionAttributeValues"),
+        ("Scan", {"FilterExpression": "a = :v", **placeholders(v="x" * 2**22)}, "ExpressionAttributeNames and"),
         ("Scan", {"ProjectionExpression": "a", "AttributesToGet": ["a"]}, "Can not use both expression and non-"),
     ],
 )
 def test_refusals(service: Service, operation: str, members: Json, message: str) -> None:
     assert service.refusal(operation, **members).startswith(message)
     assert service.call("Scan")["Count"] == 0
+
+
+@pytest.mark.parametrize("segments", [1, 3, 200])
+def test_segments_of_a_scan_have_each_item_once(service: Service, segments: int) -> None:
+    for number in range(40):
+        service.call("PutItem", Item=item(pk=f"p{number % 20}", sk=number))
+    found = []
+    for segment in range(segments):
+        members = {"Segment": segment, "TotalSegments": segments, "Limit": 3}
+        while True:
+            page = service.call("Scan", **members)
+            found += [int(one["sk"]["N"]) for one in page["Items"]]
+            if "LastEvaluatedKey" not in page:
+                break
+            members["ExclusiveStartKey"] = page["LastEvaluatedKey"]
+    assert sorted(found) == list(range(40))
 
 
 def test_items_at_the_limits_are_stored(service: Service) -> None:

@@ -7,11 +7,12 @@ from typing import Any, TypeVar
 from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.expressions import paths
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, ExpressionError, Node, parse
-from dynafast.dynamodb.values import NestedTooDeeply, Value, normal_value
+from dynafast.dynamodb.values import NestedTooDeeply, Value, normal_value, value_size
 
 _T = TypeVar("_T")
 
 PLACEHOLDER_MAX = 255
+SUBSTITUTIONS_MAX = 2 * 1024 * 1024  # bytes of all names and values that placeholders stand for
 _NAMES = "ExpressionAttributeNames"
 _VALUES = "ExpressionAttributeValues"
 _IS_PLACEHOLDER = {_NAMES: re.compile(r"#\w+", re.ASCII).fullmatch, _VALUES: re.compile(r":\w+", re.ASCII).fullmatch}
@@ -62,6 +63,9 @@ class Scope:
                     if not blame_placeholder or isinstance(error, NestedTooDeeply):
                         raise
                     raise ValidationError(f"{_VALUES} contains invalid value: {error} for key {placeholder}") from None
+        size = sum(len(name.encode()) for name in self._names.values()) + sum(map(value_size, self._values.values()))
+        if size > SUBSTITUTIONS_MAX:
+            raise ValidationError(f"{_NAMES} and {_VALUES} exceed the maximum combined size of 2 MB; size: {size}")
 
     def compile(self, parameter: str, rule: str, build: Callable[[Node, "Scope"], _T]) -> _T | None:
         """Parse a parameter by a rule of the grammar, and pass its tree to ``build``. None if it is not given."""

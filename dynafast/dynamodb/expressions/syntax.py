@@ -23,6 +23,7 @@ UPDATE_FUNCTIONS = {"if_not_exists": 2, "list_append": 2}
 FUNCTIONS = {**PREDICATES, "size": 1, **UPDATE_FUNCTIONS}
 CONNECTIVES = ("AND", "OR", "NOT")
 
+# The list "Reserved words in DynamoDB" of Amazon's developer guide.
 RESERVED = frozenset(files(__package__).joinpath("reserved.txt").read_text("ascii").split())
 
 
