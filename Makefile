@@ -127,6 +127,7 @@ bench: build
 	-$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
 	-$(BENCH) items $(QUICK) --json $(RESULTS)/items.json
 	-$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
+	-$(BENCH) dynamodb $(QUICK) --json $(RESULTS)/dynamodb.json
 	$(BENCH) report
 
 bench-paper: build

@@ -8,6 +8,7 @@ from importlib import import_module
 BENCHMARKS = {
     "client": "bench.client",
     "cold": "bench.cold",
+    "dynamodb": "bench.dynamodb",
     "expiry": "bench.expiry",
     "failover": "bench.failover.command",
     "footprint": "bench.footprint",

@@ -73,6 +73,7 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "sustained": _sustained,
     "failover": lambda found: failover.tables(found["rows"]),
     "maintenance": lambda found: str(found["text"]),
+    "dynamodb": lambda found: str(found["text"]),
     "sla": _sla,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
     "instructions": lambda found: table(["request", "instructions, all nodes"], list(found["found"].items())),

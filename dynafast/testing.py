@@ -7,7 +7,8 @@
         cluster.nodes[0].kill()
         assert client.get(b"cart").value == b"milk"
 
-In pytest, the fixture ``dynafast_cluster`` gives a test such a cluster of three nodes.
+In pytest, the fixture ``dynafast_cluster`` gives a test such a cluster of three nodes, and ``dynafast_dynamodb`` an
+endpoint for boto3.
 
 All processes and folders are removed at the end, even if the test process is killed. For that, a small extra process,
 the reaper, reads from a pipe that the test process holds. When the test process dies, the pipe closes, and the reaper
@@ -63,29 +64,24 @@ class ClusterError(DynafastError):
     """A node or the cluster did not do what it was told, or not in time. The message may end with a node's log."""
 
 
-class Node:
-    """One node of a `Cluster`. Its process can be started and ended; data and address stay the same over restarts.
-
-    Attributes:
-        name: the node's name in the cluster.
-        address: "HOST:PORT" for clients; empty until the node has been ready once.
-        redis: "HOST:PORT" for Redis clients, if the node runs with the option ``--redis``; else None.
-        resp: "HOST:PORT" for Redis clients, if the node runs with the option ``--resp``; else None.
-        folder: the directory with the node's data and its log.
-        options: more arguments of ``dynafast serve``, from the next start on.
-        command: the program of the node with its first arguments, from the next start on.
-    """
+class _Server:
+    """A process of a `Cluster` that prints a line when it is ready, and keeps its address over restarts."""
 
     def __init__(self, cluster: "Cluster", name: str, options: Sequence[str], *, folder: str) -> None:
         self.name = name
         self.folder = cluster.folder / folder
         self.address = ""
-        self.redis: str | None = None
-        self.resp: str | None = None
         self._cluster = cluster
         self.options = tuple(options)
-        self.command = cluster.command
         self._process: subprocess.Popen[bytes] | None = None
+
+    def _command(self) -> list[str]:
+        """Return the command line, without ``--listen`` and the options."""
+        raise NotImplementedError
+
+    def _hear(self, words: list[str]) -> None:
+        """Take the address from the line that says "ready"."""
+        raise NotImplementedError
 
     @property
     def pid(self) -> int | None:
@@ -121,10 +117,9 @@ class Node:
             raise ClusterError(f"{self.name} is running already")
         self._reap()
         self.folder.mkdir(parents=True, exist_ok=True)
-        arguments = ["--data", str(self.folder / "data"), "--listen", self.address or "127.0.0.1:0"]
         with (self.folder / "log").open("ab") as log, _interrupt_waits():
             self._process = subprocess.Popen(  # noqa: S603 - the command of dynafast
-                [*self.command, *arguments, "--name", self.name, *self.options],
+                [*self._command(), "--listen", self.address or "127.0.0.1:0", *self.options],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -146,10 +141,7 @@ class Node:
                 *lines, _ = said.split(b"\n")
                 for line in lines:
                     if line.startswith(b"ready "):
-                        words = line.decode().split()
-                        self.address = words[2]
-                        told = dict(word.partition("=")[::2] for word in words[3:])
-                        self.redis, self.resp = told.get("redis"), told.get("resp")
+                        self._hear(line.decode().split())
                         return
                     if line.startswith(b"refused "):
                         return
@@ -191,12 +183,6 @@ class Node:
         self._reap()
         return status
 
-    def wipe(self) -> None:
-        """Delete all data of the node, as if its disk were lost. Raises `ClusterError` if the node runs."""
-        if self.running:
-            raise ClusterError(f"{self.name} is running")
-        shutil.rmtree(self.folder / "data", ignore_errors=True)
-
     def kill(self) -> None:
         """End the node at once (SIGKILL), as a crash does."""
         self._signal(signal.SIGKILL)
@@ -229,6 +215,76 @@ class Node:
     def _error(self, what: str) -> ClusterError:
         last_words = "\n".join(self.log.splitlines()[-LAST_WORDS_LINES:])
         return ClusterError(f"{self.name} {what}; the end of its log:\n{last_words or '(nothing)'}")
+
+
+class Node(_Server):
+    """One node of a `Cluster`. Its process can be started and ended; data and address stay the same over restarts.
+
+    Attributes:
+        name: the node's name in the cluster.
+        address: "HOST:PORT" for clients; empty until the node has been ready once.
+        redis: "HOST:PORT" for Redis clients, if the node runs with the option ``--redis``; else None.
+        resp: "HOST:PORT" for Redis clients, if the node runs with the option ``--resp``; else None.
+        folder: the directory with the node's data and its log.
+        options: more arguments of ``dynafast serve``, from the next start on.
+        command: the program of the node with its first arguments, from the next start on.
+    """
+
+    def __init__(self, cluster: "Cluster", name: str, options: Sequence[str], *, folder: str) -> None:
+        super().__init__(cluster, name, options, folder=folder)
+        self.redis: str | None = None
+        self.resp: str | None = None
+        self.command = cluster.command
+
+    def wipe(self) -> None:
+        """Delete all data of the node, as if its disk were lost. Raises `ClusterError` if the node runs."""
+        if self.running:
+            raise ClusterError(f"{self.name} is running")
+        shutil.rmtree(self.folder / "data", ignore_errors=True)
+
+    def _command(self) -> list[str]:
+        return [*self.command, "--data", str(self.folder / "data"), "--name", self.name]
+
+    def _hear(self, words: list[str]) -> None:
+        self.address = words[2]
+        told = dict(word.partition("=")[::2] for word in words[3:])
+        self.redis, self.resp = told.get("redis"), told.get("resp")
+
+
+class Gateway(_Server):
+    """A process of ``dynafast dynamodb``, from `Cluster.dynamodb`. It is started, stopped and killed as a `Node` is.
+
+    Attributes:
+        endpoint: the URL for SDKs.
+        boto3_options: arguments for ``boto3.client("dynamodb", ...)``: the endpoint, a region and credentials.
+        environment: the same as environment variables, for code that makes its own clients.
+    """
+
+    def __init__(
+        self, cluster: "Cluster", name: str, options: Sequence[str], *, ca: Path | None, access_key: str
+    ) -> None:
+        super().__init__(cluster, name, options, folder=name)
+        self.endpoint = ""
+        self.boto3_options: dict[str, Any] = {
+            "region_name": "us-east-1",
+            "aws_access_key_id": access_key,
+            "aws_secret_access_key": "unused",
+        }
+        self.environment = {
+            "AWS_DEFAULT_REGION": "us-east-1",
+            "AWS_ACCESS_KEY_ID": access_key,
+            "AWS_SECRET_ACCESS_KEY": "unused",
+            "AWS_EC2_METADATA_DISABLED": "true",
+        }
+        if ca is not None:
+            self.boto3_options["verify"] = self.environment["AWS_CA_BUNDLE"] = str(ca)
+
+    def _command(self) -> list[str]:
+        return [sys.executable, "-m", "dynafast", "dynamodb"]
+
+    def _hear(self, words: list[str]) -> None:
+        self.endpoint = self.boto3_options["endpoint_url"] = self.environment["AWS_ENDPOINT_URL_DYNAMODB"] = words[1]
+        self.address = self.endpoint.partition("://")[2]
 
 
 class Cluster:
@@ -272,7 +328,7 @@ class Cluster:
         self.command: tuple[str, ...] = COMMAND  # of new nodes
         self._size = nodes
         self._count = 0  # nodes that were given a name so far
-        self._started: list[Node] = []  # all nodes, including those that were replaced
+        self._started: list[_Server] = []  # gateways and nodes, including those that were replaced
         self._common = ["--durability", durability, *options]
         self._creation = ["--replicas", str(replicas), "--partitions", str(partitions)]
         for name, value in (("--r", r), ("--w", w)):
@@ -357,6 +413,26 @@ class Cluster:
         node = self._new_node(options, replace)
         node.launch()
         return node
+
+    def dynamodb(self, *options: str) -> Gateway:
+        """Start a gateway for DynamoDB's API, which ends with the cluster. It needs the extra ``dynamodb``.
+
+        *options* are more arguments of ``dynafast dynamodb``. If the nodes use TLS, so does the gateway, and its
+        `Gateway.boto3_options` have a token with all rights.
+
+        Raises:
+            ClusterError: the gateway was not ready in time.
+        """
+        name, ca = f"gateway-{len(self._started)}", None
+        arguments = [f"--at={'tls://' if self._keys else ''}{address}" for address in self.addresses]
+        if self._keys:
+            ca, certs = self.authority.folder / "authority.crt", self.authority.node(name, serves_web=True)
+            (certs / "token").write_text(self._token)
+            arguments += [f"--ca={ca}", f"--certs={certs}", f"--token=@{certs / 'token'}"]
+        gateway = Gateway(self, name, [*arguments, *options], ca=ca, access_key=self._token or "unused")
+        self._started.append(gateway)
+        gateway.start()
+        return gateway
 
     def wait_until_clean(self, timeout_s: float | None = None) -> dict[str, Any]:
         """Return when all replicas agree, all members answer and no hint waits: the result of `dynafast.Client.check`.
@@ -512,3 +588,12 @@ if pytest is not None:
         """A cluster of three nodes, for one test."""
         with Cluster() as cluster:
             yield cluster
+
+    @pytest.fixture
+    def dynafast_dynamodb(monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
+        """An empty DynamoDB endpoint on one node, for one test. The environment points boto3 at it."""
+        with Cluster(1, durability="interval") as cluster:
+            gateway = cluster.dynamodb()
+            for name, value in gateway.environment.items():
+                monkeypatch.setenv(name, value)
+            yield gateway

@@ -38,7 +38,7 @@ class Running:
     resp: str | None = None
 
 
-class _Processes:
+class Processes:
     """Server processes that are ended together, and their temporary folder."""
 
     def __init__(self, stack: ExitStack) -> None:
@@ -139,7 +139,7 @@ def redis(*, fsync: str | None, replicas: int = 0, program: str = "redis-server"
     """
     keep = ["--appendonly", "yes", "--appendfsync", fsync] if fsync else ["--appendonly", "no"]
     with ExitStack() as stack:
-        processes = _Processes(stack)
+        processes = Processes(stack)
         ports = free_ports(1 + replicas)
         for number, port in enumerate(ports):
             folder = processes.folder / str(number)
@@ -162,7 +162,7 @@ def redis(*, fsync: str | None, replicas: int = 0, program: str = "redis-server"
 def kvrocks() -> Iterator[Running]:
     """Run a Kvrocks server with its default settings."""
     with ExitStack() as stack:
-        processes = _Processes(stack)
+        processes = Processes(stack)
         [port] = free_ports(1)
         processes.start("kvrocks", "--bind", "127.0.0.1", "--port", port, "--dir", processes.folder / "data")
         processes.wait(lambda: _redis_says(port, b"PING") == b"+PONG\r\n", "kvrocks")
@@ -177,7 +177,7 @@ def kvrocks() -> Iterator[Running]:
 def etcd_nodes(count: int) -> Iterator[Running]:
     """Run an etcd cluster. The client asks the leader, so that no request must be passed on."""
     with ExitStack() as stack:
-        processes = _Processes(stack)
+        processes = Processes(stack)
         ports = free_ports(2 * count)
         clients, peers = ports[:count], ports[count:]
         members = ",".join(f"n{number}=http://127.0.0.1:{port}" for number, port in enumerate(peers))
@@ -209,7 +209,7 @@ def _etcd_leader(ports: Sequence[int]) -> int | None:
 def nats_nodes(count: int) -> Iterator[Running]:
     """Run NATS JetStream with a key-value bucket in files. The client asks the leader of the bucket."""
     with ExitStack() as stack:
-        processes = _Processes(stack)
+        processes = Processes(stack)
         ports = free_ports(2 * count)
         clients, routes = ports[:count], ports[count:]
         for number, (client, route) in enumerate(zip(clients, routes, strict=True)):

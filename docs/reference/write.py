@@ -18,7 +18,7 @@ from dynafast.core.redis import table
 from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.sim.broken_rules import BROKEN_RULES
 from dynafast.sim.scenarios import SCENARIOS
-from dynafast.testing import Cluster, Node
+from dynafast.testing import Cluster, Gateway, Node
 
 FOLDER = Path(__file__).parent
 COMMON_MIN = 6  # commands with the same option, from which on it is described once for all
@@ -189,7 +189,8 @@ def _signature(name: str, function: object) -> str:
 
 def _class(name: str, kind: type, *, methods: bool = True, signature: bool = True) -> str:
     text = f"## {name}\n\n" + (_signature(name, kind) if methods and signature else "") + _prose(kind)
-    for method, function in vars(kind).items():
+    own = [base for base in reversed(kind.__mro__) if base is kind or base.__name__ == "_Server"]
+    for method, function in {name: item for base in own for name, item in vars(base).items()}.items():
         if method.startswith("_") or not methods or getattr(function, "__isabstractmethod__", False):
             continue
         if isinstance(function, property):
@@ -222,7 +223,8 @@ def _python() -> str:
     text += "## Errors\n\n"
     for name in errors:
         text += f"### {name}\n\n{_prose(getattr(dynafast, name))}"
-    return text + _class("testing.Cluster", Cluster) + _class("testing.Node", Node)
+    text += _class("testing.Cluster", Cluster) + _class("testing.Node", Node)
+    return text + _class("testing.Gateway", Gateway, methods=False)
 
 
 if __name__ == "__main__":

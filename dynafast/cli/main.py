@@ -74,6 +74,7 @@ _COMMANDS = {
     "reset-clock": "clock",
     "certs": "keys",
     "web": "web",
+    "dynamodb": "dynamodb",
     "demo": "dynafast.demo.command",
     "sim": "sim",
 }

@@ -102,10 +102,14 @@ def _key_option(name: str, form: str, what: str) -> Callable[[Function], Functio
 def _secrets() -> tuple[str | None, str | None]:
     """Return the options ``--ca`` and ``--token`` of the present command."""
     ctx = click.get_current_context()
-    token = ctx.meta.get("dynafast.token")
-    if token is not None and token.startswith("@"):
-        token = read_value(token).decode(errors="replace").strip()
-    return ctx.meta.get("dynafast.ca"), token
+    return ctx.meta.get("dynafast.ca"), read_token(ctx.meta.get("dynafast.token"))
+
+
+def read_token(text: str | None) -> str | None:
+    """Return the token that the option ``--token`` gives: its text, or the content of the file of ``@FILE``."""
+    if text is not None and text.startswith("@"):
+        return read_value(text).decode(errors="replace").strip()
+    return text
 
 
 @contextmanager

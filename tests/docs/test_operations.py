@@ -41,7 +41,7 @@ def events() -> set[str]:
         for call in ast.walk(ast.parse(source)):
             if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Attribute) or not call.args:
                 continue
-            if call.func.attr in ("trace", "info", "warning", "error"):
+            if call.func.attr in ("trace", "info", "warning", "error", "exception"):
                 found |= {text for text in texts(call.args[0]) if EVENT.fullmatch(text)}
     return found
 

@@ -1,0 +1,66 @@
+"""``dynafast dynamodb``: serves DynamoDB's API, as a client of a cluster or of a node of its own."""
+
+from contextlib import ExitStack
+from pathlib import Path
+
+import click
+from click.core import ParameterSource
+
+from dynafast.address import Address
+from dynafast.cli.http import announce, needing, server_options
+from dynafast.cli.options import read_token
+
+LISTEN = "127.0.0.1:8000"
+
+
+@click.command()
+@server_options(LISTEN)
+@click.option(
+    "--data",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Instead of --at: run a node with this data directory, for as long as the gateway runs.",
+)
+@click.option(
+    "--token",
+    metavar="TOKEN|@FILE",
+    envvar="DYNAFAST_TOKEN",
+    help="With TLS: a write token without a prefix, for cleaning up in the background. Requests never get its rights. "
+    "DYNAFAST_TOKEN also sets it.",
+)
+@click.pass_context
+def dynamodb(
+    ctx: click.Context,
+    *,
+    at: tuple[str, ...],
+    listen: Address,
+    ca: Path | None,
+    certs: Path | None,
+    trusted_network: bool,
+    data: Path | None,
+    token: str | None,
+) -> None:
+    """Serve DynamoDB's API, until SIGTERM or Ctrl-C.
+
+    Give boto3 or another SDK the endpoint http://127.0.0.1:8000, with any region and credentials. The gateway keeps
+    no state, so run as many as you need. For a local endpoint in one command: dynafast dynamodb --data DIR
+    """
+    if data is not None:
+        for name in ("at", "ca", "token"):
+            if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+                raise click.UsageError(f"--data starts a node of its own, and --{name} is for a cluster: choose one")
+        ca = token = None  # the environment describes some other cluster
+    with needing("botocore httptools lark orjson uvicorn uvloop"):
+        from dynafast.dynamodb.gateway import Gateway
+        from dynafast.dynamodb.server import serve
+        from dynafast.http.server import Listener
+    from dynafast.net.logs import configure_logging
+
+    configure_logging()
+    with ExitStack() as stack:
+        listener = stack.enter_context(Listener(listen, ca=ca, certs=certs, trusted=trusted_network))
+        if data is not None:
+            from dynafast.net.child import child_node  # here: it imports trio
+
+            at = (stack.enter_context(child_node(data)),)
+        serve(listener, Gateway(at, ca, read_token(token)), announce)

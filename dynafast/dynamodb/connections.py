@@ -1,0 +1,60 @@
+"""Bounds on HTTP connections that uvicorn lacks: their number, their headers, their pipelines, and stalling."""
+
+import asyncio
+import time
+
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+
+CONNECTIONS_MAX = 900  # leaves room for the connections to nodes under the usual limit of 1,024 open files
+HEADERS_MAX = 64 * 1024
+PIPELINE_MAX = 64
+IDLE_S = 75  # longer than SDKs and load balancers keep an idle connection, so that they are the ones to close it
+STALLED_S = 120.0  # from one response to the next: idling, sending a request, waiting, reading the response
+
+
+class Connection(HttpToolsProtocol):
+    """A connection that is closed when it exceeds a bound."""
+
+    _unparsed = 0  # bytes that have arrived since the last end of headers, or piece of a body
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """See `asyncio.Protocol`."""
+        super().connection_made(transport)
+        self._responded_s = time.monotonic()
+        self._watchdog = self.loop.call_later(STALLED_S, self._check_progress)
+        if len(self.connections) > CONNECTIONS_MAX:
+            transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """See `asyncio.Protocol`."""
+        self._watchdog.cancel()
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """See `asyncio.Protocol`."""
+        self._unparsed += len(data)
+        super().data_received(data)
+        if self._unparsed > HEADERS_MAX or len(self.pipeline) > PIPELINE_MAX:
+            self.transport.abort()
+
+    def on_headers_complete(self) -> None:
+        """Start a request."""
+        self._unparsed = 0
+        super().on_headers_complete()
+
+    def on_body(self, body: bytes) -> None:
+        """Pass on a piece of a request's body."""
+        self._unparsed = 0
+        super().on_body(body)
+
+    def on_response_complete(self) -> None:
+        """Note that the connection makes progress."""
+        self._responded_s = time.monotonic()
+        super().on_response_complete()
+
+    def _check_progress(self) -> None:
+        left_s = self._responded_s + STALLED_S - time.monotonic()
+        if left_s > 0:
+            self._watchdog = self.loop.call_later(left_s, self._check_progress)
+        else:
+            self.transport.abort()

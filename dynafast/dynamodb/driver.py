@@ -1,0 +1,93 @@
+"""Runs the steps of operations against a cluster, on asyncio, through the public client."""
+
+import asyncio
+from typing import Any, TypeVar
+
+from dynafast import AsyncClient
+from dynafast.dynamodb.steps import Address, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write
+from dynafast.errors import RefusedError
+
+_T = TypeVar("_T")
+
+
+class _Queue:
+    """The operations of one item: one holds the lock, and the others wait for it in order."""
+
+    __slots__ = ("length", "lock")
+
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self.length = 0
+
+
+class Driver:
+    """Runs operations with the rights of one client."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._items = client.atomic.sorted_map
+        self._queues: dict[Address, _Queue] = {}
+
+    async def run(self, operation: Operation[_T]) -> _T:
+        """Run an operation to its end. Cancelling leaves the data as the death of the gateway would."""
+        try:
+            step = next(operation)
+            while True:
+                try:
+                    result = await self._perform(step)
+                except Exception as error:  # noqa: BLE001 - the operation handles it, or raises it again
+                    step = operation.throw(error)
+                else:
+                    step = operation.send(result)
+        except StopIteration as stop:
+            value: _T = stop.value
+            return value
+
+    async def _perform(self, step: Step) -> Any:
+        if type(step) is Read:
+            found = await self._items(step.address.key).get(step.address.name)
+            return found.value, found.version
+        match step:
+            case Write():
+                return await self._write(step)
+            case InTurn():
+                return await self._in_turn(step)
+            case ReadRange():
+                rows, cursor = await self._items(step.key).page(
+                    start=step.start, stop=step.stop, reverse=step.reverse, limit=step.limit, cursor=step.cursor
+                )
+                return [(name, found.value, found.version) for name, found in rows], cursor
+            case Together():
+                return await self._together(step)
+            case Pause():
+                await asyncio.sleep(step.seconds)
+        return None
+
+    async def _write(self, step: Write) -> int | None:
+        items, name = self._items(step.address.key), step.address.name
+        try:
+            if step.value is not None:
+                return await items.put(name, step.value, if_version=step.version, ttl=step.ttl)
+            await items.delete(name, if_version=step.version)
+        except RefusedError as error:
+            if error.code != "conflict":
+                raise
+            return None
+        return 0
+
+    async def _in_turn(self, step: InTurn) -> Any:
+        queue = self._queues.get(step.address)
+        if queue is None:
+            queue = self._queues[step.address] = _Queue()
+        queue.length += 1
+        try:
+            async with queue.lock:
+                return await self.run(step.operation)
+        finally:
+            queue.length -= 1
+            if not queue.length:
+                del self._queues[step.address]
+
+    async def _together(self, step: Together) -> list[Any]:
+        tasks = [asyncio.create_task(self.run(operation)) for operation in step.operations]
+        await asyncio.gather(*tasks, return_exceptions=True)  # which cannot tell a returned error from a raised one
+        return [task.result() for task in tasks]

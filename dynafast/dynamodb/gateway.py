@@ -1,0 +1,156 @@
+"""The gateway without HTTP: a session for each token, the janitor, and the cluster's errors in Amazon's terms."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import structlog
+
+from dynafast import AsyncClient
+from dynafast.dynamodb import errors, janitor
+from dynafast.dynamodb.driver import Driver
+from dynafast.dynamodb.operations import perform
+from dynafast.dynamodb.steps import Context
+from dynafast.errors import (
+    AccessDeniedError,
+    BadRequestError,
+    DynafastError,
+    NotReachedError,
+    OverloadedError,
+    TooLargeError,
+    UnavailableError,
+)
+from dynafast.http.clients import TIMEOUT_S, Clients
+from dynafast.monotonic import monotonic_ns
+
+REQUEST_S = 30.0  # for a whole operation; boto3 waits for 60 s
+DISCOVERY_S = 10.0  # between two reads of the cluster's members
+
+log = structlog.get_logger("dynafast")
+
+
+def translate(error: DynafastError) -> errors.ApiError:
+    """Return the error that makes an SDK do the right thing: it retries after throttling and server errors only."""
+    match error:
+        case AccessDeniedError(code="unauthenticated"):
+            return errors.UnrecognizedClient(f"The security token included in the request is invalid: {error}")
+        case AccessDeniedError():
+            return errors.AccessDenied(str(error))
+        case OverloadedError():
+            return errors.Throttling(str(error))
+        case UnavailableError():
+            return errors.ServiceUnavailable(str(error))
+        case NotReachedError():
+            return errors.ServiceUnavailable(f"The gateway reaches no node: {error}")
+        case BadRequestError() | TooLargeError():
+            return errors.ValidationError(str(error))
+    return errors.InternalServerError(str(error))
+
+
+def _monotonic_s() -> float:
+    return monotonic_ns() / 1e9
+
+
+class Session:
+    """What the gateway keeps for one token. Tokens share no table definitions, since they may not see the same ones.
+
+    Attributes:
+        verified: whether a node has accepted the token.
+    """
+
+    def __init__(self, client: AsyncClient) -> None:
+        self.client = client
+        self.driver = Driver(client)
+        self.verified = False
+        self._tables: dict[str, Any] = {}
+        self._random = Random()  # noqa: S311 - for ids and pauses, which are no secrets
+
+    def context(self, **request: Any) -> Context:
+        """Return the context for one operation; *request* has the fields that come from its request."""
+        return Context(time.time, _monotonic_s, self._random, self._tables, **request)
+
+
+class Gateway:
+    """Performs DynamoDB's operations on a cluster, inside ``async with gateway.running()``.
+
+    Args:
+        addresses: nodes of the cluster, as for `AsyncClient`.
+        ca: the certificate of the cluster's CA; None: the cluster has no TLS, and requests need no token.
+        token: with *ca*: the janitor's token; None: other gateways must clean up.
+
+    Raises:
+        ConfigError: the arguments do not go together.
+    """
+
+    def __init__(self, addresses: Sequence[str], ca: Path | None, token: str | None) -> None:
+        self._own = Session(AsyncClient(addresses, timeout=TIMEOUT_S, ca=ca, token=token))
+        self._sessions = Clients(addresses, ca, Session)
+        self._secure = ca is not None
+        self._has_rights = ca is None or token is not None
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Keep the clients open, and the background tasks running."""
+        async with self._own.client, self._sessions, asyncio.TaskGroup() as group:
+            tasks = []
+            if self._has_rights:
+                cleaning = self._own.driver.run(janitor.run(self._own.context()))
+                tasks = [group.create_task(self._discover()), group.create_task(cleaning)]
+            else:
+                log.warning("gateway.no-janitor", remedy="pass --token, or deleted tables keep their space")
+            yield
+            for task in tasks:
+                task.cancel()
+
+    async def admit(self, token: str | None) -> Session:
+        """Return the session of a token. Raises `ApiError` unless a node accepts the token."""
+        if not self._secure:
+            return self._own
+        try:
+            session = await self._sessions.of(token)
+            if not session.verified:
+                await self._read_members(session)
+                session.verified = True
+        except DynafastError as error:
+            self._sessions.close(token)
+            raise translate(error) from error
+        return session
+
+    async def perform(self, session: Session, context: Context, operation: str, request: object) -> dict[str, Any]:
+        """Return the response to a request. Raises `ApiError`."""
+        try:
+            async with asyncio.timeout(REQUEST_S):
+                return await session.driver.run(perform(context, operation, request))
+        except TimeoutError:
+            raise errors.InternalServerError(
+                f"The request did not finish within {REQUEST_S:.0f} s, and may have taken effect"
+            ) from None
+        except DynafastError as error:
+            if isinstance(error, AccessDeniedError) and error.code == "unauthenticated":
+                session.verified = False  # revoked or expired
+            raise translate(error) from error
+
+    async def _read_members(self, session: Session) -> None:
+        status = await session.client.status()
+        self._sessions.learn(member["address"] for member in status["members"])
+
+    async def _discover(self) -> None:
+        """Keep up with the cluster's members, and log when the cluster stops and starts responding."""
+        reached = True
+        while True:
+            try:
+                await self._read_members(self._own)
+            except DynafastError as error:
+                if reached:
+                    remedy = "check --at and --token, or pass --data DIR to run a node with the gateway"
+                    log.warning("gateway.disconnected", error=str(error), remedy=remedy)
+                reached = False
+            else:
+                if not reached:
+                    log.info("gateway.connected")
+                reached = True
+            await asyncio.sleep(DISCOVERY_S)

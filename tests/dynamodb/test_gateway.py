@@ -1,0 +1,245 @@
+"""``dynafast dynamodb`` as a process: HTTP, its bounds, tokens, and a node of its own."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import zlib
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import boto3
+import httpx
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from bench.machine import children
+from dynafast.access import Level
+from dynafast.address import parse_address
+from dynafast.cli.main import main
+from dynafast.dynamodb.connections import HEADERS_MAX
+from dynafast.dynamodb.server import BODY_MAX
+from dynafast.http.clients import CLIENTS_MAX
+from dynafast.testing import Cluster, Gateway, dynafast_dynamodb  # noqa: F401 - the fixture
+from tests.cluster.load import eventually
+
+ONCE = Config(retries={"total_max_attempts": 1})
+KEY = {"id": {"S": "a"}}
+
+
+def create(client: Any, name: str) -> None:
+    client.create_table(
+        TableName=name,
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+        BillingMode="PAY_PER_REQUEST",
+    )
+
+
+def headers(operation: str) -> dict[str, str]:
+    return {
+        "X-Amz-Target": f"DynamoDB_20120810.{operation}",
+        "Content-Type": "application/x-amz-json-1.0",
+        "Authorization": "AWS4-HMAC-SHA256 Credential=key/20260101/eu-west-1/dynamodb/aws4_request, Signature=0",
+    }
+
+
+def error_of(response: httpx.Response) -> tuple[int, str]:
+    return response.status_code, response.json()["__type"].partition("#")[2]
+
+
+@contextmanager
+def refused(code: str) -> Iterator[None]:
+    with pytest.raises(ClientError) as raised:
+        yield
+    assert raised.value.response["Error"]["Code"] == code
+
+
+@pytest.fixture(scope="module")
+def gateway() -> Iterator[Gateway]:
+    with Cluster(1, durability="interval") as cluster:
+        yield cluster.dynamodb()
+
+
+@pytest.fixture
+def http(gateway: Gateway) -> Iterator[httpx.Client]:
+    with httpx.Client(base_url=gateway.endpoint, headers=headers("ListTables"), timeout=20) as client:
+        yield client
+
+
+def test_responses_and_errors_have_a_checksum_and_an_id_of_their_own(http: httpx.Client) -> None:
+    responses = [http.post("/", content=body) for body in (b"{}", b"{")]
+    assert [response.status_code for response in responses] == [200, 400]
+    for response in responses:
+        assert int(response.headers["x-amz-crc32"]) == zlib.crc32(response.content)
+        assert response.headers["content-type"] == "application/x-amz-json-1.0"
+    assert len({response.headers["x-amzn-requestid"] for response in responses}) == 2
+    assert http.get("/").status_code == 200
+
+
+@pytest.mark.parametrize(
+    ("changes", "body", "error"),
+    [
+        ({}, b"", "SerializationException"),
+        ({}, b'{"Limit": "\xff"}', "SerializationException"),
+        pytest.param({}, b"[" * 100_000, "SerializationException", id="nested"),
+        ({"X-Amz-Target": "DynamoDB_20111205.ListTables"}, b"{}", "UnknownOperationException"),
+        ({"X-Amz-Target": "DynamoDB_20120810.Sing"}, b"{}", "UnknownOperationException"),
+        ({"X-Amz-Target": "DynamoDBStreams_20120810.ListStreams"}, b"{}", "ValidationException"),
+        ({"Host": "rebound.example:8000"}, b"{}", "AccessDeniedException"),
+        ({"Origin": "http://other.example"}, b"{}", "AccessDeniedException"),
+        ({"Sec-Fetch-Site": "cross-site"}, b"{}", "AccessDeniedException"),
+    ],
+)
+def test_bad_requests_are_refused(http: httpx.Client, changes: dict[str, str], body: bytes, error: str) -> None:
+    assert error_of(http.post("/", content=body, headers=changes)) == (400, error)
+
+
+def test_a_request_needs_credentials(http: httpx.Client) -> None:
+    del http.headers["Authorization"]
+    assert error_of(http.post("/", content=b"{}")) == (400, "MissingAuthenticationTokenException")
+
+
+def test_bodies_are_bounded_and_refused_ones_take_no_room(http: httpx.Client) -> None:
+    assert http.post("/", content=b" " * (BODY_MAX + 1)).status_code == 413
+    for _ in range(5):  # more than all requests in flight may have
+        assert http.post("/", content=iter([b" " * BODY_MAX, b"{}"])).status_code == 413
+    assert http.post("/", content=b"{}".ljust(BODY_MAX)).status_code == 200
+
+
+def test_endless_headers_close_the_connection(gateway: Gateway) -> None:
+    with socket.create_connection(parse_address(gateway.address), timeout=20) as connection, suppress(ConnectionError):
+        connection.sendall(b"POST / HTTP/1.1\r\nX-Long: " + b"a" * HEADERS_MAX)
+        assert connection.recv(1) == b""
+
+
+def test_a_retry_is_applied_once_and_a_new_request_again(gateway: Gateway, http: httpx.Client) -> None:
+    with closing(boto3.client("dynamodb", **gateway.boto3_options)) as client:
+        create(client, "visits")
+    request = {
+        "TableName": "visits",
+        "Key": KEY,
+        "UpdateExpression": "ADD n :one",
+        "ExpressionAttributeValues": {":one": {"N": "1"}},
+        "ReturnValues": "UPDATED_NEW",
+    }
+    responses = [
+        http.post("/", json=request, headers=headers("UpdateItem") | {"amz-sdk-invocation-id": id}) for id in "aab"
+    ]
+    assert [response.json()["Attributes"]["n"]["N"] for response in responses] == ["1", "1", "2"]
+
+
+def test_the_fixture_points_boto3_at_a_gateway(dynafast_dynamodb: Gateway) -> None:  # noqa: F811
+    with closing(boto3.Session().client("dynamodb")) as client:
+        assert client.meta.endpoint_url == dynafast_dynamodb.endpoint
+        assert client.list_tables()["TableNames"] == []
+
+
+def test_each_request_has_the_rights_of_its_token() -> None:
+    with Cluster(1, durability="interval", keys=True) as cluster:
+        gateway = cluster.dynamodb()
+        assert gateway.endpoint.startswith("https://")
+
+        def client(**options: str) -> Any:
+            return closing(boto3.client("dynamodb", config=ONCE, **gateway.boto3_options | options))
+
+        shop = cluster.authority.token("shop", Level.WRITE, prefix="shop-")
+        with client() as admin, client(aws_access_key_id="any", aws_session_token=shop) as writer:
+            create(admin, "payroll")
+            admin.put_item(TableName="payroll", Item=KEY)
+            create(writer, "shop-carts")
+            writer.put_item(TableName="shop-carts", Item=KEY)
+            writer.transact_write_items(TransactItems=[{"Put": {"TableName": "shop-carts", "Item": KEY}}])
+            assert writer.list_tables()["TableNames"] == ["shop-carts"]
+            with refused("AccessDeniedException"):
+                writer.get_item(TableName="payroll", Key=KEY)
+            with refused("AccessDeniedException"):
+                writer.describe_table(TableName="payroll")
+            with client(aws_access_key_id=cluster.authority.token("report", Level.READ)) as reader:
+                assert reader.scan(TableName="payroll")["Items"] == [KEY]
+                with refused("AccessDeniedException"):
+                    reader.delete_item(TableName="payroll", Key=KEY)
+
+            context = httpx.create_ssl_context()
+            context.load_verify_locations(gateway.boto3_options["verify"])
+            with httpx.Client(verify=context, headers=headers("DescribeLimits")) as http:
+                for guess in range(CLIENTS_MAX + 1):  # wrong tokens crowd out nobody
+                    response = http.post(gateway.endpoint, json={}, headers={"X-Amz-Security-Token": str(guess)})
+                    assert error_of(response) == (400, "UnrecognizedClientException")
+
+            def is_revoked() -> bool:
+                try:
+                    writer.get_item(TableName="shop-carts", Key=KEY)
+                except ClientError as error:
+                    return error.response["Error"]["Code"] == "UnrecognizedClientException"
+                return False
+
+            cluster.authority.withdraw("shop")
+            cluster.nodes[0].reload()
+            eventually(is_revoked, "the revoked token is refused")
+        assert shop not in gateway.log
+
+
+@contextmanager
+def with_node(data: Path) -> Iterator[tuple["subprocess.Popen[str]", Any, int]]:
+    """Run a gateway with a node of its own; yield its process, a client, and the id of the node's process."""
+    command = [sys.executable, "-m", "dynafast", "dynamodb", "--listen", "127.0.0.1:0", "--data", str(data)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            word, endpoint = process.stdout.readline().split()
+            assert word == "ready"
+            (node,) = children(process.pid)
+            with closing(boto3.client("dynamodb", endpoint_url=endpoint, config=ONCE)) as client:
+                yield process, client, node
+        finally:
+            process.kill()
+
+
+def has_ended(pid: int) -> bool:
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    return True
+
+
+def test_a_gateway_and_its_own_node_end_together_and_keep_the_data(tmp_path: Path) -> None:
+    with with_node(tmp_path) as (process, client, node):
+        create(client, "kept")
+        client.put_item(TableName="kept", Item=KEY)
+        process.kill()
+        eventually(lambda: has_ended(node), "the node has ended")
+    with with_node(tmp_path) as (process, client, node):
+        assert client.get_item(TableName="kept", Key=KEY)["Item"] == KEY
+        os.kill(node, signal.SIGKILL)
+        assert process.wait(20) == 70
+    with with_node(tmp_path) as (process, client, node):
+        process.terminate()
+        assert process.wait(20) == 0
+        assert has_ended(node)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "remedy"),
+    [
+        (["--listen", "0.0.0.0:0"], "--trusted-network"),
+        (["--listen", "0.0.0.0:0", "--ca", "authority.crt"], "--certs"),
+        (["--data", "data", "--at", "127.0.0.1:1"], "choose one"),
+        (["--listen", "127.0.0.1:0", "--at", "tls://127.0.0.1:1"], "ca must be given"),
+    ],
+)
+def test_unsafe_or_contradictory_options_are_refused(arguments: list[str], remedy: str, tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "dynafast", "dynamodb", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, timeout=30, check=False)
+    assert (done.returncode, remedy in done.stderr) == (2, True), done.stderr
+
+
+def test_without_the_extra_the_command_says_what_to_install(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.delitem(sys.modules, "dynafast.dynamodb.server")
+    monkeypatch.setitem(sys.modules, "uvloop", None)
+    assert main(["dynamodb"]) == 2
+    assert "pip install botocore httptools lark orjson uvicorn uvloop" in capsys.readouterr().err
