@@ -50,7 +50,7 @@ _file_argument = click.argument("file", type=click.Path(dir_okay=False, path_typ
 @json_option
 @node_options()
 def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str, timeout: float) -> None:
-    """Save all keys with their values in FILE, atomic keys and items too.
+    """Save all keys and items in FILE, atomic ones too.
 
     Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
