@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Unpack, get_args, get_origin, get_type_hints
 
 import click
 
@@ -170,12 +171,23 @@ def _prose(item: object) -> str:
     return "\n".join(lines) + "\n\n"
 
 
+def _unpacked(parameter: inspect.Parameter) -> list[inspect.Parameter]:
+    """Return the keywords that ``**options: Unpack[...]`` stands for; of any other parameter, itself."""
+    if get_origin(parameter.annotation) is not Unpack:
+        return [parameter]
+    hints = get_type_hints(get_args(parameter.annotation)[0])
+    return [
+        inspect.Parameter(name, parameter.KEYWORD_ONLY, default=..., annotation=hints[name])
+        for name in sorted(hints, key=lambda name: name == "timeout")
+    ]
+
+
 def _signature(name: str, function: object) -> str:
     """Return the signature of a function or class as a block of code."""
     assert callable(function)
     signature = inspect.signature(function)
-    shown = [item for item in signature.parameters.values() if item.name != "self"]
-    text = _MODULE.sub("", f"{name}{signature.replace(parameters=shown)}")
+    shown = [each for item in signature.parameters.values() if item.name != "self" for each in _unpacked(item)]
+    text = _MODULE.sub("", f"{name}{signature.replace(parameters=shown)}").replace("~_", "").replace("Ellipsis", "...")
     if inspect.isclass(function):
         text = text.removesuffix(" -> None").removesuffix(" -> Self")
     if len(text) > 100:
