@@ -14,8 +14,10 @@ from dynafast._ext.client.core import Close, Core, Open, Wake, Write
 from dynafast._ext.client.exchange import Wait, advance
 from dynafast._ext.client.link import Link, Ticket
 from dynafast._ext.client.messages import Request
+from dynafast._ext.keys import item_start, split_item
 from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call, CallSteps, Run, Step
+from dynafast.client.calls.items import Items
 from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
@@ -25,11 +27,13 @@ from dynafast.sim.collections import MEMBERS, members_of, transaction
 from dynafast.sim.history import NOTHING, KeyHistory, Kind, Shown
 from dynafast.sim.history import Write as Written
 from dynafast.sim.network import Network
+from dynafast.sim.ranges import RangeRead
 from dynafast.sim.world import MS, SECOND, World
 
 PATIENCE_MS = 400  # a request without an answer is overdue so long after its deadline
 TOUR_NS = 500 * MS  # how often a tour moves on by one key
 SCAN_TRIES = 20  # pages of one scan that may fail
+RANGING = 0.25  # share of the visits to an item that read a range around it instead
 FAILED_PAUSE_NS = 200 * MS  # the longest pause after a verb that failed
 BRIEF_S = (None, 1, 3, 8, 8)  # times to live in runs in which values end
 EXPIRING = 4  # in other runs, every fourth write of a key has a time to live,
@@ -53,6 +57,7 @@ class Cluster(Protocol):
     world: World
     network: Network
     clocks: ClockWatch
+    atomics: list[AtomicHistory]
 
     def addresses(self) -> Sequence[str]:
         """Return the addresses at which nodes may be."""
@@ -75,6 +80,9 @@ class Cluster(Protocol):
     def is_strict(self, op: Op, receipt: list[int]) -> bool:
         """Whether an answer rests on so many seats that any read quorum meets any write quorum."""
 
+    def is_strict_range(self) -> bool:
+        """Whether the seats of a range read with the default R meet any write quorum."""
+
     def answered(self, history: KeyHistory, op: Op, options: dict[str, Any], receipt: list[int]) -> None:
         """Check that an ok answer meets the options of its request."""
 
@@ -96,6 +104,7 @@ class Habits:
     brief: bool = False  # whether most values end within the run
     listing: float = 0.0  # share of the visits in which a client lists all keys instead
     atomic: float = 0.0  # share of the visits that are to an atomic key
+    items: float = 0.0  # share of the keys that are items
     importing: float = 0.0  # share of the visits in which a client imports its last export, and exports anew
 
 
@@ -355,9 +364,18 @@ class Client:
             elif self._habits.importing and self._wishes.random() < self._habits.importing:
                 yield from self._import()
             elif self._habits.atomic and self._wishes.random() < self._habits.atomic:
-                yield from self._visit_atomic(self._cluster.atomic_key())
+                atomic = self._cluster.atomic_key()
+                read = self._range_around(atomic.key)
+                yield from self._visit_atomic(atomic) if read is None else self._read_atomic_range(read)
             else:
-                yield from self._visit(self._keys[self._next_key()])
+                history = self._keys[self._next_key()]
+                read = self._range_around(history.key)
+                yield from self._visit(history) if read is None else self._read_range(read)
+
+    def _range_around(self, key: bytes) -> RangeRead | None:
+        """Return a range to read in the place of a visit to *key*, or None."""
+        item = split_item(key)
+        return RangeRead.draw(item[0], self._wishes) if item and self._wishes.random() < RANGING else None
 
     def _next_key(self) -> int:
         if self._tour:
@@ -447,7 +465,44 @@ class Client:
         found = [key for keys, _, _ in pages for key in keys]
         strict = all(self._cluster.is_strict(Op.GET, [replicas, 0, 0, 0, 0, 0]) for _, _, replicas in pages)
         for history, acked in zip(self._keys, before, strict=True):
-            history.check_listed(self.now, acked if strict else 0, found.count(history.key))
+            listed = strict and not item_start(history.key)  # a scan of keys leaves items out
+            history.check_listed(self.now, acked if listed else 0, found.count(history.key))
+
+    def _read_range(self, read: RangeRead) -> Script[None]:
+        """Read a range of ordinary items, and report a get of each."""
+        inside = [(name, one) for one in self._keys if (name := read.name_in(one.key)) is not None]
+        readings = [history.begin_read(self.now) for _, history in inside]
+        quorum = {name: value for name, value in self._options(Op.GET).items() if name != "sloppy"}
+        pages = yield from self._range_pages(read, atomic=False, **quorum)
+        if pages is None:
+            return
+        found = read.check(pages, [history.key for _, history in inside])
+        strict = "r" not in quorum and self._cluster.is_strict_range()
+        for (name, history), reading in zip(inside, readings, strict=True):
+            result = found.get(name)
+            rows, context = ([], None) if result is None else ([list(one) for one in result.versions], result.context)
+            shown = history.end_read(self.now, reading, rows, context, strict=strict, client=f"{self.name} range")
+            if result is not None:
+                self._stale[history.key] = shown
+
+    def _read_atomic_range(self, read: RangeRead) -> Script[None]:
+        """Read a range of atomic items, and report a get of each."""
+        started_ns, histories = self.now, self._cluster.atomics
+        pages = yield from self._range_pages(read, atomic=True)
+        if pages is not None:
+            read.note_atomic(histories, read.check(pages, [one.key for one in histories]), started_ns, self.now)
+
+    def _range_pages(self, read: RangeRead, *, atomic: bool, **quorum: Any) -> Script[list[Any] | None]:
+        """Return the items of each page of a range, or None if a page has failed."""
+        items, pages, cursor = Items(read.key, atomic=atomic), [], None
+        while True:
+            steps = Call(self._library.core, self, _union).range_page(items, cursor, **read.options(), **quorum)
+            page = yield from self._try("atomic range" if atomic else "range", steps)
+            if page is None:
+                return None
+            pages.append(page.items)
+            if (cursor := page.cursor) is None:
+                return pages
 
     def _import(self) -> Script[None]:
         """Import an older export into the cluster that it comes from, which must change nothing; then export again."""

@@ -13,6 +13,7 @@ from dynafast.sim.history import KeyHistory, Kind
 from dynafast.sim.host import Host, HostOptions
 from dynafast.sim.network import Network
 from dynafast.sim.options import Options
+from dynafast.sim.ranges import key_of
 from dynafast.sim.world import US, World
 
 BLINDLY = [Kind.BLIND, Kind.NEWEST]
@@ -56,10 +57,10 @@ class SimulatedCluster:
             read_quorum=options.r,
             write_quorum=options.w,
         )
-        kinds = world.random("kinds")
+        kinds, items = world.random("kinds"), world.random("item keys")
         self.histories = [
             KeyHistory(
-                b"key-%d" % number,
+                key_of(b"key", number, item=items.random() < options.habits.items),
                 Kind.CART if options.tour else kinds.choice(BLINDLY if options.blind else list(Kind)),
                 self.facts.cluster,
                 ordered=2 * options.w > options.replicas,

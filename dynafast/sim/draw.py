@@ -272,6 +272,7 @@ def draw(world: World, *, nodes: int, ops: int, faults: Iterable[str] | None) ->
         odd_quorum=rng.choice([0.0, 0.0, 0.1]),
         particular=world.random("wishes").choice([0.0, 0.0, 0.1, 0.4]),
         atomic=world.random("atomic").choice([0.1, 0.3, 0.3, 0.5]),
+        items=world.random("items").choice([0.0, 0.0, 0.5, 1.0]),
     )
     if rare is not None:
         tour = 0

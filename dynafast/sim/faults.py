@@ -12,6 +12,7 @@ from dynafast._ext.sim.wires import End
 from dynafast.sim.budget import Budget
 from dynafast.sim.cluster import SimulatedCluster
 from dynafast.sim.host import Host
+from dynafast.sim.ranges import label
 from dynafast.sim.registry import fault
 from dynafast.sim.world import MS, SECOND
 from dynafast.storage.interface import object_key
@@ -353,4 +354,4 @@ def corrupt(sim: SimulatedCluster, rng: Random) -> str | None:
         return None
     sim.lost_data_ns = sim.world.now
     sim.damaged.add(history.key)
-    return f"{history.key.decode()} on {host.name}"
+    return f"{label(history.key)} on {host.name}"

@@ -16,6 +16,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at
 from dynafast.sim.cluster import SimulatedCluster
 from dynafast.sim.disk import bare, hinted_for, record_of
 from dynafast.sim.history import ViolationError
+from dynafast.sim.ranges import label
 from dynafast.sim.world import MS, START_NS
 from dynafast.storage.interface import object_key
 
@@ -147,7 +148,7 @@ class Film:
             "title": title,
             "replay": replay,
             "end": _seconds(sim.world.now),
-            "key": key.removeprefix(ATOMIC_PREFIX).decode(errors="replace"),
+            "key": label(key.removeprefix(ATOMIC_PREFIX)),
             "partition": self._partition(key),
             "replicas": sim.options.replicas,
             "states": [[_seconds(when), states] for when, states in self._states],

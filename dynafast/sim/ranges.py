@@ -25,6 +25,12 @@ def key_of(stem: bytes, number: int, *, item: bool) -> bytes:
     return item_key(b"%b\0%d" % (stem, number // ITEMS_COUNT), NAMES[number % ITEMS_COUNT])
 
 
+def label(key: bytes) -> str:
+    """Return a key as text, for traces and reports."""
+    item = split_item(key)
+    return key.decode(errors="replace") if item is None else f"item {item[1]!r} of {item[0]!r}"
+
+
 @dataclass(frozen=True, slots=True)
 class RangeRead:
     """Which items of a key a user reads, and in pages of which size."""

@@ -2,6 +2,7 @@
 
 from dynafast._ext.keys import position_of
 from dynafast.protocol import partition_at
+from dynafast.sim.ranges import label
 from dynafast.sim.run import Result
 
 HISTORY_LINES = 60  # the last lines of a key's history that a report shows: things go wrong at the end
@@ -33,7 +34,7 @@ def failure(result: Result, command: str) -> list[str]:
     if violation.history is not None:
         key, story = violation.history.key, violation.history.lines
         partition = partition_at(position_of(key), result.options.partitions)
-        lines.append(f"history of {key.decode()} ({violation.history.kind.value}, partition {partition}):")
+        lines.append(f"history of {label(key)} ({violation.history.kind.value}, partition {partition}):")
         if len(story) > HISTORY_LINES:
             lines.append(f"  ... {len(story) - HISTORY_LINES} lines before")
         lines += [f"  {line}" for line in story[-HISTORY_LINES:]]

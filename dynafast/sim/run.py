@@ -24,6 +24,7 @@ from dynafast.sim.history import KeyHistory, ViolationError, Write
 from dynafast.sim.host import Host, Process
 from dynafast.sim.operators import OperatorRequest, start_over, tidy
 from dynafast.sim.options import Options
+from dynafast.sim.ranges import key_of
 from dynafast.sim.registry import FAULTS, GROUPS
 from dynafast.sim.world import MS, SECOND, Sink, World
 from dynafast.storage.interface import object_key
@@ -86,7 +87,8 @@ class Simulation(SimulatedCluster):
         """See `clients.Cluster`."""
         if not self.atomics or len(self.atomics[-1].operations) >= OPERATIONS_MAX:
             number = len(self.atomics)
-            history = AtomicHistory(b"atomic-%d" % number, self.clocks, counts=number % 4 == 2)
+            key = key_of(b"atomic", number, item=number % 4 != 1 and self.options.habits.items > 0)
+            history = AtomicHistory(key, self.clocks, counts=number % 4 == 2)
             if number % 4 == 1:
                 history.collection = self.world.random(f"collection/{number}").choice(list(COMMANDS))
             self.atomics.append(history)
@@ -120,6 +122,10 @@ class Simulation(SimulatedCluster):
         if op is Op.PUT:
             return needed >= self.options.w
         return needed >= self.options.r and self.options.r + self.options.w > self.options.replicas
+
+    def is_strict_range(self) -> bool:
+        """See `clients.Cluster`. Only seats count for a range, and as many as R even if fewer hosts have them."""
+        return self.is_strict(Op.GET, [self.options.r, 0, 0, 0, 0, 0])
 
     def answered(self, history: KeyHistory, op: Op, options: dict[str, Any], receipt: list[int]) -> None:
         """See `clients.Cluster`."""
