@@ -293,3 +293,9 @@ def test_public_import_and_blocking_client_stay_light() -> None:
             continue
         top = {module.split(".")[0] for module in python_imports(path)}
         assert top & heavy == set(), path
+
+
+@pytest.mark.parametrize("module", [name for name in MODULES if name.startswith("dynafast.dynamodb")])
+def test_the_dynamodb_gateway_uses_only_the_public_client(module: str) -> None:
+    inner = ("dynafast.client", "dynafast._ext")
+    assert {name for name in python_imports(MODULES[module]) if name.startswith(inner)} == set()

@@ -5,7 +5,7 @@ import multiprocessing
 import os
 import secrets
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -62,6 +62,7 @@ TELL_S = 60.0  # between two lines that say how far a long run is
     metavar="NAME|all",
     help="Play one scripted scenario, or all of them. An unknown name lists them.",
 )
+@click.option("--dynamodb", is_flag=True, help="Simulate DynamoDB gateways on the cluster. Needs the extra dynamodb.")
 @json_option
 @click.pass_context
 def sim(
@@ -81,6 +82,7 @@ def sim(
     plants: tuple[str, ...],
     canaries: bool,
     scenario: str | None,
+    dynamodb: bool,
     as_json: bool,
 ) -> None:
     """Run a cluster under faults in virtual time, and check it.
@@ -94,16 +96,19 @@ def sim(
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{str(path)!r} cannot be written: there is no directory {str(path.parent)!r}")
     for name in broken_rules:
-        if name not in BROKEN_RULES:
+        if name not in BROKEN_RULES and not dynamodb:
             raise ConfigError(f"--break must be one of {', '.join(BROKEN_RULES)}, got {name!r}")
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
+    simulator = _gateway_simulator(broken_rules, scenario) if dynamodb else simulate
     if hunts:
-        ctx.exit(_hunt_broken_rules(broken_rules or tuple(BROKEN_RULES)))
+        ctx.exit(
+            _hunt_gateway_bugs(broken_rules) if dynamodb else _hunt_broken_rules(broken_rules or tuple(BROKEN_RULES))
+        )
     if scenario is not None:
         names = list(SCENARIOS) if scenario == "all" else [scenario]
         ctx.exit(_tell_stories(names, frozenset(broken_rules), html))
-    run = partial(simulate, nodes=nodes, ops=ops, faults=named_faults(faults), broken_rules=frozenset(broken_rules))
+    run = partial(simulator, nodes=nodes, ops=ops, faults=named_faults(faults), broken_rules=frozenset(broken_rules))
     if seed is None:
         seed = secrets.randbelow(SEED_MAX)
     if count is not None or minutes is not None:
@@ -209,3 +214,33 @@ def _keep(result: Result, failures: Path | None) -> None:
         failures.parent.mkdir(parents=True, exist_ok=True)
         with failures.open("a", encoding="utf-8") as file:
             file.write(f"{result.seed} {result.violation.invariant}\n")
+
+
+def _gateway_simulator(bugs: Sequence[str], scenario: str | None) -> Callable[..., Result]:
+    """Check the options for a simulation of gateways, and return the function that runs a seed."""
+    if scenario is not None:
+        raise click.UsageError("--scenario is for nodes; --dynamodb --injected-bugs plays the gateway's scenarios")
+    try:
+        from dynafast.sim.dynamodb import run
+        from dynafast.sim.dynamodb.bugs import BUGS
+    except ModuleNotFoundError as error:
+        raise ConfigError(f"--dynamodb needs the extra dynamodb: the package {error.name} is missing") from error
+    for name in bugs:
+        if name not in BUGS:
+            raise ConfigError(f"with --dynamodb, --break must be one of {', '.join(BUGS)}, got {name!r}")
+    return run.simulate
+
+
+def _hunt_gateway_bugs(names: Sequence[str]) -> int:
+    """Print for each bug whether its scenario fails with it and passes without. Return the exit status."""
+    from dynafast.sim.dynamodb import bugs, scenarios
+
+    missed = 0
+    for name in names or bugs.BUGS:
+        violation, scenario = bugs.catch(name), bugs.BUGS[name].scenario
+        if violation is not None and scenarios.play(scenario) is None:
+            click.echo(f"{name} caught scenario={scenario} invariant={violation.invariant}")
+        else:
+            missed += 1
+            click.echo(f"{name} not caught by scenario={scenario}")
+    return FAILED if missed else Exit.DONE

@@ -12,7 +12,7 @@ def replay(result: Result, *, faults: str, broken_rules: frozenset[str] = frozen
     """Return the command that repeats a run."""
     broken = "".join(f" --break {name}" for name in sorted(broken_rules))
     return (
-        f"dynafast sim --seed {result.seed} --nodes {result.options.nodes} --ops {result.options.ops}"
+        f"dynafast sim{result.flags} --seed {result.seed} --nodes {result.options.nodes} --ops {result.options.ops}"
         f" --faults {faults}{broken}"
     )
 

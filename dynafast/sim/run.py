@@ -52,6 +52,7 @@ class Result:
     outcomes: dict[str, int] = field(default_factory=dict)
     faults: dict[str, int] = field(default_factory=dict)
     virtual_s: float = 0.0
+    flags: str = ""  # further arguments of the command that repeats the run
 
 
 class Simulation(SimulatedCluster):

@@ -12,9 +12,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from dynafast.dynamodb import catalog, envelope, errors, janitor, keys, queries, storage, tables, transactions
-from dynafast.dynamodb.memory import Memory
+from dynafast.dynamodb.memory import Memory, sequential
 from dynafast.dynamodb.schema import Sized, Table
-from dynafast.dynamodb.steps import Address, Write
+from dynafast.dynamodb.steps import Address, Operation, Pause, Together, Write
 from dynafast.dynamodb.values import Item, item_size
 
 STORED = Path(__file__).with_name("stored-format-1.json")
@@ -278,3 +278,31 @@ def test_an_unknown_format_is_an_error_and_is_not_overwritten(shop: Shop) -> Non
     for use in (shop.get, shop.put):
         with pytest.raises(errors.InternalServerError, match="Upgrade this gateway"):
             use(item("a", 1))
+
+
+def run_janitors(memory: Memory, duties: dict[Operation[Any], float], seconds: float) -> None:
+    """Run operations side by side. *duties* has the time at which each continues."""
+    end = memory.now + seconds
+    while duties[duty := min(duties, key=duties.__getitem__)] < end:
+        memory.now = max(memory.now, duties[duty])
+        step = next(duty)
+        while not isinstance(step, Pause):
+            step = duty.send(memory.perform(step))
+        duties[duty] = memory.now + step.seconds
+
+
+def test_another_janitor_takes_over_when_the_lease_has_expired(shop: Shop) -> None:
+    def janitor_duties() -> dict[Operation[Any], float]:
+        together = next(janitor.run(shop.memory.context(own_cache=True)))
+        assert isinstance(together, Together)
+        return {sequential(duty): shop.memory.now for duty in together.operations}
+
+    shop.put(item("a", 1))
+    address = shop.table.address(item("a", 1))
+    run_janitors(shop.memory, janitor_duties(), 1)  # it takes the lease, and dies
+    shop.call("DeleteTable")
+    second = janitor_duties()
+    run_janitors(shop.memory, second, janitor.LEASE_S - 1)
+    assert address in shop.memory.contents()
+    run_janitors(shop.memory, second, janitor.LEASE_S)
+    assert address not in shop.memory.contents()

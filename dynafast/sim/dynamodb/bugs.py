@@ -1,0 +1,123 @@
+"""Injected bugs for the gateway. Each replaces the function that holds one rule, and names a scenario that notices."""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from dynafast.dynamodb import catalog, envelope, indexes, locks, receipts, storage, transactions
+from dynafast.dynamodb.envelope import Lock
+from dynafast.dynamodb.steps import Address, Operation, Read, Write, perform
+from dynafast.sim.dynamodb.scenarios import play
+from dynafast.sim.history import ViolationError
+
+_store_register, _visible = locks.Register.store, locks.visible
+_second_round = transactions.second_round
+
+
+class Bug(NamedTuple):
+    """An injected bug: the function *name* of *owner* becomes *replacement*."""
+
+    scenario: str
+    owner: object
+    name: str
+    replacement: Callable[..., Any]
+
+
+def _skipped(result: object = None) -> Callable[..., Operation[Any]]:
+    """Return a function whose operation does nothing."""
+
+    def operation(*_arguments: object) -> Operation[Any]:
+        yield from ()
+        return result
+
+    return operation
+
+
+def _blindly(write: Write, entries: list[Address]) -> Operation[int | None]:
+    yield from indexes.add(entries, write.address, write.version or 0)
+    version: int | None = yield replace(write, version=None)
+    return version
+
+
+def _item_first(write: Write, entries: list[Address]) -> Operation[int | None]:
+    version: int | None = yield write
+    yield from indexes.add(entries, write.address, write.version or 0)
+    return version
+
+
+def _no_placeholder(write: Write, entries: list[Address]) -> Operation[int | None]:
+    yield from indexes.add(entries, write.address, write.version or 0)
+    version: int | None = yield write
+    return version
+
+
+def _locks_show(side: str) -> Callable[..., Operation[Any]]:
+    def visible(address: Address, value: bytes | None, version: int) -> Operation[Any]:
+        held = envelope.decode(value)
+        return _skipped(getattr(held, side))() if isinstance(held, Lock) else _visible(address, value, version)
+
+    return visible
+
+
+def _no_second_look(address: Address, value: bytes | None, version: int) -> Operation[Any]:
+    held = envelope.decode(value)
+    if isinstance(held, Lock) and (yield Read(held.register))[0] is None:
+        return held.old
+    return (yield from _visible(address, value, version))
+
+
+BUGS = {
+    "blind-write": Bug("two-updates", indexes, "write_indexed", _blindly),
+    "no-receipts": Bug("resent-update", receipts, "add", lambda *_: None),
+    "entry-after-item": Bug("resent-update", indexes, "write_indexed", _item_first),
+    "no-placeholder": Bug("sweep-during-writes", indexes, "write_indexed", _no_placeholder),
+    "sweep-without-fence": Bug("sweep-during-writes", indexes, "fence", _skipped(result=True)),
+    "lock-hides-new-marks": Bug(
+        "sweep-during-a-transaction",
+        indexes,
+        "marks_of",
+        lambda held, index: [(held.old if isinstance(held, Lock) else held).marks.get(index.id)],
+    ),
+    "read-uncommitted": Bug("stalled-transaction", locks, "visible", _locks_show("new")),
+    "read-ignores-commit": Bug("stalled-transaction", locks, "visible", _locks_show("old")),
+    "commit-after-abort": Bug(
+        "stalled-transaction",
+        transactions,
+        "commit",
+        lambda at, register, _: perform(replace(register.store(at, 0), version=None)),
+    ),
+    "register-expires-early": Bug(
+        "abandoned-transaction",
+        locks.Register,
+        "store",
+        lambda *given: replace(_store_register(*given), ttl=locks.TOKEN_S),
+    ),
+    "missing-means-aborted": Bug("reader-outlasts-a-register", locks, "visible", _no_second_look),
+    "forget-token": Bug("resent-transaction", locks, "finished", lambda at, _, version: Write(at, None, version)),
+    "attempt-is-token": Bug("resent-transaction", transactions, "new_attempt", lambda context: context.request_id),
+    "read-once": Bug("transactions-during-a-read", transactions, "changed_since", _skipped(set())),
+    "absent-read-last": Bug(
+        "transactions-during-a-read", transactions, "second_round", lambda *given: _second_round(*given)[::-1]
+    ),
+    "absent-unpinned": Bug("item-evades-a-read", transactions, "pin", _skipped(0)),
+    "unconfirmed-definition": Bug("creation-during-a-backfill", storage, "confirm", _skipped()),
+    "backfill-within-lease": Bug("creation-during-a-backfill", catalog, "outlast_leases", _skipped()),
+    "ignore-epoch": Bug("update-during-a-backfill", storage, "reloaded", lambda _, table: _skipped(table)()),
+}
+
+
+@contextmanager
+def injected(names: Iterable[str]) -> Iterator[None]:
+    """Inject bugs for a ``with`` block."""
+    with ExitStack() as stack:
+        for name in sorted(names):
+            stack.enter_context(patch.object(*BUGS[name][1:]))
+        yield
+
+
+def catch(name: str) -> ViolationError | None:
+    """Play the scenario of a bug with that bug, and return the violation."""
+    with injected([name]):
+        return play(BUGS[name].scenario)

@@ -1,0 +1,149 @@
+"""One seeded run: users send requests through gateways to a simulated cluster, while gateways and nodes fail."""
+
+import traceback
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from dynafast.dynamodb import janitor
+from dynafast.sim.draw import APART, draw
+from dynafast.sim.dynamodb import workload
+from dynafast.sim.dynamodb.bugs import injected
+from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Task
+from dynafast.sim.dynamodb.history import ITEMS
+from dynafast.sim.dynamodb.workload import Request, Workload, Write
+from dynafast.sim.film import Film
+from dynafast.sim.history import ViolationError
+from dynafast.sim.run import LIVENESS_NS, Result, Simulation
+from dynafast.sim.world import MS, SECOND, Sink, World
+
+USERS_COUNT = 5
+EVENTS_MAX_COUNT = 40  # of a group, after which users move on
+RESENDS_MAX_COUNT = 3
+KINDS = {
+    "write": 10,
+    "transact": 8,
+    "get": 3,
+    "get together": 4,
+    "query": 1,
+    "query index": 3,
+    "sweep": 0.5,
+    "alter": 0.3,
+}
+
+
+class User:
+    """Sends one request at a time through a gateway of its own, and resends writes as an SDK does."""
+
+    def __init__(self, sim: Simulation, load: Workload, name: str) -> None:
+        self.done = False
+        self._sim, self._load, self._name = sim, load, name
+        self._random = sim.world.random(f"user/{name}")
+        self._starts = 0
+        self._gateway = self._new_gateway()
+        self._task: Task | None = None
+        self._kind, self._request = self._draw()
+        self._resends = 0
+        sim.world.after(0, self._send)
+
+    def _new_gateway(self) -> Gateway:
+        self._starts += 1
+        return Gateway(self._sim, f"{self._name}.{self._starts}", self._ended)
+
+    def _draw(self) -> tuple[str, Request]:
+        random, load = self._random, self._load
+        if not load.groups or len(load.groups[-1].events) >= EVENTS_MAX_COUNT:
+            load.new_group(deleting=len(load.groups) % 2 == 1)
+        group, items = load.groups[-1], random.sample(ITEMS, random.randint(2, len(ITEMS)))
+        actions = ["append", "toggle" if group.deleting else "append"]
+        kind = random.choices(list(KINDS), list(KINDS.values()))[0]
+        requests: dict[str, Request] = {
+            "write": Write(load, group, {items[0]: random.choice(actions)}),
+            "transact": Write(load, group, {item: random.choice([*actions, *actions, "require"]) for item in items}),
+            "get": partial(workload.get, group, items[0]),
+            "get together": partial(workload.get_together, group, items),
+            "query": partial(workload.query, group),
+            "query index": partial(workload.query_index, group, random.choice(workload.COLORS)),
+            "sweep": random.choice([janitor.sweep, janitor.rewrite]),
+            "alter": workload.add_index,
+        }
+        return kind, requests[kind]
+
+    def _send(self) -> None:
+        if not self._gateway.alive:
+            self._gateway = self._new_gateway()
+        if self._sim.may_go_on():
+            self._task = self._gateway.start(self._request(self._gateway.context()), self._ended)
+        else:
+            self._gateway.stop()
+            self.done = True
+
+    def _ended(self) -> None:
+        assert self._task is not None
+        error = self._task.error
+        outcome = "died" if not self._task.done else "ok" if error is None else type(error).__name__
+        self._sim.finished(self._kind, "conflict" if self._kind == "alter" and error else outcome)  # two may add it
+        resendable = isinstance(self._request, Write) and self._request.resendable
+        if outcome != "ok" and resendable and self._resends < RESENDS_MAX_COUNT:
+            self._resends += 1
+        else:
+            self._resends = 0
+            self._kind, self._request = self._draw()
+        pause_ms = self._random.expovariate(1.0) * self._sim.options.habits.think_ms
+        self._sim.world.after(int(pause_ms * MS) + 1, self._send)
+
+
+def _complete(sim: Simulation, name: str, request: Request) -> None:
+    """Run a request on a healthy cluster. Raises ViolationError unless it succeeds."""
+    gateway = Gateway(sim, name, lambda: None)
+    task = gateway.start(request(gateway.context()))
+    sim.wait(lambda: None if task.done else f"the {name} has not ended", 5 * LIVENESS_NS, "comes-to-rest")
+    gateway.stop()
+    if task.error is not None:
+        raise ViolationError("healthy-serves", f"the {name} has failed: {task.error!r}")
+
+
+def _run(sim: Simulation) -> None:
+    load = Workload()
+    sim.set_up()
+    _complete(sim, "setup", workload.create_table)
+    users = [User(sim, load, f"u{number}") for number in range(USERS_COUNT)]
+    sim.safety()
+    sim.end_faults()
+    sim.wait(
+        lambda: sim.unrest() if all(user.done for user in users) else "users are busy", LIVENESS_NS, "comes-to-rest"
+    )
+    sim.read_damaged()
+    sim.world.run(sim.world.now + int(STALL_MAX_S * SECOND))
+    _complete(sim, "audit", load.audit)
+
+
+def simulate(
+    seed: int,
+    *,
+    nodes: int = 5,
+    ops: int = 2000,
+    faults: frozenset[str] | None = None,
+    broken_rules: frozenset[str] = frozenset(),
+    file: Sink | None = None,
+    film: Film | None = None,
+) -> Result:
+    """Run one seed and return how it went. The arguments are those of `dynafast.sim.run.simulate`."""
+    world = World(seed, file=film or file)
+    weights, fixed, habits = APART["atomic"]
+    named = frozenset(weights) - {"corrupt"} if faults is None else faults  # `corrupt` picks among plain users' keys
+    options = draw(world, nodes=nodes, ops=ops, faults=named)
+    changes: dict[str, Any] = {**fixed, "replicas": min(nodes, 3), "clients": 0, "keys": 0, "group": True}
+    changes |= {"r": min(nodes, 2), "w": min(nodes, 2), "fault_ms": 1000, "habits": replace(options.habits, **habits)}
+    sim = Simulation(seed, replace(options, **changes), world)
+    if film is not None:
+        film.watch(sim)
+    violation = None
+    with injected(broken_rules):
+        try:
+            _run(sim)
+        except ViolationError as error:
+            violation = error
+        except Exception as error:  # noqa: BLE001 - a bug, found by this seed
+            violation = ViolationError("core-raises-nothing", f"{error!r}\n{traceback.format_exc()}")
+    return replace(sim.result(violation), flags=" --dynamodb")

@@ -1,0 +1,49 @@
+"""The gateway's rules hold in the simulator, and the simulator notices when one is left out."""
+
+import pytest
+from click.testing import CliRunner
+
+from dynafast.cli.sim import sim
+from dynafast.sim.dynamodb.bugs import BUGS, catch
+from dynafast.sim.dynamodb.run import simulate
+from dynafast.sim.dynamodb.scenarios import SCENARIOS, play
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario_passes_wherever_its_requests_stall(name: str) -> None:
+    assert play(name) is None
+
+
+@pytest.mark.parametrize("name", BUGS)
+def test_injected_bug_is_caught(name: str) -> None:
+    violation = catch(name)
+    assert violation is not None
+    assert violation.invariant in ("serializable", "backfilled")
+
+
+def test_a_seed_passes_while_gateways_and_nodes_die_and_repeats_exactly() -> None:
+    result = simulate(1, nodes=3, ops=100, faults=frozenset({"kill", "power"}))
+    assert result.violation is None
+    assert {"gateway_dies", "gateway_stalls", "response_lost", "kill"} <= result.faults.keys()
+    assert result.outcomes["transact ok"] > 5
+    assert simulate(1, nodes=3, ops=100, faults=frozenset({"kill", "power"})).digest == result.digest
+
+
+def test_the_command_finds_an_injected_bug_on_a_cluster_and_says_how_to_repeat_it() -> None:
+    options = [
+        "--dynamodb",
+        "--seed",
+        "1",
+        "--nodes",
+        "3",
+        "--ops",
+        "60",
+        "--faults",
+        "none",
+        "--break",
+        "blind-write",
+    ]
+    result = CliRunner().invoke(sim, options)
+    assert result.exit_code == 1
+    assert "invariant serializable" in result.output
+    assert f"replay: dynafast sim {' '.join(options)}\n" in result.output
