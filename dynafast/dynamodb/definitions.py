@@ -165,8 +165,8 @@ def _change_capacity(context: Context, described: Json, request: Json, what: str
 
 
 def _global_index(description: Json, name: str) -> Json:
-    index: Json
-    for index in description.get(GLOBAL, ()):
+    indexes: list[Json] = description.get(GLOBAL, [])
+    for index in indexes:
         if index["IndexName"] == name:
             return index
     raise ResourceNotFound(f"Requested resource not found: Index {name} for table {description['TableName']}")

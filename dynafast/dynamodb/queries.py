@@ -159,13 +159,13 @@ def scan(
     count = reader.space.shards
     shards = range(keys.part_of(start.ljust(4, b"\0"), count), count if stop is None else keys.part_of(stop, count) + 1)
     width = 1
-    while shards and not reader.full:  # the sparser the table, the more shards are read together
+    while shards:  # the sparser the table, the more shards are read together
         steps = [reader.step(shard, start, stop) for shard in shards[:width]]
         shards, before = shards[width:], len(reader.items)
         for step, first in zip(steps, (yield from together(map(perform, steps))), strict=True):
             yield from reader.read(step, first)
             if reader.full:
-                break
+                return reader.page()
         width = min(width * (2 if len(reader.items) > before else 8), SHARDS_MAX_COUNT)
     return reader.page()
 

@@ -27,10 +27,10 @@ def name_of(request_id: str) -> str:
 
 def response_to(state: State, request: str) -> Response | None:
     """Return the response to a request that has written the item, or None if no receipt lists it."""
-    response: Response | None
-    for name, _, response in state.receipts:
-        if name != request:
+    for receipt in state.receipts:
+        if receipt[0] != request:
             continue
+        response: Response | None = receipt[2]
         if response is None:
             raise InternalServerError("This request has been applied, but its response was too large to keep")
         if response.get("Attributes") is True and state.item is not None:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from dynafast.dynamodb import catalog, envelope, indexes, locks, receipts
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import State
-from dynafast.dynamodb.errors import ResourceNotFound, Throttling
+from dynafast.dynamodb.errors import ApiError, ResourceNotFound, Throttling
 from dynafast.dynamodb.receipts import Response
 from dynafast.dynamodb.schema import Sized, Table
 from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Read
@@ -41,8 +41,8 @@ def change(context: Context, table: Table, key: Item, decide: Decide) -> Operati
     """
     address = table.address(key)
     request = None if context.request_id is None else receipts.name_of(context.request_id)
-    response: Response
-    response, epoch = yield InTurn(address, _change(context, table, address, decide, request))
+    done: tuple[Response, int] = yield InTurn(address, _change(context, table, address, decide, request))
+    response, epoch = done
     yield from confirm(context, table, address, epoch)
     return response
 
@@ -108,7 +108,7 @@ def confirm(context: Context, table: Table, address: Address, epoch: int) -> Ope
         current = yield from catalog.find(context, table.name)
         if current is not None and current.id == table.id and current.epoch > epoch:
             yield from refresh(context, current, address)
-    except DynafastError as error:
+    except (DynafastError, ApiError) as error:
         raise WriteUncertainError(f"the item was written, but perhaps not to a new index: {error}") from error
 
 

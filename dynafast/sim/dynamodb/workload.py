@@ -132,7 +132,7 @@ class Write:
             return {item: _value(old) for item, (old, _) in zip(self._actions, outcome or (), strict=False)}
         _, key, decide = actions[0]
         response = yield from storage.change(context, table, key, lambda old: (decide(old), {"old": _value(old)}))
-        return dict.fromkeys(self._actions, response["old"])
+        return dict.fromkeys(self._actions, str(response["old"]))
 
 
 def _has(found: dict[int, str], values: Values) -> bool:
