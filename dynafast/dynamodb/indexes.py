@@ -80,15 +80,14 @@ def sweep(context: Context, index: Index, address: Address, entry: Entry) -> Ope
     """Delete an entry if its item does not name it and never will."""
     value, version = yield Read(entry.item)
     held = envelope.decode(value)
-    if entry.mark in marks_of(held, index):
-        return
     if (
         isinstance(held, State)
         and version == entry.version
         and not (yield from fence(context, entry.item, held, version))
     ):
-        return
-    yield Write(address, None, None)
+        held = envelope.decode((yield Read(entry.item))[0])  # somebody wrote first, perhaps the entry's writer
+    if entry.mark not in marks_of(held, index):
+        yield Write(address, None, None)
 
 
 def marks_of(held: State | Lock, index: Index) -> list[str | None]:

@@ -1,6 +1,7 @@
 """Storage on the in-memory driver: order, paging, indexes, expiry, resends, transactions and the janitor."""
 
 from base64 import b64encode
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -11,10 +12,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dynafast.dynamodb import catalog, envelope, errors, janitor, keys, queries, storage, tables, transactions
+from dynafast.dynamodb import catalog, envelope, errors, indexes, janitor, keys, queries, storage, tables, transactions
 from dynafast.dynamodb.memory import Memory, sequential
 from dynafast.dynamodb.schema import Sized, Table
-from dynafast.dynamodb.steps import Address, Operation, Pause, Together, Write
+from dynafast.dynamodb.steps import Address, Operation, Pause, Read, Together, Write
 from dynafast.dynamodb.values import Item, item_size
 
 STORED = Path(__file__).with_name("stored-format-1.json")
@@ -306,3 +307,17 @@ def test_another_janitor_takes_over_when_the_lease_has_expired(shop: Shop) -> No
     assert address in shop.memory.contents()
     run_janitors(shop.memory, second, janitor.LEASE_S)
     assert address not in shop.memory.contents()
+
+
+def test_a_surplus_entry_is_swept_even_if_somebody_else_rewrites_its_item_first(shop: Shop) -> None:
+    shop.put(item("a", 1))
+    index, address = shop.table.indexes["colors"], shop.table.address(item("a", 1))
+    surplus, (_, version) = index.space.address(b"name and mark"), shop.memory.perform(Read(address))
+    shop.memory.run(indexes.add([surplus], address, version))
+    sweep = indexes.sweep(shop.memory.context(), index, surplus, indexes.Entry(address, version, "00"))
+    step = sweep.send(shop.memory.perform(next(sweep)))
+    shop.put(item("a", 1, note="other"))
+    with suppress(StopIteration):
+        while True:
+            step = sweep.send(shop.memory.perform(step))
+    assert surplus not in shop.memory.contents()
