@@ -9,6 +9,7 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, load_stored
+from dynafast._ext.keys cimport item_start
 
 cdef enum:
     POSITION_SIZE = 8
@@ -46,11 +47,11 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
     return rows, size, atomic_size
 
 
-def live_keys(list page not None, bytes prefix not None, uint64_t now):
+def live_keys(list page not None, bytes prefix not None, uint64_t now, *, bint has_items):
     """Return ``(keys, size)`` of what `Records.stored` has returned, for a scan that has no rows to compare.
 
-    The keys are those that begin with *prefix*, have a value at the timestamp *now*, and are not atomic. The size is
-    the bytes of all records.
+    The keys are those that begin with *prefix*, have a value at the timestamp *now*, and are neither atomic nor, if
+    the data format *has_items*, items. The size is the bytes of all records.
 
     Raises:
         CorruptRecordError: a record cannot be read.
@@ -63,7 +64,9 @@ def live_keys(list page not None, bytes prefix not None, uint64_t now):
         if isinstance(stored, CorruptRecordError):
             raise stored
         size += len(<bytes>stored)
-        if key.startswith(prefix, POSITION_SIZE) and not is_atomic(key) and load_stored(stored, &local).end() > now:
+        if is_atomic(key) or (has_items and item_start(key, POSITION_SIZE)):
+            continue
+        if key.startswith(prefix, POSITION_SIZE) and load_stored(stored, &local).end() > now:
             keys.append(key[POSITION_SIZE:])
     return keys, size
 

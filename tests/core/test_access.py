@@ -4,9 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from dynafast._ext.keys import item_key
 from dynafast.access import NOBODY, Level, Pass
+from dynafast.core.cluster.formats import Stage
 from dynafast.errors import AccessDeniedError
-from dynafast.protocol import Op
+from dynafast.protocol import ITEM_PREFIX, Op
 from tests.core.harness import Cluster, Pipe
 from tests.core.redis import RedisPipe
 
@@ -142,3 +144,28 @@ def test_a_scan_names_no_keys_with_another_prefix() -> None:
         pages += 1
     assert pages > 1
     assert keys == [b"user:1"]
+
+
+def test_a_scan_with_a_token_gets_past_the_items_of_other_keys_without_naming_them() -> None:
+    keys = Issued(t=made(Level.READ, prefix=b"user:"), w=made(Level.WRITE))
+    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1, keys=keys, stage=Stage.ENABLED)
+    writer, reader = encrypted(cluster), encrypted(cluster)
+    writer.hello(token="w")
+    reader.hello(token="t")
+    own = [item_key(b"user:1", b"%03d" % number) for number in range(700)]
+    others = [item_key(key, b"hidden%d" % number) for key in (b"hidden", b"") for number in range(700)]
+    for key in (*own, *others, *(b"hidden%d" % number for number in range(700)), item_key(b"", b"user:2"), b"user:3"):
+        assert put(writer, key) == "done"
+    for options, expected in [
+        ({}, [b"user:3"]),
+        ({"items": True}, [*own, item_key(b"", b"user:2"), b"user:3"]),
+        ({"prefix": ITEM_PREFIX}, own),
+        ({"prefix": item_key(b"", b"")}, [item_key(b"", b"user:2")]),
+    ]:
+        pages = [reader.ask(Op.SCAN, options)[2]]
+        while pages[-1]["cursor"] is not None:
+            assert len(pages) < 10
+            pages.append(reader.ask(Op.SCAN, {**options, "cursor": pages[-1]["cursor"]})[2])
+        assert "hidden" not in repr(pages)
+        assert sorted(key for page in pages for key in page["keys"]) == sorted(expected)
+    assert reader.ask(Op.SCAN, {"prefix": ITEM_PREFIX + b"hidden"})[2] == "forbidden"

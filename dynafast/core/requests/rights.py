@@ -1,11 +1,13 @@
 """Which stored keys a scan lists, given the prefix that it asks for and the token of its caller."""
 
+from dynafast._ext.keys import item_key, items_prefix
 from dynafast.errors import AccessDeniedError
-from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix
+from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, RESERVED_PREFIX, database_prefix
 
 # What precedes the user's key in the stored key: in each Redis database, the last being `Client.atomic`; in other keys.
 _MARKS = (*(ATOMIC_PREFIX + database_prefix(number) for number in reversed(range(DATABASES_COUNT))), b"")
 _RESERVED = ATOMIC_PREFIX + RESERVED_PREFIX
+ITEM_MARKS = (ITEM_PREFIX, ATOMIC_PREFIX + ITEM_PREFIX)
 
 
 def narrowed(wanted: bytes, prefix: bytes) -> bytes:
@@ -15,11 +17,19 @@ def narrowed(wanted: bytes, prefix: bytes) -> bytes:
     database. Raises AccessDeniedError if the caller may use none of these keys.
     """
     mark = next(mark for mark in _MARKS if wanted.startswith(mark))
-    plain = wanted.removeprefix(mark)
-    if plain.startswith(prefix):
-        return wanted
-    if prefix.startswith(plain):
-        return mark + prefix
+    return _narrowed(wanted, [mark + prefix])
+
+
+def narrowed_items(wanted: bytes, prefix: bytes) -> bytes:
+    """Do as `narrowed` for a scan of items alone, whose *wanted* begins with one of `ITEM_MARKS`."""
+    mark = ATOMIC_PREFIX if wanted.startswith(ATOMIC_PREFIX) else b""
+    return _narrowed(wanted, [mark + allowed for allowed in item_prefixes(prefix)])
+
+
+def _narrowed(wanted: bytes, allowed: list[bytes]) -> bytes:
+    for prefix in allowed:
+        if wanted.startswith(prefix) or prefix.startswith(wanted):
+            return max(wanted, prefix)
     raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
 
 
@@ -28,6 +38,17 @@ def stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
     if prefix.startswith(ATOMIC_PREFIX) or not prefix:
         return (prefix,)
     return tuple(mark + prefix for mark in reversed(_MARKS))
+
+
+def item_prefixes(prefix: bytes) -> tuple[bytes, ...]:
+    """Return what the ordinary items begin with that a plain prefix covers: by key, or under the empty key by name."""
+    return items_prefix(prefix), item_key(b"", prefix)
+
+
+def listed_prefixes(prefix: bytes) -> tuple[bytes, ...]:
+    """Return what a replica lists for a scan. That includes items, which the coordinator leaves out unless wanted."""
+    items = [mark + one for mark in (b"", ATOMIC_PREFIX) for one in item_prefixes(prefix)]
+    return (*stored_prefixes(prefix), *items)
 
 
 def hidden_prefix(prefix: bytes) -> bytes | None:

@@ -6,6 +6,8 @@ the same as this node, since the roots of the Merkle trees are equal (SAME). Els
 scan sees every key that a quorum had acknowledged before it began, and a key that is there all the time comes exactly
 once, whichever nodes serve it meanwhile. A scan is background work: `Admission` limits it.
 
+Items are listed only on request. Of a key whose items are not wanted a scan reads one page, and seeks past the rest.
+
 May not: write anything. Repair finds the replicas that differ.
 """
 
@@ -23,7 +25,8 @@ from dynafast.core.background.conversation import Ask, Conversation, Conversatio
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import records_of
-from dynafast.core.requests.rights import hidden_prefix, narrowed, stored_prefixes
+from dynafast.core.requests.rights import hidden_prefix, listed_prefixes, stored_prefixes
+from dynafast.core.requests.selection import Selection, cursor_at, select
 from dynafast.errors import (
     BadRequestError,
     CorruptRecordError,
@@ -34,8 +37,7 @@ from dynafast.errors import (
     RequestError,
     UnavailableError,
 )
-from dynafast.limits import KEY_MAX
-from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import partition_range
 
 SCANS_MAX = 8  # requests at once
@@ -50,7 +52,6 @@ LISTED_SIZE = 16 * 1024  # what a key of another node counts, whose size is not 
 READ_SIZE = 1024 * 1024  # bytes of values that this node reads of its own before other requests get their turn
 RETRY_AFTER_MS = 100
 ANSWER_MS = 1000  # after that, another replica is asked, while the client still waits
-_MARK_SIZE = 8  # bytes of the cluster id in a cursor
 
 
 class Listed(NamedTuple):
@@ -119,7 +120,7 @@ class Scans(BackgroundTask):
 
         Raises CorruptRecordError: a record is damaged.
         """
-        prefixes = stored_prefixes(prefix)
+        prefixes = listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
         page = self.cluster.replica.scan(partition, after, count)
         rows, size, atomic_size = read_rows(page, prefixes, self.runner.requests.time)
         if (hidden := hidden_prefix(prefix)) and self.runner.requests.new_format:
@@ -128,11 +129,12 @@ class Scans(BackgroundTask):
         return Listed(last, len(page), rows, atomic_size, dict(page)), size
 
     def _read_keys(self, partition: int, after: bytes, prefix: bytes, count: int) -> tuple[Listed, int]:
-        """Do as `_read`, but list the live keys that are not atomic. That needs no digests, and is much faster."""
+        """Do as `_read`, but list only live keys, and no atomic ones or items. That needs no digests, and is faster."""
         start, end = partition_range(partition, self.cluster.facts.partitions)
         with suppress(CorruptRecordError):  # `_read` notes which record needs repair
             page = self.cluster.replica.stored(partition, after + b"\0" if after else start, end, 2 * count)
-            keys, size = live_keys(page, prefix, self.runner.requests.time)
+            requests = self.runner.requests
+            keys, size = live_keys(page, prefix, requests.time, has_items=requests.new_format)
             return Listed(page[-1][0] if page else None, len(page), {}, 0, {}, keys), size
         return self._read(partition, after, prefix, count)
 
@@ -142,27 +144,8 @@ class Scans(BackgroundTask):
         """SCAN [options] -> {"keys": [...], "cursor": bytes or null, "replicas": R}."""
         if self.cluster.clock.ahead:  # it would leave out every value with a TTL
             raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
-        options = fields[0] if isinstance(fields[0], dict) else {}
-        prefix, cursor = options.get("prefix", b""), options.get("cursor")
-        values, need = options.get("values", False), options.get("r", self.cluster.facts.read_quorum)
-        atomic = options.get("atomic", False)
-        known = {"prefix", "cursor", "values", "r", "atomic"}
-        if fields[0] is not None and (not isinstance(fields[0], dict) or not options.keys() <= known):
-            raise BadRequestError(
-                "the options of SCAN must be null, or a map with prefix, cursor, values, r and atomic alone"
-            )
-        if not isinstance(prefix, bytes) or len(prefix) > KEY_MAX:
-            raise BadRequestError(f"the prefix must be a byte string of at most {KEY_MAX} bytes")
-        if not isinstance(values, bool) or not isinstance(atomic, bool):
-            raise BadRequestError("values and atomic must be booleans")
-        if not is_uint(need) or not 1 <= need <= self.cluster.facts.replicas:
-            raise BadRequestError(f"r must be in 1..{self.cluster.facts.replicas}")
-        if values and prefix.startswith(ATOMIC_PREFIX):
-            raise BadRequestError("a scan lists no values of atomic keys: read each key")
-        bounded = connection.prefix is not None
-        if connection.prefix is not None:
-            prefix = narrowed(prefix, connection.prefix)
-        partition, after = self._place(cursor)
+        new_format = self.runner.requests.new_format
+        wanted = select(fields[0], self.cluster.facts, token_prefix=connection.prefix, new_format=new_format)
         if self._conversations.full or connection.unsent > SIZE_MAX:
             raise OverloadedError("too many scans are in progress", {"retry_after_ms": RETRY_AFTER_MS})
         answer: dict[str, object] = {}
@@ -177,86 +160,58 @@ class Scans(BackgroundTask):
             else:
                 connection.fail(id, "unavailable", str(error))
 
-        every = atomic or prefix.startswith(ATOMIC_PREFIX)
-        page = self._page(
-            answer, partition, after, prefix, values=values, atomic=every, read=atomic, need=need, bounded=bounded
-        )
-        self._conversations.start(page, done)
+        self._conversations.start(self._page(answer, wanted), done)
 
-    def _place(self, cursor: object) -> tuple[int, bytes]:
-        """Return the partition in which a cursor is, and the object key after which it goes on."""
-        if cursor is None:
-            return 0, b""
-        mark = self.cluster.facts.cluster[:_MARK_SIZE]
-        if isinstance(cursor, bytes) and len(cursor) >= _MARK_SIZE + 4 and cursor.startswith(mark):
-            partition, after = cursor_parts(cursor)
-            if partition < self.cluster.facts.partitions and (
-                not after or (len(after) > 8 and self.cluster.partition_of(after) == partition)
-            ):
-                return partition, after
-        raise BadRequestError("the cursor is corrupt, or belongs to another cluster: scan from the beginning")
-
-    def _page(
-        self,
-        answer: dict[str, object],
-        partition: int,
-        after: bytes,
-        prefix: bytes,
-        *,
-        values: bool,
-        atomic: bool,
-        read: bool,
-        need: int,
-        bounded: bool,
-    ) -> Conversation:
-        """Fill *answer* with the next keys.
-
-        Args:
-            answer: what to fill.
-            partition: where to go on.
-            after: the object key behind which to go on there.
-            prefix: of the keys.
-            values: whether to add the values of other than atomic keys.
-            atomic: whether to list atomic keys.
-            read: whether the caller reads the values of these next, and so wants no more than `SIZE_MAX` bytes of them.
-            need: how many replicas must answer.
-            bounded: whether the caller may use only keys that begin with *prefix*.
-        """
+    def _page(self, answer: dict[str, object], wanted: Selection) -> Conversation:
+        """Fill *answer* with the next keys."""
         cluster = self.cluster
-        need = 1 if "list-one-replica" in self.runner.broken_rules else min(need, cluster.view.most)
+        need = 1 if "list-one-replica" in self.runner.broken_rules else min(wanted.need, cluster.view.most)
         found: list[object] = []
         examined = size = 0
-        answers: list[tuple[Peer, Listed]] = []
         agreed = False  # whether this node alone can answer for the rest of the partition
-        end = min(cluster.facts.partitions, partition + SCAN_PARTITIONS_MAX)
+        partition, after = resume = wanted.start  # *resume* is what the cursor may reveal of this place
+        end = partition + SCAN_PARTITIONS_MAX
         until_ns = self.runner.now_ns + PAGE_NS
-        keys_only = not (values or atomic)
+        keys_only = not (wanted.values or wanted.atomic or wanted.items or wanted.bounded)
         most = ALONE_EXAMINED_MAX if keys_only and self.runner.admission.alone else EXAMINED_MAX
-        while partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns:
+        while partition < cluster.facts.partitions and (
+            resume == wanted.start
+            or (partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns)
+        ):
             if agreed:
                 yield Rest()
-            answers = yield from self._ask(partition, after, prefix, need, agreed=agreed, keys_only=keys_only)
-            found += answers[0][1].keys
-            size += sum(map(len, answers[0][1].keys))
+            answers = yield from self._ask(partition, after, wanted.prefix, need, agreed=agreed, keys_only=keys_only)
             last = min((listed.last for _, listed in answers if listed.last is not None), default=None)
-            rows = yield from self._merged(partition, answers, last, values=values, atomic=atomic)
-            for key, record in rows.items():
-                if record is None:
-                    found.append([key[8:], [], None] if values else key[8:])
-                else:
-                    found.append(self._shown(key[8:], record))
-                    size += record.size()
-            if read:
+            rows = yield from self._merged(partition, answers, last, wanted)
+            found += answers[0][1].keys
+            size += sum(map(len, answers[0][1].keys)) + self._add(found, rows, wanted)
+            if wanted.read:
                 size += next((listed.size for peer, listed in answers if peer.me), answers[0][1].size)
             examined += max(listed.examined for _, listed in answers)
             agreed = last is not None and len(answers) == 1 and answers[0][0].me
-            partition, after = (partition + 1, b"") if last is None else (partition, last)
-        over = partition == cluster.facts.partitions
+            partition, after = (partition + 1, b"") if last is None else (partition, wanted.skip(last))
+            if wanted.bounded and after and not wanted.has(after):  # the caller may not learn the names of other keys
+                resume = max(resume, (partition, max([after[:8], *rows])))
+            else:
+                resume = partition, after
         answer["keys"] = found
-        if bounded and not after.startswith(stored_prefixes(prefix), 8):
-            after = after[:8] + b"\xff" * bool(after)  # the caller may not learn the names of other keys
-        answer["cursor"] = None if over else cursor_at(cluster.facts.cluster, partition, after)
+        answer["cursor"] = None if partition == cluster.facts.partitions else cursor_at(cluster.facts.cluster, *resume)
         answer["replicas"] = need
+
+    def _add(self, found: list[object], rows: dict[bytes, Record | None], wanted: Selection) -> int:
+        """Append *rows* to the keys of a response; return the bytes of their values."""
+        if wanted.old_export and any(map(wanted.is_item, rows)):
+            raise BadRequestError(
+                "the cluster has items, which this client would leave out: install the current release"
+            )
+        size = 0
+        for key, record in rows.items():
+            if record is None:
+                found.append([key[8:], [], None] if wanted.values else key[8:])
+            else:
+                found.append(self._shown(key[8:], record))
+                size += record.size()
+        return size
 
     def _ask(
         self, partition: int, after: bytes, prefix: bytes, need: int, *, agreed: bool, keys_only: bool
@@ -329,31 +284,32 @@ class Scans(BackgroundTask):
         raise PeerProtocolError("an answer to SAME must be [same, seats]")
 
     def _merged(
-        self, partition: int, answers: list[tuple[Peer, Listed]], last: bytes | None, *, values: bool, atomic: bool
+        self, partition: int, answers: list[tuple[Peer, Listed]], last: bytes | None, wanted: Selection
     ) -> Generator[Step, Any, dict[bytes, Record | None]]:
-        """Return the keys up to *last* that have a value, in order, each with its record if *values* are asked for.
+        """Return the wanted keys up to *last* that have a value, in order, each with its record if values are wanted.
 
-        With *atomic*, also the atomic keys, but without their records: what these say was perhaps not agreed.
+        Atomic keys come without their records: what these say was perhaps not agreed.
         """
-        known, unsure = compare_rows([listed.rows for _, listed in answers], last, atomic, values)
+        known, unsure = compare_rows([listed.rows for _, listed in answers], last, wanted.atomic, wanted.values)
+        known, unsure = wanted.without_other_items(known), wanted.without_other_items(unsure)
         found: dict[bytes, Record | None] = dict.fromkeys(known)
         records: dict[bytes, Record] = {}
         for peer, listed in answers:
             same = peer is not answers[0][0]
-            wanted = [
+            keys = [
                 key
                 for key in unsure
                 if key in listed.rows and not (same and listed.rows[key] == answers[0][1].rows.get(key))
             ]
             if peer.me:
-                held = [(key, listed.records[key]) for key in wanted]
+                held = [(key, listed.records[key]) for key in keys]
             else:
-                held = yield from self._records(peer, partition, wanted)
+                held = yield from self._records(peer, partition, keys)
             for key, record in held:
                 records[key] = record if key not in records else records[key].merge(record)
         for key, record in records.items():
             if record.end() > self.runner.requests.time:
-                found[key] = record if values and not is_atomic_key(key) else None
+                found[key] = record if wanted.values and not is_atomic_key(key) else None
         return found if not records else dict(sorted(found.items()))
 
     def _records(
@@ -377,16 +333,6 @@ class Scans(BackgroundTask):
         """Return the key, its live versions and their context, as FOUND has them."""
         context = seal_context(record, key, self.cluster.facts.cluster)
         return [key, record.shown_at(self.runner.requests.time), context]
-
-
-def cursor_at(cluster: bytes, partition: int, after: bytes) -> bytes:
-    """Return the cursor of a scan that goes on in *partition*, above the object key *after*."""
-    return cluster[:_MARK_SIZE] + partition.to_bytes(4, "big") + after
-
-
-def cursor_parts(cursor: bytes) -> tuple[int, bytes]:
-    """Return the partition and the object key of a cursor."""
-    return int.from_bytes(cursor[_MARK_SIZE : _MARK_SIZE + 4], "big"), cursor[_MARK_SIZE + 4 :]
 
 
 def _listed(answer: object) -> tuple[int, Listed]:

@@ -1,0 +1,132 @@
+"""What one SCAN asks for: its options, checked, and the keys and items that they select."""
+
+from dataclasses import dataclass
+
+from dynafast._ext.keys import item_start
+from dynafast.core.cluster.identity import ClusterFacts
+from dynafast.core.requests.rights import ITEM_MARKS, item_prefixes, narrowed, narrowed_items, stored_prefixes
+from dynafast.errors import BadRequestError
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX, is_uint, partition_at
+
+OPTIONS = ("prefix", "cursor", "values", "r", "atomic", "items")
+_MARK_SIZE = 8  # bytes of the cluster id in a cursor
+
+Place = tuple[int, bytes]  # a partition, and the object key above which a scan continues there
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The options of one SCAN.
+
+    Attributes:
+        prefix: of the keys, narrowed to what the caller's token allows.
+        values: whether to add the values of other than atomic keys.
+        atomic: whether to list atomic keys.
+        read: whether the caller reads their values next, and so wants a bounded number of bytes of them.
+        need: how many replicas must respond.
+        bounded: whether the caller may learn only the keys that are selected.
+        items: what the stored keys of the selected items begin with; None: the data format has no items.
+        old_export: whether the caller wants everything, but does not know items.
+        start: where this page begins.
+    """
+
+    prefix: bytes
+    values: bool
+    atomic: bool
+    read: bool
+    need: int
+    bounded: bool
+    items: tuple[bytes, ...] | None
+    old_export: bool
+    start: Place
+
+    def is_item(self, key: bytes) -> bool:
+        """Whether an object key is that of an item."""
+        return self.items is not None and key.startswith(ITEM_MARKS, 8)
+
+    def has(self, key: bytes) -> bool:
+        """Whether an object key has a selected prefix."""
+        return key.startswith(self.items or () if self.is_item(key) else stored_prefixes(self.prefix), 8)
+
+    def without_other_items(self, keys: list[bytes]) -> list[bytes]:
+        """Return the object keys that a replica has listed, except the items that are not selected."""
+        items = self.items
+        return keys if items is None else [k for k in keys if not k.startswith(ITEM_MARKS, 8) or k.startswith(items, 8)]
+
+    def skip(self, last: bytes) -> bytes:
+        """Return the object key above which to continue after *last*: behind the items next to it that are not wanted.
+
+        So a scan reads one page of a key whose items it does not list, however many they are.
+        """
+        start = item_start(last, 8) if self.is_item(last) and not self.has(last) else 0
+        if not start:
+            return last
+        ahead = [prefix for prefix in self.items or () if prefix.startswith(last[8:start]) and prefix > last[8:]]
+        if not ahead:
+            return last[: start - 1] + b"\2"
+        *head, final = min(ahead)
+        return last[:8] + bytes(head) + (bytes([final - 1]) + b"\xff" * KEY_MAX if final else b"")
+
+
+def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, new_format: bool) -> Selection:
+    """Return what the options of a SCAN select.
+
+    Raises:
+        BadRequestError: they are malformed. AccessDeniedError: the token allows none of the keys.
+    """
+    options = {} if options is None else options
+    if not isinstance(options, dict) or not options.keys() <= set(OPTIONS):
+        raise BadRequestError(f"the options of SCAN must be null, or a map with {', '.join(OPTIONS)} alone")
+    prefix, need = options.get("prefix", b""), options.get("r", facts.read_quorum)
+    values, read, listed = (options.get(name, False) for name in ("values", "atomic", "items"))
+    if not isinstance(prefix, bytes) or len(prefix) > KEY_MAX:
+        raise BadRequestError(f"the prefix must be a byte string of at most {KEY_MAX} bytes")
+    if not all(isinstance(flag, bool) for flag in (values, read, listed)):
+        raise BadRequestError("values, atomic and items must be booleans")
+    if not is_uint(need) or not 1 <= need <= facts.replicas:
+        raise BadRequestError(f"r must be in 1..{facts.replicas}")
+    if values and prefix.startswith(ATOMIC_PREFIX):
+        raise BadRequestError("a scan lists no values of atomic keys: read each key")
+    only_items = new_format and prefix.startswith(ITEM_MARKS)
+    if listed and prefix.startswith(ATOMIC_PREFIX) and not prefix.startswith(ITEM_MARKS):
+        raise BadRequestError("a scan of atomic keys lists no items: use the prefix of atomic items")
+    if token_prefix is not None:
+        prefix = (narrowed_items if only_items else narrowed)(prefix, token_prefix)
+    old_export = values and read and "items" not in options and not only_items
+    items = (prefix,) if only_items else item_prefixes(prefix) if listed or old_export else ()
+    items += tuple(ATOMIC_PREFIX + one for one in items if read)
+    return Selection(
+        prefix=prefix,
+        values=values,
+        atomic=read or prefix.startswith(ATOMIC_PREFIX),
+        read=read,
+        need=need,
+        bounded=token_prefix is not None,
+        items=items if new_format else None,
+        old_export=old_export,
+        start=_place(options.get("cursor"), facts),
+    )
+
+
+def cursor_at(cluster: bytes, partition: int, after: bytes) -> bytes:
+    """Return the cursor of a scan that continues in *partition*, above the object key *after*."""
+    return cluster[:_MARK_SIZE] + partition.to_bytes(4, "big") + after
+
+
+def cursor_parts(cursor: bytes) -> Place:
+    """Return the partition and the object key of a cursor."""
+    return int.from_bytes(cursor[_MARK_SIZE : _MARK_SIZE + 4], "big"), cursor[_MARK_SIZE + 4 :]
+
+
+def _place(cursor: object, facts: ClusterFacts) -> Place:
+    if cursor is None:
+        return 0, b""
+    if isinstance(cursor, bytes) and len(cursor) >= _MARK_SIZE + 4 and cursor.startswith(facts.cluster[:_MARK_SIZE]):
+        partition, after = cursor_parts(cursor)
+        position = int.from_bytes(after[:8], "big")
+        if partition < facts.partitions and (
+            not after or (len(after) >= 8 and partition_at(position, facts.partitions) == partition)
+        ):
+            return partition, after
+    raise BadRequestError("the cursor is corrupt, or belongs to another cluster: scan from the beginning")
