@@ -19,6 +19,7 @@ from bench.load import Histogram, LoadError, Workload
 from bench.machine import cpu_s, io_bytes, settle
 from bench.output import progress, save, table
 from dynafast import Client
+from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError
 from dynafast.testing import Cluster, Node
 
@@ -27,6 +28,7 @@ RECORD_SIZE = 116  # bytes of key and value
 PUT_MANY_MAX = 200_000  # records that the client library writes; the load generator writes the others
 EXPIRING = 2000
 MISSED = 100
+ITEMS_MAX = 1_000_000  # under the one large key
 LIGHT_RATE = 500  # requests per second during the replacement
 LOAD_S = 2.0  # the light load runs in pieces of this length, until the replacement is done
 SETTLE_S = 60.0
@@ -153,12 +155,44 @@ def _delete(lab: Lab) -> Found:
     return {**used, "seconds": lab.delete_s, "by_data": used["written_mb"] * 1e6 / (lab.records * RECORD_SIZE)}
 
 
+def _large(lab: Lab) -> Found:
+    """Fill one key with items. Then a node misses some of them, whose hints wait at a node that is down."""
+    client, (first, second, third) = lab.client, lab.cluster.nodes
+    count = min(ITEMS_MAX, lab.records)
+    if errors := client.put_many((item_key(b"large", b"%07d" % number), b"v") for number in range(count)):
+        raise LoadError(f"put_many: {len(errors)} of {count} items failed")
+    lab.cluster.wait_until_clean(WAIT_S)
+    lab.settle()
+    keys = [item_key(b"large", b"%07d+" % (number * count // MISSED)) for number in range(MISSED)]
+    third.kill()
+    with Client(first.address) as near:
+        for key in keys:
+            near.put(key, b"v")
+    first.kill()
+    begun = time.monotonic()
+    third.start()
+    while any(not client.ring(key, at=third.address)["here"]["versions"] for key in reversed(keys)):
+        if time.monotonic() - begun > WAIT_S:
+            raise LoadError("anti-entropy has not repaired the items")
+        time.sleep(POLL_S)
+    found = {**lab.usage(third), "seconds": time.monotonic() - begun, "items": count}
+    first.start()
+    lab.cluster.wait_until_clean(WAIT_S)
+    before = [lab.usage(node) for node in (first, second, third)]
+    listed = sum(1 for _ in client.scan())
+    read = sum(
+        lab.usage_since(node, used)["records_read"] for node, used in zip(lab.cluster.nodes, before, strict=True)
+    )
+    return {**found, "scanned": read - listed}
+
+
 PARTS: Mapping[str, Callable[[Lab], Found]] = {
     "count": _count,
     "expire": _expire,
     "crash": _crash,
     "replace": _replace,
     "delete": _delete,
+    "large": _large,
 }
 # (part, field) -> its row in the table.
 ROWS = {
@@ -181,6 +215,11 @@ ROWS = {
     ("delete", "seconds"): "one key is deleted: seconds watched",
     ("delete", "written_mb"): "… MB that a node writes",
     ("delete", "by_data"): "… times the size of the data",
+    ("large", "items"): "items under one key",
+    ("large", "seconds"): f"… a node is killed and misses {MISSED} of them: seconds until it has them",
+    ("large", "records_read"): "… records that it reads",
+    ("large", "cpu_s"): "… its CPU seconds, with the start",
+    ("large", "scanned"): "… records that a scan of all keys reads but does not list",
 }
 
 

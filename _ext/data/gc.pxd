@@ -18,7 +18,7 @@ cdef class GarbageCollector:
     cdef object disk
     cdef readonly ExpiryIndex index
     cdef readonly dict reaped       # object key -> (digest, actors or None)
-    cdef readonly uint64_t over     # records that are to go by this hybrid time are deleted, and not merged again
+    cdef readonly uint64_t over     # records that are to go by this timestamp are deleted, and not merged again
     cdef readonly uint64_t expired  # records deleted for that reason
     cdef int track(self, bytes object_key, Record held, Record record) except -1
     cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1

@@ -120,13 +120,16 @@ cdef class GarbageCollector:
                 time = last
             elif time <= now:
                 time = offer(key, record)
-            if time == 0:
+            if time == 0 and not (timed and self.index.is_candidate(key)):
                 candidates.append((key, 0))
             if (time or timed) and min(time or last, last) != UINT64_MAX:
                 later.append((key, min(time or last, last)))
         if not timed and len(candidates) == len(items) > 0:
             return 0
-        self.index.put_page(batch, page, left if timed else left + candidates)
+        if timed:
+            self.index.put_page(batch, page, left)
+        else:
+            self.index.put_reviewed(batch, page, items, left + candidates)
         if timed and candidates:
             self.index.put_candidates(batch, candidates)
         return self._write(batch, expired, later, hints)

@@ -9,10 +9,12 @@ cdef class ExpiryIndex:
     cdef Journal journal
     cdef object disk
     cdef bytes floor                # no timed page has a lower key; None: there is no timed page
-    cdef uint64_t stored_at         # the hybrid time of the last `store`
+    cdef uint64_t stored_at         # the timestamp of the last `store`
     cdef object clearance(self)
     cdef tuple next_due(self, uint64_t now)
     cdef tuple next_candidates(self, bytes after)
     cdef tuple _first_page(self, bytes start, bytes end)
     cdef int put_page(self, object batch, bytes key, list items) except -1
+    cdef bint is_candidate(self, bytes object_key) except -1
     cdef int put_candidates(self, object batch, list items) except -1
+    cdef int put_reviewed(self, object batch, bytes key, list items, list kept) except -1

@@ -6,10 +6,11 @@ Items are only ever a reason to look, so a stale or repeated one does no harm, a
 A write logs its item in the `Journal`. From there, `ExpiryIndex.store` sorts many at once into *pages*, which are
 entries of `Family.META`. Near times share a page per 4 s. Far ones share wider spans, and move to narrower ones as
 their time comes closer, so that random TTLs still fill pages. *Candidates* are the tombstones that wait for a GC round;
-their pages have no time, and are read in turn::
+their pages have no time, and are read in turn. A key is a candidate only once, however often it is deleted::
 
     "index/t" time (8) journal entry (8) page (4)       items, encoded as in the journal
     "index/c" journal entry (8)                         the same
+    "index/k" hash of an object key (8)                 the key of the page on which it is a candidate
 """
 
 from dynafast.errors import CorruptRecordError
@@ -23,6 +24,7 @@ from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
 from dynafast._ext.data.record cimport REPEAT_ENDING_MS, gone_at
+from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     PAGE_ITEMS = 128
@@ -33,12 +35,17 @@ cdef enum:
 cdef object _META = Family.META
 cdef bytes _CANDIDATES = b"index/c"
 cdef bytes _CANDIDATES_END = b"index/d"
+cdef bytes _POINTERS = b"index/k"
 cdef bytes _TIMED = b"index/t"
 cdef bytes _END = b"index/u"
 
 
 cdef inline bytes _number(uint64_t number):
     return (<object>number).to_bytes(8, "big")
+
+
+cdef inline bytes _pointer(bytes object_key):
+    return _POINTERS + _number(hash_bytes(object_key, 0))
 
 
 cdef uint64_t _page_time(uint64_t due, uint64_t now) noexcept:
@@ -150,15 +157,35 @@ cdef class ExpiryIndex:
             batch.delete(_META, key)
         return 0
 
+    cdef bint is_candidate(self, bytes object_key) except -1:
+        """Whether a page of candidates has the key. Its pointer alone is not trusted: the page may have been lost."""
+        cdef bytes page
+        try:
+            key = self.disk.read(_META, _pointer(object_key))
+            page = None if key is None else self.disk.read(_META, key)
+        except CorruptRecordError:
+            return False
+        return page is not None and (object_key, 0) in _decode(<const uint8_t *>PyBytes_AS_STRING(page), len(page))
+
     cdef int put_candidates(self, object batch, list items) except -1:
         """Add to *batch* a new page of candidates."""
-        return self.put_page(batch, _CANDIDATES + _number(self.journal.last + 1), items)
+        key = _CANDIDATES + _number(self.journal.last + 1)
+        for object_key, _ in items:
+            batch.put(_META, _pointer(object_key), key)
+        return self.put_page(batch, key, items)
+
+    cdef int put_reviewed(self, object batch, bytes key, list items, list kept) except -1:
+        """Add to *batch* that of the *items* on a page of candidates only *kept* are left."""
+        for object_key, _ in sorted(set(items) - set(kept)):
+            batch.delete(_META, _pointer(object_key))
+        return self.put_page(batch, key, kept)
 
     def items(self):
         """Return object key -> the earliest time of its items, 0 for a candidate. Reads the whole index."""
         cdef list items = _decode(self.journal.unindexed.data, self.journal.unindexed.size)
-        for page in walk(self.disk, _META, _CANDIDATES, _END, limit=PAGE_ITEMS):
-            for _, value in page:
-                if not isinstance(value, CorruptRecordError):
-                    items += _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
+        for start, end in ((_CANDIDATES, _CANDIDATES_END), (_TIMED, _END)):
+            for page in walk(self.disk, _META, start, end, limit=PAGE_ITEMS):
+                for _, value in page:
+                    if not isinstance(value, CorruptRecordError):
+                        items += _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
         return dict(sorted(items, reverse=True))

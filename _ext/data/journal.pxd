@@ -8,13 +8,14 @@ from dynafast._ext.data.merkle cimport MerkleTree
 
 cdef enum:
     LEAVES = 256                    # of a partition's tree; leaf l of partition p has the number p * LEAVES + l
-    ITEM_SIZE = 12                  # kind (1 byte), subject (3), value (8); a DUE item is followed by its key
+    ITEM_SIZE = 12                  # kind (1 byte), subject (3), value (8); DUE and PIECE items are followed by a key
 
 
 cdef enum Kind:
     DELTA = 1                       # subject: number of a leaf; value: what was added to it
     VOID = 2                        # subject: a partition, whose earlier checkpoints are invalid
     DUE = 3                         # subject: size of an object key; value: when to look at its record
+    PIECE = 4                       # subject: size of an object key in a large leaf; value: what was added to its piece
 
 
 cdef struct Item:
@@ -28,6 +29,7 @@ cdef class Journal:
     cdef object disk
     cdef object bugs
     cdef list trees                 # per partition a MerkleTree or None; shared with `Trees`
+    cdef object pieces              # the `Pieces` of their large leaves; likewise
     cdef Buffer pending             # items that go with the next change of the store
     cdef Buffer voids               # the same for VOID items, which no refused write takes back
     cdef Buffer unindexed           # DUE items of entries after `indexed`
@@ -42,6 +44,7 @@ cdef class Journal:
     cdef dict recovered             # partition -> MerkleTree, from `recover` until `Trees.start` takes them
     cdef readonly bint was_reset    # whether `recover` found nothing that it could trust
     cdef int add_delta(self, uint32_t leaf, uint64_t delta) except -1
+    cdef int add_to_piece(self, bytes object_key, uint64_t delta, bint appears, bint vanishes) except -1
     cdef int add_due(self, bytes object_key, uint64_t time) except -1
     cdef int invalidate(self, Py_ssize_t partition) except -1
     cdef int replace_tree(self, Py_ssize_t partition, MerkleTree tree) except -1
@@ -51,7 +54,7 @@ cdef class Journal:
     cdef bint _replay(self) except -1
     cdef int _apply(self, uint64_t number, bytes entry, dict saved) except -1
     cdef int _collect(self, const uint8_t *at, const uint8_t *end) except -1
-    cdef int put_checkpoint(self, object batch, Py_ssize_t partition, bint complete) except -1
+    cdef Py_ssize_t put_checkpoint(self, object batch, Py_ssize_t partition, bint complete) except -1
     cdef int put_header(self, object batch, uint64_t first, uint64_t indexed) except -1
 
 

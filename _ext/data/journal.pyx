@@ -12,10 +12,12 @@ A wrong tree is dangerous, since equal roots skip repairs and permit drops. So w
 * The deltas of a refused batch are taken back.
 * A tree that is dropped or rebuilt invalidates its checkpoint, no later than the first write that it does not see.
 
+The `Pieces` of a tree's large leaves are part of its checkpoint, and writes to these leaves are logged with their keys.
+
 Keys in `Family.MERKLE`, all numbers big-endian. They are longer than any key that an earlier release trusts there::
 
     "header"                boot, first entry, last entry that the index covers (8 bytes each)
-    "c" partition (4)       last entry included (8), `MerkleTree.dump` or nothing for an empty tree
+    "c" partition (4)       last entry included (8), `MerkleTree.dump`, `Pieces.dump`; nothing for an empty tree
     "j" number (8)          items, see ``_ext/data/journal.pxd``
 """
 
@@ -30,6 +32,7 @@ from libc.string cimport memcpy
 
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, put_raw, reserve, store_be
+from dynafast._ext.data.pieces cimport Pieces
 
 cdef enum:
     KEY_SIZE = 9
@@ -55,7 +58,11 @@ cdef const uint8_t *read_item(const uint8_t *at, Item *item) noexcept:
     item.subject = <uint32_t>load_be(at, 4) & 0xFFFFFF
     item.value = load_be(at + 4, 8)
     item.key = at + ITEM_SIZE
-    return item.key + item.subject if item.kind == DUE else item.key
+    return item.key + item.subject if item.kind == DUE or item.kind == PIECE else item.key
+
+
+cdef inline bytes _key_of(const Item *item):
+    return PyBytes_FromStringAndSize(<const char *>item.key, item.subject)
 
 
 cdef bytes _entry_key(uint64_t number):
@@ -77,10 +84,11 @@ cdef class Journal:
     between: a scan writes what is staged, and the items would go with that. The items of a staged write stay pending.
     """
 
-    def __init__(self, store, int partitions, bugs):
+    def __init__(self, store, int partitions, bugs, int piece_keys):
         self.disk = store
         self.bugs = bugs
         self.trees = [None] * partitions
+        self.pieces = Pieces(partitions, piece_keys)
         self.pending, self.voids, self.unindexed = Buffer(), Buffer(), Buffer()
         self.earliest = UINT64_MAX
         self.first = 1
@@ -92,6 +100,11 @@ cdef class Journal:
     def __dealloc__(self):
         PyMem_Free(self.dirty)
 
+    @property
+    def pieces_size(self):
+        """The bytes that the pieces of large leaves take in the checkpoints."""
+        return (<Pieces>self.pieces).size
+
     # ---- writers
 
     cdef int add_delta(self, uint32_t leaf, uint64_t delta) except -1:
@@ -101,6 +114,14 @@ cdef class Journal:
             self.dirty[leaf // LEAVES] = True
         return put_item(self.pending, DELTA, leaf, delta)
 
+    cdef int add_to_piece(self, bytes object_key, uint64_t delta, bint appears, bint vanishes) except -1:
+        """Do as `Pieces.add`, and log that if the leaf has pieces."""
+        if (<Pieces>self.pieces).add(object_key, delta, appears, vanishes):
+            put_item(self.pending, PIECE, <uint32_t>PyBytes_GET_SIZE(object_key), delta)
+            put_raw(self.pending, PyBytes_AS_STRING(object_key), PyBytes_GET_SIZE(object_key))
+            self.has_keys = True
+        return 0
+
     cdef int add_due(self, bytes object_key, uint64_t time) except -1:
         """Have the index return a key at the timestamp *time*."""
         put_item(self.pending, DUE, <uint32_t>PyBytes_GET_SIZE(object_key), time)
@@ -109,6 +130,7 @@ cdef class Journal:
     cdef int invalidate(self, Py_ssize_t partition) except -1:
         """Invalidate the checkpoint of a partition with the next change of the store. Too early does no harm."""
         self.dirty[partition] = True
+        (<Pieces>self.pieces).clear(partition)
         if "keep-checkpoint" in self.bugs:
             return 0
         return put_item(self.voids, VOID, <uint32_t>partition, 0)
@@ -145,6 +167,8 @@ cdef class Journal:
             if item.kind == DELTA and item.value:
                 (<MerkleTree>self.trees[item.subject // LEAVES]).update(item.subject % LEAVES, item.value, 0)
                 self.rollbacks += 1
+            elif item.kind == PIECE:
+                (<Pieces>self.pieces).add(_key_of(&item), -item.value, True, True)
         self.pending.size = min(mark, self.pending.size)
         return 0
 
@@ -191,15 +215,19 @@ cdef class Journal:
 
     # ---- checkpoints
 
-    cdef int put_checkpoint(self, object batch, Py_ssize_t partition, bint complete) except -1:
-        """Add to *batch* a partition's checkpoint, or its deletion unless the tree is *complete*. Call `write` next."""
+    cdef Py_ssize_t put_checkpoint(self, object batch, Py_ssize_t partition, bint complete) except -1:
+        """Add to *batch* a partition's checkpoint, or its deletion unless the tree is *complete*. Call `write` next.
+
+        Returns the size of the checkpoint.
+        """
         key = b"c" + (<object>partition).to_bytes(4, "big")
-        if complete:
-            leaves = self.trees[partition].dump()       # includes the pending deltas, which go with this batch
-            batch.put(_MERKLE, key, _entry_key(self.last + 1)[1:] + (b"" if leaves == _EMPTY_TREE else leaves))
-        else:
+        if not complete:
             batch.delete(_MERKLE, key)
-        return 0
+            return 0
+        # Both include the pending deltas, which go with this batch.
+        tree = self.trees[partition].dump() + (<Pieces>self.pieces).dump(partition)
+        batch.put(_MERKLE, key, _entry_key(self.last + 1)[1:] + (b"" if tree == _EMPTY_TREE else tree))
+        return len(tree)
 
     cdef int put_header(self, object batch, uint64_t first, uint64_t indexed) except -1:
         batch.put(_MERKLE, _HEADER, b"".join([n.to_bytes(8, "big") for n in (self.disk.boot, first, indexed)]))
@@ -228,6 +256,8 @@ cdef class Journal:
         batch = Batch()
         if self.was_reset:
             self.recovered.clear()
+            for partition in range(len(self.trees)):
+                (<Pieces>self.pieces).clear(partition)
             self.first, self.last, self.indexed = 1, 0, 0
             self.size = self.unindexed.size = 0
             self.earliest = UINT64_MAX
@@ -254,7 +284,8 @@ cdef class Journal:
                     partition = int.from_bytes(key[1:], "big")
                     saved[partition] = _number_at(value, 0)
                     self.recovered[partition] = MerkleTree(LEAVES)
-                    self.recovered[partition].load(value[8:] or _EMPTY_TREE)
+                    self.recovered[partition].load(value[8:8 + 8 * LEAVES] or _EMPTY_TREE)
+                    (<Pieces>self.pieces).load(partition, value[8 + 8 * LEAVES:])
         newest = max(self.indexed, max(saved.values(), default=0))
         for page in walk(self.disk, _MERKLE, _entry_key(self.first), b"k", limit=PAGE):
             for key, value in page:
@@ -270,21 +301,27 @@ cdef class Journal:
         cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(entry)
         cdef const uint8_t *end = at + PyBytes_GET_SIZE(entry)
         cdef Item item
-        cdef Py_ssize_t partition
+        cdef Pieces pieces = self.pieces
+        cdef Py_ssize_t leaf, partition
         self.size += ENTRY_OVERHEAD + PyBytes_GET_SIZE(entry)
         if number > self.indexed and "forget-unindexed" not in self.bugs:
             self._collect(at, end)
         while at < end:
             at = read_item(at, &item)
+            self.has_keys |= item.kind == DUE or item.kind == PIECE
             if item.kind == DUE:
-                self.has_keys = True
                 continue
-            partition = item.subject if item.kind == VOID else item.subject // LEAVES
+            leaf = pieces.number_of(_key_of(&item)) if item.kind == PIECE else item.subject
+            partition = item.subject if item.kind == VOID else leaf // LEAVES
             if number <= <uint64_t>saved.get(partition, number):
                 continue
             self.dirty[partition] = True
             if item.kind == VOID:
                 del saved[partition], self.recovered[partition]
+                pieces.clear(partition)
+            elif item.kind == PIECE:
+                pieces.create(leaf)
+                pieces.add(_key_of(&item), item.value, True, True)
             else:
-                (<MerkleTree>self.recovered[partition]).update(item.subject % LEAVES, 0, item.value)
+                (<MerkleTree>self.recovered[partition]).update(leaf % LEAVES, 0, item.value)
         return 0

@@ -10,6 +10,7 @@ from dynafast._ext.data.trees import Trees
 from dynafast.storage.interface import Batch, Store
 
 DEFAULT_CACHE_BYTES: int
+DEFAULT_PIECE_KEYS: int
 DEFAULT_HINT_BYTES_MAX: int
 MODE_NONE: int
 MODE_PULLED: int
@@ -25,6 +26,7 @@ class Replica(Records):
         partitions: int,
         hint_bytes_max: int = ...,
         cache_bytes: int = ...,
+        piece_keys: int = ...,
         broken_rules: Collection[str] = ...,
     ) -> None: ...
     @property

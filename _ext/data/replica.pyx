@@ -19,6 +19,7 @@ from dynafast._ext.data.record cimport HINTS_MAX, gone_at
 
 DEFAULT_HINT_BYTES_MAX = 1 << 30
 DEFAULT_CACHE_BYTES = 64 << 20
+DEFAULT_PIECE_KEYS = 256
 
 MODE_NONE, MODE_PULLED, MODE_SEATED, MODE_GIVEN = NONE, PULLED, SEATED, GIVEN
 
@@ -38,6 +39,7 @@ cdef class Replica(Records):
         partitions: Q, the number of partitions of the cluster.
         hint_bytes_max: most bytes of records that are kept for one other node; further hints are refused.
         cache_bytes: size of the cache of decoded records.
+        piece_keys: see `Pieces`.
         broken_rules: names of safeguards to leave out, for the broken rules of the simulator.
 
     Attributes:
@@ -49,10 +51,10 @@ cdef class Replica(Records):
 
     def __init__(
         self, store, *, int partitions, uint64_t hint_bytes_max=DEFAULT_HINT_BYTES_MAX,
-        Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, broken_rules=frozenset(),
+        Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, int piece_keys=DEFAULT_PIECE_KEYS, broken_rules=frozenset(),
     ):
         Records.__init__(self, store, partitions, cache_bytes, broken_rules)
-        self.journal = Journal(store, partitions, broken_rules)
+        self.journal = Journal(store, partitions, broken_rules, piece_keys)
         self.hints = Hints(self, self.journal, hint_bytes_max)
         self.trees = Trees(self, self.journal)
         self.gc = GarbageCollector(self, self.hints, self.trees)

@@ -15,6 +15,7 @@ cdef class Trees:
     cdef list trees                 # per partition a MerkleTree, or None; changed only through the journal
     cdef list cursors               # per partition the object key up to which its tree is built; None: not being built
     cdef object unbuilt             # deque of partitions whose tree must be built, or whose leftovers must be deleted
+    cdef bytes cleaned              # the object key up to which the first of them has no leftovers
     cdef Py_ssize_t scrubbed        # the partition that is being scrubbed, or -1
     cdef bytes scrub_cursor         # the object key up to which it has been read
     cdef MerkleTree scrub_tree      # the tree of its records below that key
@@ -27,6 +28,7 @@ cdef class Trees:
     cdef int _begin(self, Py_ssize_t partition) except -1
     cdef bint _is_ready(self, Py_ssize_t partition) noexcept
     cdef uint32_t _leaf_of(self, bytes object_key) noexcept
+    cdef object _large_leaf(self, Py_ssize_t partition, Py_ssize_t leaf)
     cdef bint _set_leaf(self, Py_ssize_t partition, Py_ssize_t leaf, uint64_t total) except -1
     cdef int _correct(self, Py_ssize_t partition, object totals) except -1
     cdef int _add_page(self, MerkleTree tree, list page) except -1

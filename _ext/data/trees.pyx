@@ -3,13 +3,16 @@
 A start recovers the trees from the `Journal`. Only a tree without a valid checkpoint is built from the records. That
 scan also fills the expiry index, so the index is complete for every partition whose tree is.
 
+A large leaf has `Pieces`. They are used only while their sums add up to the leaf, and are cut again otherwise.
+
 May not: compare trees with those of other nodes, or decide when to build, checkpoint or scrub.
 """
 
+from bisect import bisect_left
 from collections import deque
 
 from dynafast.errors import CorruptRecordError
-from dynafast.storage.interface import Batch, Family, partition_range, walk
+from dynafast.storage.interface import Batch, Family, partition_range
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
@@ -17,9 +20,15 @@ from libc.stdint cimport UINT64_MAX, uint8_t
 
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.journal cimport LEAVES
+from dynafast._ext.data.pieces cimport LargeLeaf, Pieces
 from dynafast._ext.data.record cimport Local, load_stored
 from dynafast._ext.data.records cimport CHUNK, NONE, POSITION_SIZE
 from dynafast._ext.xxh3 cimport hash_bytes
+
+cdef enum:
+    READ_BYTES_MAX = 4 << 20        # of values, after which a call reads no more
+    EXCLUDE_MAX = 4096              # records that `exclude` reads
+    CHECKPOINT_BYTES_MAX = 1 << 20  # after which a batch takes no more trees
 
 cdef object _OBJECTS = Family.OBJECTS
 
@@ -47,6 +56,7 @@ cdef class Trees:
         self.trees = journal.trees
         self.cursors = [None] * records.partitions
         self.unbuilt = deque()
+        self.cleaned = b""
         self.scrubbed = -1
 
     cdef int start(self) except -1:
@@ -114,28 +124,60 @@ cdef class Trees:
                 delta -= _leaf_hash(object_key, held)
             if partition == self.scrubbed and object_key < self.scrub_cursor:
                 self.scrub_tree.update(leaf, 0, delta)
+        if delta:
+            if not (held.entry_count and record.entry_count):
+                (<Pieces>self.journal.pieces).notice(object_key, record.entry_count != 0)
+            self.journal.add_to_piece(object_key, delta, held.entry_count == 0, record.entry_count == 0)
         return self.journal.add_delta(partition * LEAVES + leaf, delta)
 
     cdef int exclude(self, Py_ssize_t partition, bytes object_key) except -1:
-        """Take a corrupt record out of its leaf, by summing up the others. Return the journal's mark before that."""
+        """Take a corrupt record out of its leaf, by summing up the others. Return the journal's mark before that.
+
+        Of a large leaf only the record's piece is read. If that is still too much, the tree is built again.
+        """
         cdef uint64_t total = 0
-        cdef Py_ssize_t mark, leaf = self._leaf_of(object_key)
+        cdef Py_ssize_t mark, count = 0, size = 0, leaf = self._leaf_of(object_key)
+        cdef LargeLeaf large = self._large_leaf(partition, leaf)
         cursor = self.cursors[partition]
         if self.trees[partition] is None or (cursor is not None and object_key >= cursor):
             return self.journal.pending.size
         start, end = self._leaf_range(partition, leaf)
+        if large is not None:
+            piece = bisect_left(large.borders, object_key)
+            start, end = large.first_key(piece), min(end, large.borders[piece] + b"\0")
+            total = large.total - <uint64_t>large.sums[piece]
         try:
-            while page := self.records.readable(partition, start, end, CHUNK):
+            while page := self.records.readable(partition, start, end if cursor is None else min(end, cursor), CHUNK):
                 for key, value in page:
-                    if isinstance(value, Record) and key != object_key and (cursor is None or key < cursor):
+                    if isinstance(value, Record) and key != object_key:
                         total += _leaf_hash(key, value)
+                        size += (<Record>value).value_bytes()
                 start = page[len(page) - 1][0] + b"\0"
+                count += len(page)
+                if count > EXCLUDE_MAX or size > 4 * READ_BYTES_MAX:
+                    break
         except CorruptRecordError:          # a corrupt file hides the others
+            page = None
+        if page != []:
             self._begin(partition)
             return self.journal.pending.size
         mark = self.journal.pending.size
+        if large is not None:
+            self.journal.add_to_piece(object_key, total - large.total, False, True)
         self._set_leaf(partition, leaf, total)
         return mark
+
+    cdef object _large_leaf(self, Py_ssize_t partition, Py_ssize_t leaf):
+        """Return the `LargeLeaf` of a leaf whose tree is ready, or None."""
+        cdef MerkleTree tree = self.trees[partition]
+        cdef Pieces pieces = self.journal.pieces
+        cdef LargeLeaf large = pieces.find(partition * LEAVES + leaf)
+        if large is None or not self._is_ready(partition):
+            return None
+        if large.total != tree.nodes[tree.inner + leaf]:
+            if len(large.sums) == 1 or "trust-stale-pieces" not in self.records.broken_rules:
+                pieces.reset(large, tree.nodes[tree.inner + leaf])
+        return large
 
     cdef bint _set_leaf(self, Py_ssize_t partition, Py_ssize_t leaf, uint64_t total) except -1:
         """Set the hash of a leaf to *total*; return whether that is a change."""
@@ -181,17 +223,19 @@ cdef class Trees:
             return None
         return self.trees[partition].level(depth, first, count)
 
-    def keys(self, Py_ssize_t partition, leaf, bytes after not None, int limit):
+    def keys(self, Py_ssize_t partition, leaf, bytes after not None, int limit, bytes last=None):
         """Return ``(list of (object key, digest), whether that is all)`` of a leaf; with None, of the whole partition.
 
         Args:
             after: return only keys above this one; b"" for all.
-            limit: most keys to return. Records that cannot be read are left out.
+            limit: most keys to return; fewer if their values are large. Records that cannot be read are left out.
+            last: return only keys up to this one; None for all.
 
         If the leaf is read as a whole and its sum differs from the tree, the tree is corrected.
         """
         cdef list found = []
-        cdef bint whole = leaf is not None and not after and self.cursors[partition] is None
+        cdef bint whole = leaf is not None and not after and last is None and self.cursors[partition] is None
+        cdef Py_ssize_t size = 0
         cdef uint64_t total
         if leaf is None:
             start, end = partition_range(partition, self.records.partitions)
@@ -201,7 +245,9 @@ cdef class Trees:
             return found, True
         if after:
             start = max(start, after + b"\0")
-        while len(found) < limit:
+        if last is not None:
+            end = max(start, min(end, last + b"\0"))
+        while len(found) < limit and size < READ_BYTES_MAX:
             page = self.records.readable(partition, start, end, min(CHUNK, limit - len(found)))
             if not page:
                 if whole:
@@ -210,10 +256,74 @@ cdef class Trees:
                         total += hash_bytes(key, digest)
                     self._correct(partition, [(leaf, total)])
                 return found, True
-            whole = whole and all(isinstance(value, Record) for _, value in page)
-            found += [(key, (<Record>value).hash()) for key, value in page if isinstance(value, Record)]
+            for key, value in page:
+                if isinstance(value, Record):
+                    found.append((key, (<Record>value).hash()))
+                    size += (<Record>value).value_bytes()
+                else:
+                    whole = False
             start = page[len(page) - 1][0] + b"\0"
         return found, False
+
+    # ---- large leaves
+
+    def large_leaves(self, Py_ssize_t partition):
+        """Return the leaves of a partition that have pieces."""
+        return sorted([number % LEAVES for number in (<Pieces>self.journal.pieces).leaves[partition] or ()])
+
+    def pieces(self, Py_ssize_t partition, Py_ssize_t leaf, bytes after not None, bytes last):
+        """Return ``(borders, sums)`` of a leaf's pieces above the border *after*, up to the border *last*.
+
+        b"" and None stand for the ends of the leaf. The borders are those between the pieces, so there is one more sum.
+        Return None if the leaf has no pieces, or lacks one of the two borders.
+        """
+        cdef LargeLeaf large = self._large_leaf(partition, leaf)
+        if large is None:
+            return None
+        borders = large.borders
+        first = bisect_left(borders, after) + 1 if after else 0
+        end = len(borders) - 1 if last is None else bisect_left(borders, last)
+        if not first <= end < len(borders) or (after and borders[first - 1] != after):
+            return None
+        return (borders[first:end], large.sums[first:end + 1]) if last in (None, borders[end]) else None
+
+    @property
+    def cutting(self):
+        """How many large leaves are not completely cut into pieces."""
+        return len((<Pieces>self.journal.pieces).unfinished)
+
+    def cut(self, int limit):
+        """Read up to *limit* records to cut a large leaf into pieces; return whether there was one to cut.
+
+        A leaf that turns out to differ from the sum of its records is corrected.
+        """
+        cdef Pieces pieces = self.journal.pieces
+        cdef LargeLeaf large = None
+        cdef Py_ssize_t number = 0
+        for number in pieces.unfinished:
+            large = self._large_leaf(number // LEAVES, number % LEAVES)
+            if large is not None:
+                break
+        else:
+            return False
+        self.journal.dirty[number // LEAVES] = self.journal.has_keys = True     # so that a checkpoint saves the result
+        bounds = pieces.next_cut(large)
+        if bounds is None:
+            return True
+        if len(large.sums) == 1 and any([large.start <= key < large.end for key in self.records.damaged]):
+            pieces.forget(number)           # the cut would end there, as below
+            return True
+        try:
+            page = self.records.readable(number // LEAVES, bounds[0], bounds[1], limit)
+        except CorruptRecordError as error:
+            page = [(b"", error)]
+        rows = [(key, _leaf_hash(key, value)) for key, value in page if isinstance(value, Record)]
+        if len(rows) < len(page) and "cut-over-corrupt" not in self.records.broken_rules:
+            pieces.forget(number)           # nobody knows what a corrupt record has added to its piece
+        else:
+            pieces.cut(large, rows)
+            self._correct(number // LEAVES, [(number % LEAVES, large.total)])
+        return True
 
     # ---- building
 
@@ -233,11 +343,15 @@ cdef class Trees:
                 elif self.cursors[partition] is not None:
                     budget -= 1 + self._build(partition, min(budget, CHUNK))
                 else:
-                    self.unbuilt.popleft()
+                    self._next_unbuilt()
             except CorruptRecordError:
                 self.records.broken.add(partition)
-                self.unbuilt.popleft()
+                self._next_unbuilt()
         return bool(self.unbuilt)
+
+    def _next_unbuilt(self):
+        self.unbuilt.popleft()
+        self.cleaned = b""
 
     cdef int _build(self, Py_ssize_t partition, int limit) except -1:
         start, end = partition_range(partition, self.records.partitions)
@@ -257,6 +371,7 @@ cdef class Trees:
         for key, value in page:
             if isinstance(value, Record):
                 tree.update(self._leaf_of(key), 0, _leaf_hash(key, value))
+                (<Pieces>self.journal.pieces).notice(key, True)
         return 0
 
     cdef int _index_page(self, list page, uint64_t until) except -1:
@@ -270,28 +385,29 @@ cdef class Trees:
         return 0
 
     cdef int _clean(self, Py_ssize_t partition, int limit) except -1:
-        """Delete the records that do not count in a partition of mode NONE, all at once: usually, there are few."""
+        """Delete those of the next records that do not count in a partition of mode NONE."""
         cdef Local local
         cdef Record record
-        cdef int seen = 0
         start, end = partition_range(partition, self.records.partitions)
-        for page in walk(self.disk, _OBJECTS, start, end, limit=CHUNK):
-            batch, hinted = Batch(), []
-            for key, value in page:
-                if isinstance(value, CorruptRecordError):
-                    self.records.damage(key)
-                    continue
-                record = load_stored(value, &local)
-                if local.hint_count:
-                    hinted.append((key, record))
-                else:
-                    batch.delete(_OBJECTS, key)
-            if batch.ops:
-                self.journal.write(batch, self.journal.pending.size)
-            self._index_page(hinted, UINT64_MAX - 1)
-            seen += len(page)
-        self.unbuilt.popleft()
-        return seen
+        page = self.disk.scan(_OBJECTS, max(start, self.cleaned), end, limit=limit)
+        batch, hinted = Batch(), []
+        for key, value in page:
+            if isinstance(value, CorruptRecordError):
+                self.records.damage(key)
+                continue
+            record = load_stored(value, &local)
+            if local.hint_count:
+                hinted.append((key, record))
+            else:
+                batch.delete(_OBJECTS, key)
+        if batch.ops:
+            self.journal.write(batch, self.journal.pending.size)
+        self._index_page(hinted, UINT64_MAX - 1)
+        if page:
+            self.cleaned = page[len(page) - 1][0] + b"\0"
+        else:
+            self._next_unbuilt()
+        return <int>len(page)
 
     def rebuild(self, Py_ssize_t partition):
         """Build the tree of a partition again, from its beginning."""
@@ -309,12 +425,13 @@ cdef class Trees:
     def checkpoint(self, Py_ssize_t first, int limit):
         """Save up to *limit* changed trees, from the partition *first* on. Return where to continue; None: done."""
         cdef Py_ssize_t partition = first
+        cdef Py_ssize_t size = 0
         cdef list saved = []
         cdef bint careless = "checkpoint-half-built" in self.records.broken_rules
         batch = Batch()
-        while partition < self.records.partitions and len(saved) < limit:
+        while partition < self.records.partitions and len(saved) < limit and size < CHECKPOINT_BYTES_MAX:
             if self.journal.dirty[partition]:
-                self.journal.put_checkpoint(
+                size += self.journal.put_checkpoint(
                     batch, partition, self._is_ready(partition) or (careless and self.trees[partition] is not None)
                 )
                 saved.append(partition)

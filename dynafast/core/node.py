@@ -30,7 +30,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.clock import Clock
-from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES, Replica
+from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES, DEFAULT_PIECE_KEYS, Replica
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
@@ -68,6 +68,7 @@ class Node:
         trace: receives events.
         settings: the settings that ``status --config`` and redis clients are shown.
         build_count: how many records background work reads in one piece.
+        piece_keys: how many keys a piece of a large Merkle leaf has on average.
         stopwatch: times background work and the load, for `Admission`; None: work takes no time.
         background_limit: the largest share of the event loop's time that background work gets, in percent.
         rest_ms: how old tombstones are before they are collected: as old as a put may be that a client still repeats.
@@ -95,6 +96,7 @@ class Node:
         trace: Trace,
         settings: dict[str, object],
         build_count: int = BUILD_COUNT,
+        piece_keys: int = DEFAULT_PIECE_KEYS,
         stopwatch: Stopwatch | None = None,
         background_limit: int = 100,
         rest_ms: int = 0,
@@ -112,7 +114,13 @@ class Node:
             facts=facts,
             own=own,
             store=store,
-            replica=Replica(store, partitions=facts.partitions, cache_bytes=cache_bytes, broken_rules=broken_rules),
+            replica=Replica(
+                store,
+                partitions=facts.partitions,
+                cache_bytes=cache_bytes,
+                piece_keys=piece_keys,
+                broken_rules=broken_rules,
+            ),
             clock=clock,
             placing=placing,
             after_flush=lambda done: self.coordinator.after_flush(done),

@@ -22,7 +22,7 @@ from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
-from dynafast.core.repair.trees import Checkpoints, Scrub, TreeBuilding
+from dynafast.core.repair.trees import Checkpoints, LeafCutting, Scrub, TreeBuilding
 from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
@@ -35,6 +35,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Starts,
     Timekeeper,
     TreeBuilding,
+    LeafCutting,
     FailureDetector,
     Alarms,
     Gossip,

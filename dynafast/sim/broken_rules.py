@@ -64,6 +64,11 @@ BROKEN_RULES = {
     "trust-stale-trees": BrokenRule(("trees-true",), "started-by-an-earlier-release"),
     "forget-unindexed": BrokenRule(("index-complete",), "crash-before-the-index-is-written"),
     "index-leader-only": BrokenRule(("index-complete",), "tombstone-outlives-its-leader"),
+    # The next rules concern the pieces of large leaves.
+    "trust-stale-pieces": BrokenRule(("trees-true",), "record-lost-from-a-large-leaf"),
+    "cut-over-corrupt": BrokenRule(
+        ("trees-true", "story: the tree was never wrong"), "piece-cut-beside-a-corrupt-record"
+    ),
     # The next rules concern dots, contexts and copies of a data directory.
     "new-version-only": BrokenRule((*LOST, "context-true"), 1),
     "put-context": BrokenRule((*LOST, "context-true"), 1),
@@ -127,6 +132,7 @@ BROKEN_RULES = {
     "hasty-step": BrokenRule(("story: no node has stepped",), "clocks-ahead-in-turn"),
     "start-at-system-time": BrokenRule(("time-is-agreed",), "started-alone-a-year-ahead"),
     "sweep-unverified": BrokenRule(("story: deletes nothing",), "saved-time-a-year-ahead"),
+    "lead-unverified": BrokenRule(("story: leads no collection",), "leader-of-gc-loses-its-clock"),
     "expire-unverified": BrokenRule(("story: the lock is not released",), "minority-with-a-wrong-time"),
     "trust-saved-time": BrokenRule(("story: refuses requests",), "saved-time-a-year-ahead"),
     "serve-ahead": BrokenRule(("story: refuses requests",), "saved-time-a-year-ahead"),

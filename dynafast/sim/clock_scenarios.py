@@ -200,6 +200,25 @@ def monotonic_clock_jumps(stage: Stage) -> None:
     stage.expect("reset-clock" in _warnings(stage, host), "the node names the remedy")
 
 
+def leader_of_gc_loses_its_clock(stage: Stage) -> None:
+    """The monotonic clock of a node jumps while a tombstone waits there. GC waits until the clock is reset."""
+    first = stage.hosts[0]
+    stage.put(first, KEY, None, stage.put(first, KEY, b"value", w=3), w=3)
+    leader = next(host for host in stage.hosts if host.node.cluster.view.holders[stage.partition(KEY)][0].me)
+    stage.until(lambda: stage.operate(leader, Op.STATUS, None)[2]["tombstones"]["waiting"], "the tombstone waits")
+    epoch = leader.node.cluster.replica.round
+    stage.sim.clocks.allow(YEAR_MS * MS)
+    assert leader.process is not None
+    leader.process.jump(YEAR_MS * MS)
+    stage.wait(10)
+    stage.expect(not leader.node.cluster.clock.verified, "the clock is not verified")
+    stage.expect(leader.disk.object_keys() and leader.node.cluster.replica.round == epoch, "it leads no collection")
+    leader.kill()
+    reset_clock(leader)
+    _restart(stage, [leader])
+    stage.until(lambda: not any(host.disk.object_keys() for host in stage.hosts), "the tombstone is collected")
+
+
 def client_a_year_ahead(stage: Stage) -> None:
     """Requests carry a time from the far future. No node follows it, and no TTL counts from it."""
     host = stage.holders(KEY)[0]
@@ -239,6 +258,7 @@ SCENARIOS = (
     minority_with_a_wrong_time,
     whole_cluster_reset,
     monotonic_clock_jumps,
+    leader_of_gc_loses_its_clock,
     client_a_year_ahead,
     epoch_rises_between_changes,
     epoch_rises_at_a_single_node,

@@ -1,5 +1,7 @@
 """Checks a node's derived data, the Merkle trees and the expiry index, against the records on its disk."""
 
+from bisect import bisect_left
+
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.merkle import MerkleTree
@@ -18,8 +20,8 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
     """Check every partition whose tree is ready. Nothing may be staged.
 
     Raises:
-        ViolationError: ``trees-true``: a tree is not that of its records, or had to be corrected. ``index-complete``:
-            the index would not return a record by the time at which it must be deleted.
+        ViolationError: ``trees-true``: a tree or a piece of a leaf is not that of its records, or had to be corrected.
+            ``index-complete``: the index would not return a record by the time at which it must be deleted.
     """
     if replica.trees.corrected and not disk.tampered:
         raise ViolationError("trees-true", f"{name} had to correct {replica.trees.corrected} leaves")
@@ -38,9 +40,22 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
             continue
         if partition not in corrupt and root != _root(held, replica.partitions):
             raise ViolationError("trees-true", f"the tree of partition {partition} at {name} differs from its records")
+        if partition not in corrupt and not _has_true_pieces(replica, partition, held):
+            raise ViolationError("trees-true", f"a piece in partition {partition} at {name} differs from its records")
         for key, record in held.items():
             if record.end() != NEVER and (key not in indexed or indexed[key] > record.last + GROUP):
                 raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
+
+
+def _has_true_pieces(replica: Replica, partition: int, records: dict[bytes, Record]) -> bool:
+    for leaf in replica.trees.large_leaves(partition):
+        borders, sums = replica.trees.pieces(partition, leaf, b"", None) or ([], [])
+        for key, record in records.items():
+            if partition_at(int.from_bytes(key[:8], "big"), replica.partitions * LEAVES) % LEAVES == leaf:
+                sums[bisect_left(borders, key)] -= xxh3_64_intdigest(key, record.digest())
+        if any(rest % 2**64 for rest in sums):
+            return False
+    return True
 
 
 def _root(records: dict[bytes, Record], partitions: int) -> int:

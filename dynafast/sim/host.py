@@ -33,6 +33,7 @@ from dynafast.sim.network import Network
 from dynafast.sim.world import EPOCH_MS, MS, SECOND, World
 
 TICK_NS = 40 * MS
+PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
 PIECE_NS = 400_000  # a piece of background work seems to take up to so long
 READS_MAX = 4  # reads of the disk at a time; a real node has fewer threads for them
 
@@ -285,6 +286,7 @@ class Process:
             trace=self._trace,
             settings={},
             build_count=host.plan.build_count,
+            piece_keys=PIECE_KEYS,
             stopwatch=self._stopwatch,
             placing=host.plan.placing,
             cache_bytes=host.plan.cache_bytes,

@@ -7,7 +7,16 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from dynafast.protocol import Op
-from dynafast.sim import ballots, clock_scenarios, corrupt_files, folders, range_scenarios, recovery, streams
+from dynafast.sim import (
+    ballots,
+    clock_scenarios,
+    corrupt_files,
+    folders,
+    large_leaves,
+    range_scenarios,
+    recovery,
+    streams,
+)
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
@@ -50,6 +59,7 @@ for told in (
     *streams.STORIES,
     *clock_scenarios.SCENARIOS,
     *recovery.SCENARIOS,
+    *large_leaves.SCENARIOS,
 ):
     story(told)
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair import answers, anti_entropy
+from dynafast.core.repair import answers, pieces
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Member
@@ -74,7 +74,7 @@ def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
         listed.append(len(found[0]))
         return found
 
-    monkeypatch.setattr(anti_entropy, "keys_of", counted)
+    monkeypatch.setattr(pieces, "keys_of", counted)
     monkeypatch.setattr(ClusterState, "knows", lambda *_: knows)
     cluster.run_until(lambda: first.trees.root(0) == second.trees.root(0) == third.trees.root(0), limit_ms=30_000)
     assert alike(cluster)

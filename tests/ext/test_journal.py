@@ -213,6 +213,34 @@ def test_a_tombstone_stays_a_candidate_until_it_is_collected() -> None:
     assert replica.gc.index.items() == {}
 
 
+def test_a_key_that_is_deleted_again_and_again_is_a_candidate_once() -> None:
+    disk = Disk()
+    replica = started(disk)
+
+    def delete(counter: int) -> None:
+        replica.merge(key(1), value(counter=2 * counter))
+        replica.merge(key(1), Record([(3, 2 * counter + 1, NOW)], [(3, 2 * counter + 1, NOW, b"1" * 16, None)]))
+        assert sweep(replica, NOW) == [key(1)]
+
+    def review() -> list[bytes]:
+        offered: list[bytes] = []
+        after: bytes | None = b""
+        while after is not None:
+            after = replica.gc.review(after, NOW, lambda found, _record: offered.append(found) or 0)  # type: ignore[func-returns-value]
+        return offered
+
+    for counter in range(1, 20):
+        delete(counter)
+    assert review() == [key(1)]
+    batch = Batch()
+    batch.delete_range(Family.META, b"index/c", b"index/d")  # as if the page had been in a corrupt file
+    disk.write(batch)
+    delete(20)
+    assert review() == [key(1)]
+    replica.merge(key(1), value(counter=99))
+    assert review() == list(stored(disk, Family.META, b"index/", b"index0")) == []
+
+
 def test_a_sweep_continues_past_a_corrupt_record() -> None:
     disk = Disk()
     replica = started(disk)

@@ -10,7 +10,7 @@ Rules that this file owns:
 * One node of a pair does the work for both, so that nothing is done twice.
 * If neither store has changed since all roots were equal, nothing is sent. Heartbeats tell how often the records of
   a peer have changed (`Report.sequence`).
-* A large leaf is compared in pieces (module `pieces`), and only those that differ are listed.
+* A large leaf is narrowed down (module `pieces`), and only the ranges that differ are listed.
 * A tree that is still being built is not compared.
 * Records travel with the round number of tombstone collection that their sender had when it read them. This node does
   not merge records with a lower number than its own.
@@ -19,6 +19,7 @@ Rules that this file owns:
 """
 
 from collections.abc import Generator, Sequence
+from functools import partial
 from typing import Any
 
 from dynafast._ext.data.merkle import differing
@@ -29,9 +30,8 @@ from dynafast.core.background.conversation import Ask, Conversation, Conversatio
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import ROOTS_MAX, follow_refusal, keys_of, records_of, roots_of
-from dynafast.core.repair.pieces import PIECE_KEYS, SPARSE_KEYS, Range, differing_ranges, has_keys
-from dynafast.core.repair.sync import LEAVES_MAX
+from dynafast.core.repair.answers import ROOTS_MAX, follow_refusal, records_of, roots_of
+from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError
 from dynafast.protocol import Op
@@ -43,7 +43,6 @@ CONVERSATIONS_MAX = 8
 DIFFERING_MAX = 256  # partitions of a pair that are repaired between two comparisons
 FAN_OUT = 16
 INNER_MAX = 4  # if more inner nodes differ, all leaves are asked for at once
-LEAF_KEYS_MAX = 1000  # in one message: `Trees.keys` corrects the hash of a leaf that it reads as a whole
 HELD_BACK_NS = 5_000_000_000  # how long a tombstone that the peer lacks is held back
 HELD_BACK_MAX = 10_000
 
@@ -209,19 +208,9 @@ class AntiEntropy(BackgroundTask):
 
     def _partition(self, pair: Pair, partition: int) -> Conversation:
         leaves = yield from self._leaves(pair.peer, partition)
-        trees = self.cluster.replica.trees
-        if len(leaves) > LEAVES_MAX and not has_keys(trees, partition, leaves[0], SPARSE_KEYS):
-            yield from self._range(pair, partition, None, Range(b"", None), MESSAGE_KEYS_MAX)
-            return
-        for leaf in leaves:
-            if not (self.cluster.knows(pair.peer, Op.PIECES) and has_keys(trees, partition, leaf, 2 * PIECE_KEYS)):
-                yield from self._range(pair, partition, leaf, Range(b"", None), LEAF_KEYS_MAX)
-                continue
-            after: bytes | None = b""
-            while after is not None:
-                ranges, after = yield from differing_ranges(trees, pair.peer, partition, leaf, after)
-                for keys in ranges:
-                    yield from self._range(pair, partition, leaf, keys, 2 * PIECE_KEYS)
+        for leaf in [None] if is_sparse(self.cluster.replica.trees, partition, leaves) else leaves:
+            comparison = Comparison(self.cluster, pair.peer, partition, leaf)
+            yield from comparison.narrow(partial(self._range, pair, comparison))
 
     def _leaves(self, peer: Peer, partition: int) -> "Generator[Ask, Any, list[int]]":
         """Return the leaves of a partition's tree whose hashes differ."""
@@ -242,23 +231,13 @@ class AntiEntropy(BackgroundTask):
             raise PeerProtocolError("an answer to TREE must be bytes or null")
         return [first + index for index in differing(ours, theirs)]
 
-    def _range(self, pair: Pair, partition: int, leaf: int | None, keys: Range, limit: int) -> Conversation:
-        """Pull the records that the peer has and this node lacks, then push the reverse, one page at a time.
-
-        Covers *keys* in one leaf, or in the whole partition if *leaf* is None. A page lists *limit* keys at most.
-        """
-        after = keys.after
-        while True:
-            answer = yield Ask(pair.peer, Op.KEYS, [partition, leaf, after or None, limit])
-            theirs, theirs_over = keys_of(answer)
-            page, ours_over = self.cluster.replica.trees.keys(partition, leaf, after, limit)
-            ours = dict(page)
-            ends = ([] if theirs_over else [max(theirs)]) + ([] if ours_over else [max(ours)])
-            ends += [] if keys.last is None else [keys.last]
-            last = min(ends, default=None)  # up to this key both sides have listed everything
-            if last is not None:
-                theirs = {key: digest for key, digest in theirs.items() if key <= last}
-                ours = {key: digest for key, digest in ours.items() if key <= last}
+    def _range(self, pair: Pair, comparison: Comparison, keys: Range) -> Conversation:
+        """Pull the records that the peer has and this node lacks, then push the reverse, one page at a time."""
+        partition = comparison.partition
+        limit = PAGE_KEYS if keys == WHOLE and comparison.leaf is not None else MESSAGE_KEYS_MAX
+        rest: Range | None = keys
+        while rest is not None:
+            theirs, ours, rest = yield from comparison.page(rest, limit)
             give = [key for key in ours if key not in theirs]
             take = [key for key in theirs if ours.get(key) != theirs[key]]
             while take:
@@ -270,9 +249,6 @@ class AntiEntropy(BackgroundTask):
                         give.append(key)
                 take = take[len(records) :]
             yield from self._give(pair, partition, sorted(give), theirs)
-            if last is None or last == keys.last:
-                return
-            after = last
 
     def _read(self, pair: Pair, p: int, keys: list[bytes]) -> "Generator[Ask, Any, list[tuple[bytes, Record | None]]]":
         """Return the peer's records of *keys*, perhaps only the first ones (see `records_of`)."""

@@ -1,13 +1,13 @@
-"""Deletes the records that have expired, and finds those that an agreed round may collect, from the expiry index.
+"""Deletes the records that have expired, and finds those that garbage collection may delete, from the expiry index.
 
-Values with a time to live end in great numbers, and also while a member is away. So they go without a round. A record
-knows when everything that it has ever held has ended (`Record.last`). Each node then deletes the record by itself. A
-copy that is still on its way has ended too, wherever it arrives, and is not merged (`Replica.is_over`).
+Values with a TTL expire in great numbers, and also while a member is away. So they go without an agreement. A record
+knows when everything that it has ever held has expired (`Record.last`). Each node then deletes the record by itself. A
+copy that is still in flight has expired too, wherever it arrives, and is not merged (`Replica.is_over`).
 
-This rests on clocks. Nodes tell each other their hybrid time in heartbeats and when they connect, and follow the one
+This rests on clocks. Nodes tell each other their timestamps in heartbeats and when they connect, and follow the one
 that is ahead. MARGIN_MS covers the time until a peer has heard it.
 
-May not: delete anything that a client could still see anywhere. The simulator has a broken rule for each safeguard:
+May not: delete anything that a client could still see anywhere. The simulator has an injected bug for each safeguard:
 `ends-apart`, `ended-put`, `end-of-newest` and `endless-context`.
 """
 
@@ -21,11 +21,13 @@ from dynafast.errors import StoreError
 
 MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
 STEPS_MAX = 8  # pages of the index per tick, with requests in between
-REVIEW_NS = 10_000_000_000  # between two passes through the candidates
+REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
+FOREIGN_NS = 500_000  # plus this for each that another node must collect, which takes about so long,
+REVIEW_MAX_NS = 600_000_000_000  # but no more than this
 
 
 class Sweep(BackgroundTask):
-    """Reads the pages of the index whose time has come, and now and then those with candidates for a round.
+    """Reads the pages of the index whose time has come, and now and then those with candidates for GC.
 
     Every replica keeps a tombstone among its candidates until it is collected, since any of them may come to lead.
     """
@@ -39,7 +41,7 @@ class Sweep(BackgroundTask):
         self._review_ns = 0  # when the next pass begins
 
     def changed(self, partitions: set[int]) -> None:
-        """Review the candidates soon, since this node may lead the rounds about them now."""
+        """Review the candidates soon, since this node may lead their collection now."""
         self._again = self._again or bool(partitions)
 
     def figures(self) -> dict[str, object]:
@@ -74,9 +76,9 @@ class Sweep(BackgroundTask):
         if self._after is None:
             if not self._again and (self.runner.now_ns < self._review_ns or tombstones.blocked):
                 return False
-            self._after, self._again = b"", False
+            self._after, self._again, tombstones.foreign = b"", False, 0
         if tombstones.full:
             return False
         self._after = self.cluster.replica.gc.review(self._after, now, tombstones.offer)
-        self._review_ns = self.runner.now_ns + REVIEW_NS
+        self._review_ns = self.runner.now_ns + min(REVIEW_MAX_NS, REVIEW_NS + tombstones.foreign * FOREIGN_NS)
         return self._after is not None

@@ -12,29 +12,26 @@ Anti-entropy has steps of its own: it works in both directions at once, and may 
 seat may change hands only after all records have arrived.
 """
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
 
 from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX
-from dynafast.core.background.conversation import Ask
+from dynafast.core.background.conversation import Ask, Conversation
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundTask
-from dynafast.core.repair.answers import keys_of, records_of
-from dynafast.core.repair.pieces import SPARSE_KEYS, has_keys
+from dynafast.core.repair.answers import records_of
+from dynafast.core.repair.pieces import Comparison, Range, is_sparse
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError
 from dynafast.protocol import Op
 
 LEAVES = 256
 LEAF_DEPTH = 2
 FEW = 4  # a leaf with no more keys is sent without asking which of them the peer has: that is less work
-LEAVES_MAX = 32  # if more leaves differ, and they are sparse, the keys of the whole partition are compared
 TRIES_MAX = 5  # reads of one page that the peer answers with a round number lower than this node's
-
-Steps = Generator[Ask, Any, None]
 
 
 class NotReadyError(DynafastError):
@@ -56,7 +53,7 @@ class Passed:
     share: float = 0.0
 
 
-def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -> Steps:
+def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -> Conversation:
     """Pull from *peer* the records that differ, found by comparing the leaves of both trees.
 
     Raises:
@@ -69,44 +66,40 @@ def catch_up(task: BackgroundTask, peer: Peer, partition: int, passed: Passed) -
     if theirs is None:
         raise NotReadyError(f"the tree of the partition is being built at {peer.name}")
     leaves = _differing(ours, theirs)
-    if len(leaves) > LEAVES_MAX and not has_keys(task.cluster.replica.trees, partition, leaves[0], SPARSE_KEYS):
-        yield from pull(task, peer, partition, b"", passed, None)
-        return
     found: dict[bytes, int] = {}
-    for leaf in leaves:
-        after, over = b"", False
-        while not over:
-            page, over = yield from _list(task, peer, partition, leaf, after)
+
+    def take(comparison: Comparison, keys: Range) -> Conversation:
+        rest: Range | None = keys
+        while rest is not None:
+            page, rest = yield from comparison.listed(rest, MESSAGE_KEYS_MAX)
             found.update(page)
-            after = max(page, default=after)
             if len(found) >= MESSAGE_KEYS_MAX:
                 yield from _take_page(task, peer, partition, found, passed)
-                found = {}
+                found.clear()
+
+    for leaf in [None] if is_sparse(task.cluster.replica.trees, partition, leaves) else leaves:
+        comparison = Comparison(task.cluster, peer, partition, leaf)
+        yield from comparison.narrow(partial(take, comparison))
     yield from _take_page(task, peer, partition, found, passed)
 
 
 def pull(
-    task: BackgroundTask,
-    peer: Peer,
-    partition: int,
-    after: bytes,
-    passed: Passed,
-    save: Callable[[bytes], None] | None,
-) -> Steps:
+    task: BackgroundTask, peer: Peer, partition: int, after: bytes, passed: Passed, save: Callable[[bytes], None]
+) -> Conversation:
     """Pull from *peer* all records of a partition above the key *after*; call ``save(cursor)`` after each page."""
-    over = False
-    while not over:
-        page, over = yield from _list(task, peer, partition, None, after)
+    comparison = Comparison(task.cluster, peer, partition, None)
+    rest: Range | None = Range(after, None)
+    while rest is not None:
+        page, rest = yield from comparison.listed(rest, MESSAGE_KEYS_MAX)
         yield from _take_page(task, peer, partition, page, passed)
         if page:
             after = max(page)
             start = partition << 64
             passed.share = min(1.0, (int.from_bytes(after[:8], "big") * task.cluster.facts.partitions - start) / 2**64)
-            if save is not None:
-                save(after)
+            save(after)
 
 
-def push(task: BackgroundTask, peer: Peer, partition: int) -> Steps:
+def push(task: BackgroundTask, peer: Peer, partition: int) -> Conversation:
     """Send *peer* the records that differ, until it has merged and flushed all of them in a seat.
 
     Raises:
@@ -117,27 +110,27 @@ def push(task: BackgroundTask, peer: Peer, partition: int) -> Steps:
     if ours is None or theirs is None:
         raise NotReadyError("a tree of the partition is being built")
     give: list[bytes] = []
-    for leaf in _differing(ours, theirs):
-        known: dict[bytes, int] = {}
-        mine, all_mine = task.cluster.replica.trees.keys(partition, leaf, b"", MESSAGE_KEYS_MAX)
-        after, over = b"", all_mine and len(mine) <= FEW
-        while not over:
-            page, over = yield from _list(task, peer, partition, leaf, after)
-            known.update(page)
-            after = max(page, default=after)
-        give += [key for key, digest in mine if known.get(key) != digest]
-        while not all_mine:
-            mine, all_mine = task.cluster.replica.trees.keys(partition, leaf, mine[-1][0], MESSAGE_KEYS_MAX)
-            give += [key for key, digest in mine if known.get(key) != digest]
-            yield from _give(task, peer, partition, give)
-            give = []
+
+    def send(comparison: Comparison, keys: Range) -> Conversation:
+        rest: Range | None = keys
+        while rest is not None:
+            known, mine, rest = yield from comparison.page(rest, MESSAGE_KEYS_MAX)
+            yield from gather([key for key, digest in mine.items() if known.get(key) != digest])
+
+    def gather(keys: list[bytes]) -> Conversation:
+        give.extend(keys)
         if len(give) >= MESSAGE_RECORDS_MAX:
             yield from _give(task, peer, partition, give)
-            give = []
+            give.clear()
+
+    for leaf in _differing(ours, theirs):
+        few, over = task.cluster.replica.trees.keys(partition, leaf, b"", FEW + 1)
+        comparison = Comparison(task.cluster, peer, partition, leaf)
+        yield from gather([key for key, _ in few]) if over else comparison.narrow(partial(send, comparison))
     yield from _give(task, peer, partition, give)
 
 
-def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -> Steps:
+def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -> Conversation:
     left: Sequence[bytes] = keys
     while left:
         packed = pack(task.cluster.replica, left)
@@ -152,18 +145,9 @@ def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -
                 raise RefusedError(f"{peer.name} could not take a record into a seat", code="no-seat")
 
 
-def _list(
-    task: BackgroundTask, peer: Peer, partition: int, leaf: int | None, after: bytes
-) -> Generator[Ask, Any, tuple[dict[bytes, int], bool]]:
-    """Return ``({key: digest}, whether these are the last keys)`` of *peer*'s next keys above *after*."""
-    answer = yield Ask(peer, Op.KEYS, [partition, leaf, after or None, MESSAGE_KEYS_MAX])
-    page, over = keys_of(answer)
-    if page and (min(page) <= after or any(task.cluster.partition_of(key) != partition for key in page)):
-        raise PeerProtocolError("an answer to KEYS lists keys that were not asked for")
-    return page, over
-
-
-def _take_page(task: BackgroundTask, peer: Peer, partition: int, page: dict[bytes, int], passed: Passed) -> Steps:
+def _take_page(
+    task: BackgroundTask, peer: Peer, partition: int, page: dict[bytes, int], passed: Passed
+) -> Conversation:
     replica = task.cluster.replica
     wanted: list[bytes] = []
     for key, digest in sorted(page.items()):

@@ -22,7 +22,7 @@ from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.membership import is_node_id
 from dynafast.core.repair.answers import ROOTS_MAX
 from dynafast.core.repair.corruption import CorruptionRepair
-from dynafast.core.repair.pieces import answer_pieces
+from dynafast.core.repair.pieces import Range, answer_pieces
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
@@ -40,7 +40,7 @@ class SyncServer(BackgroundTask):
             Op.ROOTS: (1, self._roots),
             Op.TREE: (4, self._tree),
             Op.KEYS: (4, self._keys),
-            Op.PIECES: (3, self._pieces),
+            Op.PIECES: (5, self._pieces),
             Op.READ: (3, self._read),
             Op.MERGE: (3, self._merge),
             Op.HINT: (2, self._hint),
@@ -95,16 +95,16 @@ class SyncServer(BackgroundTask):
         self._after_flush(lambda: connection.reply(id, answer))
 
     def _pieces(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """PIECES [partition, leaf, after or null] -> [[[last key, hash], ...], done]."""
+        """PIECES [partition, leaf, after or null, last or null, kept] -> [borders, sums] or null."""
         match fields:
-            case [partition, leaf, None | bytes() as after] if (
+            case [partition, leaf, None | bytes() as after, None | bytes() as last, bool(kept)] if (
                 self._is_partition(partition) and is_uint(leaf) and leaf < 256
             ):
                 pass
             case _:
-                raise PeerProtocolError("PIECES must be [partition, leaf, after or null]")
+                raise PeerProtocolError("PIECES must be [partition, leaf, after or null, last or null, kept]")
         self._check_kept(partition)
-        answer = answer_pieces(self.cluster.replica.trees, partition, leaf, after or b"")
+        answer = answer_pieces(self.cluster.replica.trees, partition, leaf, Range(after or b"", last), kept=kept)
         self._after_flush(lambda: connection.reply(id, answer))
 
     def _read(self, connection: Connection, id: int, fields: list[Any]) -> None:

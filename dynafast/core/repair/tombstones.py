@@ -1,30 +1,30 @@
-"""Tombstone collection: deletes tombstones and trims contexts, only in rounds that all members agree to.
+"""Garbage collection (GC): deletes tombstones and trims contexts, only when all members agree.
 
 If one replica deletes a tombstone while an older value is left anywhere, that value comes back. The same happens if one
-replica drops an entry of a context. So one target of a partition leads a round: it lists keys with the digests of their
-records, and every member answers for each key, after a flush. A member agrees if it has nothing at all stored under the
-key, or exactly that record without a hint, and no request for the key is under way. Targets must have exactly that
-record, and all members must have the same view of the cluster. Then each member deletes the record, or drops the
-entries from its context, if its record is still the same.
+replica drops an entry of a context. So one target of a partition leads a *collection* (a round, in the code): it lists
+keys with the digests of their records, and every member responds for each key, after a sync. A member agrees if it has
+nothing at all stored under the key, or exactly that record without a hint, and no request for the key is in flight.
+Targets must have exactly that record, and all members must have the same view of the cluster. Then each member deletes
+the record, or drops the entries from its context, if its record is still the same.
 
-Records go without a round if everything that they have ever held has ended or ends soon: see the module `sweep`.
+Records need no collection if everything that they have ever held has expired or expires soon: see the module `sweep`.
 
 Two things could undo a deletion:
 
-* A frame on its way. So each frame with versions carries the round number that its sender had when it read them. A
-  member that agrees to a round first raises its own number to that of the round, durably, and from then on refuses
-  frames with a lower number. A member whose number is that high already does not agree, since frames with that number
-  may be on their way from it.
-* A client's put that a node reads late. So the number of a round is a hybrid time, not before the time of anything that
-  the round takes away. A put that was first sent before that time is refused as late.
+* A frame in flight. So each frame with versions carries the GC epoch that its sender had when it read them. A member
+  that agrees to a collection first raises its own epoch to that of the collection, durably, and from then on refuses
+  frames with a lower epoch. A member whose epoch is that high already does not agree, since it may have sent frames
+  with that epoch.
+* A client's put that a node reads late. So an epoch is a timestamp, not before that of anything that the collection
+  deletes. A put that was first sent before that time is refused as late.
 
-A round that fails costs nothing but time. A member that is away delays rounds, and breaks none. Once the members have
-agreed to a deletion, it stays right for ever: the leader repeats it until every member has done it, and a replica that
-is sent the record again does not merge it (`TombstoneCollection.reaped`).
+A collection that fails costs nothing but time. A member that is away delays GC, and does not break it. Once the members
+have agreed to a deletion, it stays right permanently: the leader retries it until every member has done it, and a
+replica that is sent the record again does not merge it (`TombstoneCollection.reaped`).
 
-`Sweep` finds the records. This task leads rounds about those in the partitions that this node leads, and takes part in
-the rounds of others. It may not decide anything by the age of a record. The simulator has a broken rule for each
-safeguard: `trim-early`, `reap-targets-only`, `late-frame`, `late-put` and `confirm-before-flush`.
+`Sweep` finds the records. This task leads the collections in the partitions that this node leads, and takes part in
+those of others. It may not decide anything by the age of a record. The simulator has an injected bug for each
+safeguard: `trim-early`, `reap-targets-only`, `late-frame`, `late-put`, `confirm-before-flush` and `lead-unverified`.
 """
 
 from collections.abc import Callable
@@ -48,16 +48,17 @@ from dynafast.protocol import Op, is_uint
 
 REST_NS = 2_000_000_000  # how long a record is left alone after it was found, and after it changed
 BALLOTS_MS = 1_000  # how far above an epoch of the far future the ballots under it can be
-ROUND_KEYS_MAX = 1024  # in one round
-ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one round, about
-WAITING_MAX = 8192  # records waiting for a round; others are offered again later
-PAUSE_NS = 200_000_000  # between rounds: after each, the writes under way must be sent again
+ROUND_KEYS_MAX = 1024  # in one collection
+ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one collection, about
+WAITING_MAX = 8192  # records waiting for a collection; others are offered again later
+PAGE_KEYS = 128  # that `Sweep` offers at once, at most
+PAUSE_NS = 200_000_000  # between collections: after each, the writes in flight must be retried
 PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not meet again and again
 AGAIN_NS = 1_000_000_000
-AGAIN_DOUBLINGS = 5  # a key is tried again after 1, 2, 4, ... 32 s, and a round that failed after 0.4, 0.8, ... 6.4 s
+AGAIN_DOUBLINGS = 5  # a key is retried after 1, 2, 4, ... 32 s, and a failed collection after 0.4, 0.8, ... 6.4 s
 ANSWER_MS = 3_000
 
-HOLDS_BUSY = 4  # a request for the key is under way; the other HOLDS_ numbers are those of `GarbageCollector.compare`
+HOLDS_BUSY = 4  # a request for the key is in flight; the other HOLDS_ numbers are those of `GarbageCollector.compare`
 
 _WHY = {
     HOLDS_NOTHING: "has nothing yet",
@@ -69,7 +70,7 @@ _WHY = {
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """What a round does to one key: delete its record (*actors* is None), or drop the context entries of *actors*."""
+    """What GC does to one key: delete its record (*actors* is None), or drop the context entries of *actors*."""
 
     key: bytes
     digest: int
@@ -82,7 +83,7 @@ class Item:
 
 @dataclass(slots=True)
 class _Waiting:
-    """A record that waits for a round."""
+    """A record that waits for a collection."""
 
     digest: int
     due_ns: int
@@ -92,7 +93,7 @@ class _Waiting:
 
 @dataclass(slots=True)
 class _Round:
-    """A round that this node leads."""
+    """A collection that this node leads."""
 
     number: int
     view: int
@@ -100,15 +101,15 @@ class _Round:
     members: list[bytes]
     answers: dict[bytes, bytes] = field(default_factory=dict)  # node -> a HOLDS_ number for each item
     agreed: list[Item] | None = None  # what all members have agreed to; None: not decided yet
-    unreaped: set[bytes] = field(default_factory=set)  # nodes that have not carried out the round yet
-    asked: set[bytes] = field(default_factory=set)  # those of them whose answer to REAP is awaited
+    unreaped: set[bytes] = field(default_factory=set)  # nodes that have not carried out the collection yet
+    asked: set[bytes] = field(default_factory=set)  # those of them whose response to REAP is awaited
     again_ns: int = 0  # when to send REAP again
 
 
 def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
-    """Return what a round should do to a record: None to delete it, else the actors whose context entries are to go.
+    """Return what GC should do to a record: None to delete it, else the actors whose context entries are to go.
 
-    A record goes if it has only tombstones, and values that ended at the hybrid time *ended* or before. An empty tuple
+    A record goes if it has only tombstones, and values that expired at the timestamp *ended* or before. An empty tuple
     means that nothing is to be done. If the context has more than CONTEXT_MAX_COUNT entries, the surplus goes: the
     oldest of the entries that no version needs any more.
     """
@@ -120,17 +121,22 @@ def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
 
 
 class TombstoneCollection(BackgroundTask):
-    """Leads the rounds about some partitions, and takes part in the rounds of other nodes."""
+    """Leads the collections in some partitions, and takes part in the collections of other nodes.
+
+    Attributes:
+        foreign: how many of the offered records were ripe, but for other nodes to collect.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.foreign = 0
         self._waiting: dict[bytes, _Waiting] = {}
-        self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads rounds about it
+        self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
         self._round: _Round | None = None
-        self._fails = 0  # rounds that have failed in a row, at most AGAIN_DOUBLINGS
+        self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
         self._next_round_ns = 0
-        self._reason: str | None = None  # why no round could be held
-        self._news: dict[bytes, dict[bytes, Item]] = {}  # node -> deletions by earlier rounds that it has missed
+        self._reason: str | None = None  # why no collection could begin
+        self._news: dict[bytes, dict[bytes, Item]] = {}  # node -> deletions by earlier collections that it has missed
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> dict[Op, tuple[int, Answering]]:
@@ -149,7 +155,7 @@ class TombstoneCollection(BackgroundTask):
             self._led[partition] = self._leads(partition)
 
     def tick(self, now_ns: int) -> None:
-        """Continue the round under way, or begin one."""
+        """Continue the collection in progress, or begin one."""
         if self._news:
             self._tell()
         if self._round is not None:
@@ -161,9 +167,9 @@ class TombstoneCollection(BackgroundTask):
             self._begin(now_ns)
 
     def reaped(self, peer: bytes, key: bytes, record: Record) -> bool:
-        """Whether a round took away exactly this record, which *peer* has sent. The caller must not merge it then.
+        """Whether GC has deleted exactly this record, which *peer* has sent. The caller must not merge it then.
 
-        The record counts as merged, since nothing older is left anywhere. The peer has missed the end of the round, and
+        The record counts as merged, since nothing older is left anywhere. The peer has missed the deletion, and
         is told of it at the next tick.
         """
         known = self.cluster.replica.gc.reaped.get(key)
@@ -176,34 +182,35 @@ class TombstoneCollection(BackgroundTask):
 
     @property
     def full(self) -> bool:
-        """Whether `offer` has no room for more records."""
-        return len(self._waiting) >= WAITING_MAX
+        """Whether `offer` may have no room for another page of the index."""
+        return len(self._waiting) + PAGE_KEYS > WAITING_MAX
 
     @property
     def blocked(self) -> bool:
-        """Whether no round can be held now."""
+        """Whether no collection can begin now."""
         return self._obstacle() is not None
 
     def offer(self, key: bytes, record: Record) -> int:
-        """Take a record that a round may collect, if this node leads, it has rested, and there is room.
+        """Take a record that may be collected, if this node leads, it has rested, and there is room.
 
-        Return the hybrid time at which to offer it again; 0: now and then, until it is gone.
+        Return the timestamp at which to offer it again; 0: now and then, until it is gone.
         """
         led, over = self._led[self.cluster.partition_of(key)], self.cluster.replica.gc.over
         if not led and "index-leader-only" in self.runner.broken_rules:
             return NEVER
         if led and is_atomic_key(key) and holds_value(record):
-            self.runner.requests.end_value(key)  # the nodes must agree that it has ended, or it could be seen again
+            self.runner.requests.end_value(key)  # the nodes must agree that it has expired, or it could be seen again
             return self.runner.requests.time + (REST_NS >> 4)
         ripe = self._ripe(key, record)
         if ripe > over:
             return 0 if ripe > over + from_ms(2 * TIMEOUT_MAX_MS) else ripe  # a wrong clock's time may ripen sooner
-        if led and not self.full and key not in self._waiting and plan(record, over) != ():
+        self.foreign += not led
+        if led and len(self._waiting) < WAITING_MAX and key not in self._waiting and plan(record, over) != ():
             self._waiting[key] = _Waiting(record.digest(), self.runner.now_ns + REST_NS)
         return 0
 
     def _ripe(self, key: bytes, record: Record) -> int:
-        """Return the timestamp from which on a round may be about *record*.
+        """Return the timestamp from which on *record* may be collected.
 
         The epoch rises to the newest time in it, and puts that were first sent before that are refused as late. So no
         client may wait for one any more, and a time from the far future must wait until it has come.
@@ -222,14 +229,14 @@ class TombstoneCollection(BackgroundTask):
         return min(NEVER, newest + from_ms(rest_ms))
 
     def _leads(self, partition: int) -> bool:
-        """Whether this node leads the rounds about *partition*: each has one leader, so that rounds seldom clash."""
+        """Whether this node leads GC in *partition*: each has one leader, so that collections seldom clash."""
         holders = self.cluster.view.holders[partition]
         return bool(holders) and holders[0].me and self.cluster.own.id in self.cluster.targets(partition)
 
     # ---- leading
 
     def _begin(self, now_ns: int) -> None:
-        """Begin a round about the records that have rested long enough, if every member can be asked."""
+        """Begin a collection of the records that have rested long enough, if every member can be asked."""
         cluster, runner = self.cluster, self.runner
         self._reason = self._obstacle()
         if self._reason is not None:
@@ -260,7 +267,7 @@ class TombstoneCollection(BackgroundTask):
         cluster = self.cluster
         if self.runner.requests.draining:
             return "this node is stopping"
-        if not cluster.clock.verified and "sweep-unverified" not in self.runner.broken_rules:
+        if not cluster.clock.verified and "lead-unverified" not in self.runner.broken_rules:
             return "the clock of this node is not verified"
         for entry in cluster.membership.members():
             if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
@@ -268,7 +275,7 @@ class TombstoneCollection(BackgroundTask):
         return None
 
     def _due(self, now_ns: int) -> tuple[list[Item], int]:
-        """Return the items of the next round, and the newest time of anything that it would take away.
+        """Return the items of the next collection, and the newest time of anything that it would delete.
 
         Forgets the waiting records with which nothing is to be done any more, or not by this node.
         """
@@ -295,7 +302,7 @@ class TombstoneCollection(BackgroundTask):
         return items, newest
 
     def _ask(self, this: _Round) -> None:
-        """Ask the other members, now that this node's round number and records are on disk."""
+        """Ask the other members, now that this node's GC epoch and records are on disk."""
         request = {
             "round": this.number,
             "view": this.view,
@@ -327,7 +334,7 @@ class TombstoneCollection(BackgroundTask):
         return done
 
     def _fail(self, reason: str) -> None:
-        """End a round without a result. The next one comes a little later, and later each time that one fails."""
+        """End a collection without a result. The next one comes a little later, and later each time that one fails."""
         self._round = None
         self._reason = reason
         self._fails = min(self._fails + 1, AGAIN_DOUBLINGS)
@@ -339,7 +346,7 @@ class TombstoneCollection(BackgroundTask):
         self._next_round_ns = max(self._next_round_ns, self.runner.now_ns + least_ns + random_ns)
 
     def _decide(self, this: _Round) -> None:
-        """Every member has answered: take away the records to which all agree."""
+        """Every member has responded: collect the records to which all agree."""
         if self._view() != this.view:
             self._fail("the members have changed")
             return
@@ -365,7 +372,7 @@ class TombstoneCollection(BackgroundTask):
         self._reap(this)
 
     def _objection(self, this: _Round, index: int, item: Item) -> str | None:
-        """Return which member does not agree to take an item away, and why; None if all agree.
+        """Return which member does not agree to collect an item, and why; None if all agree.
 
         Targets must have the record. Other members must have the same record, or nothing at all.
         """
@@ -385,7 +392,7 @@ class TombstoneCollection(BackgroundTask):
         waiting.tries = min(waiting.tries + 1, AGAIN_DOUBLINGS)
 
     def _reap(self, this: _Round) -> None:
-        """Let every member, this node too, take away what was agreed, unless it has done so."""
+        """Let every member, this node too, carry out what was agreed, unless it has done so."""
         cluster = self.cluster
         items = this.agreed or []
         for id in sorted(this.unreaped - this.asked):
@@ -473,7 +480,7 @@ class TombstoneCollection(BackgroundTask):
             self.runner.trace("round.reaped", keys=count)
 
     def _tell(self) -> None:
-        """Send the end of earlier rounds again to the nodes that have missed it."""
+        """Send the end of earlier collections again to the nodes that have missed it."""
         news, self._news = self._news, {}
         for id, items in sorted(news.items()):
             peer = self.cluster.peers.get(id)
@@ -483,7 +490,7 @@ class TombstoneCollection(BackgroundTask):
 
 
 def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
-    """Return number, view and keys with digests of a ROUND. Raises PeerProtocolError."""
+    """Return epoch, view and keys with digests of a ROUND. Raises PeerProtocolError."""
     if not isinstance(request, dict):
         raise PeerProtocolError("a ROUND must carry a map")
     number, view, rows = request.get("round"), request.get("view"), request.get("keys")

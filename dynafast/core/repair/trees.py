@@ -1,4 +1,4 @@
-"""Maintains the Merkle trees of the partitions that this node keeps: builds, checkpoints and scrubs them."""
+"""Maintains the Merkle trees of the partitions that this node keeps: builds, cuts, checkpoints and scrubs them."""
 
 from contextlib import suppress
 
@@ -26,6 +26,25 @@ class TreeBuilding(BackgroundTask):
         self.cluster.replica.trees.build(self.runner.build_count)
 
 
+class LeafCutting(BackgroundTask):
+    """Cuts large leaves into pieces as they grow, so that a later comparison need not read them."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._waiting = False  # whether the next step waits for admission
+
+    def tick(self, _now_ns: int) -> None:
+        """See `BackgroundTask`."""
+        if not self._waiting and self.cluster.replica.trees.cutting:
+            self._waiting = True
+            self.runner.admission.later(self._step)
+
+    def _step(self) -> None:
+        self._waiting = False
+        if self.cluster.replica.trees.cut(max(1, self.runner.build_count // 2)):
+            self.tick(self.runner.now_ns)
+
+
 class Checkpoints(BackgroundTask):
     """Saves the trees that have changed, a few at each tick, and then trims the journal, which bounds a recovery."""
 
@@ -44,7 +63,7 @@ class Checkpoints(BackgroundTask):
         if self._keyless_ns is None or not journal.has_keys:
             self._keyless_ns = now_ns
         if self._next is None:
-            due = journal.size >= self.journal_max or now_ns - self._keyless_ns >= KEYS_NS
+            due = journal.size >= self.journal_max + journal.pieces_size or now_ns - self._keyless_ns >= KEYS_NS
             replica.gc.index.store(replica.gc.over, everything=due)
             if not due:
                 return
