@@ -9,6 +9,7 @@ CONNECTIONS_MAX = 900  # leaves room for the connections to nodes under the usua
 HEADERS_MAX = 64 * 1024
 PIPELINE_MAX = 64
 IDLE_S = 75  # longer than SDKs and load balancers keep an idle connection, so that they are the ones to close it
+CLOSING_S = 0.5
 STALLED_S = 120.0  # from one response to the next: idling, sending a request, waiting, reading the response
 
 
@@ -51,6 +52,12 @@ class Connection(HttpToolsProtocol):
         """Note that the connection makes progress."""
         self._responded_s = time.monotonic()
         super().on_response_complete()
+
+    def shutdown(self) -> None:
+        """Close the connection once it is idle. With TLS that waits for the client, which may not be listening."""
+        super().shutdown()
+        if self.transport.is_closing():
+            self.loop.call_later(CLOSING_S, self.transport.abort)
 
     def _check_progress(self) -> None:
         left_s = self._responded_s + STALLED_S - time.monotonic()

@@ -51,13 +51,17 @@ def run(context: Context) -> Operation[None]:
 
 
 def _repeat(work: Callable[[], Operation[None]], pause_s: float) -> Operation[None]:
+    failing = False  # an outage is logged once, not every second
     while True:
         try:
             yield from work()
+            failing = False
         except (DynafastError, ApiError) as error:
-            log.warning("the janitor will try again", error=str(error))
+            if not failing:
+                log.warning("janitor.retrying", error=str(error))
+            failing = True
         except Exception:
-            log.exception("the janitor has failed, and will try again")
+            log.exception("janitor.failed")
         yield Pause(pause_s)
 
 

@@ -181,6 +181,8 @@ def test_each_request_has_the_rights_of_its_token() -> None:
             cluster.authority.withdraw("shop")
             cluster.nodes[0].reload()
             eventually(is_revoked, "the revoked token is refused")
+            gateway.stop()  # with idle TLS connections
+        assert "ERROR" not in gateway.log
         assert shop not in gateway.log
 
 
