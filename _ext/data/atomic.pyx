@@ -26,6 +26,7 @@ from dynafast._ext.clock cimport ms_to_time, time_to_ms
 from dynafast._ext.codec cimport load_be, store_be
 from dynafast._ext.data.change cimport ADD, DELETE, RUN, SET, Change
 from dynafast._ext.data.record cimport Version
+from dynafast._ext.xxh3 cimport hash_bytes
 
 from cpython.object cimport PyObject
 
@@ -231,11 +232,13 @@ cdef class Register:
         if changed is None:
             return _outcome(_unchanged(held, change, stamp, 0, None).register, replies, None)
         value, collection, end = changed
-        after = _noted(held.with_value(value, ms_to_time(end), stamp), change, 0)
+        # Tries on different states can get the same version. The listed result tells which one was agreed on.
+        mark = <int64_t>hash_bytes(held.listed, now)
+        after = _noted(held.with_value(value, ms_to_time(end), stamp), change, mark)
         after.collection = collection
         if change.replies is None:
             change.replies = {}
-        change.replies[after.version] = replies
+        change.replies[after.version] = mark, replies
         return _outcome(after, replies, None)
 
     cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
@@ -283,8 +286,8 @@ cdef Outcome _outcome_again(Register held, Change change, uint64_t time, int64_t
     if time & REFUSED:
         return _outcome(held, None, _REFUSALS[result])
     if change.action == RUN:                # only the node that ran the commands knows the replies
-        replies = None if change.replies is None else change.replies.get(time)
-        return _outcome(held, replies, None if replies is not None else "uncertain")
+        mark, replies = (change.replies or {}).get(time, (None, None))
+        return _outcome(held, replies, None) if mark == result else _outcome(held, None, "uncertain")
     return _outcome(held, time if change.action == SET else result, None)
 
 

@@ -7,7 +7,7 @@ from dynafast._ext.data.atomic import Register, accepted_record, holds_value, re
 from dynafast._ext.data.change import Change
 from dynafast._ext.data.record import Record
 
-SET, DELETE, ADD, EXPIRE = 1, 2, 3, 4
+SET, DELETE, ADD, EXPIRE, RUN = 1, 2, 3, 4, 5
 MS = 1 << 16
 NOW = 1_700_000_000_000 * MS
 
@@ -118,3 +118,18 @@ def test_a_merge_keeps_the_state_of_the_higher_ballot() -> None:
         accepted_record(Register(b"two", version=2), NOW + 257),
     )
     assert register_of(one.merge(two)).value == register_of(two.merge(one)).value == b"two"
+
+
+def test_the_replies_of_a_try_that_was_not_agreed_on_are_not_returned() -> None:
+    def run() -> Change:
+        return Change(
+            RUN, [], write_id=bytes(16), sent=NOW + 9, function=lambda held, *_: ((b"new", 0, 0), [held.value])
+        )
+
+    stale = Register().after(change(SET, b"stale"), NOW + 1, 0).register
+    current = stale.after(change(SET, b"current", id=2, sent=NOW + 8), NOW + 8, 0).register
+    loser, winner = run(), run()
+    lost, won = stale.after(loser, NOW + 9, 0).register, current.after(winner, NOW + 9, 0).register
+    assert lost.version == won.version
+    assert won.after(loser, NOW + 20, 0).code == "uncertain"
+    assert won.after(winner, NOW + 20, 0).result == [b"current"]
