@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from dynafast import RefusedError
+from dynafast import BadRequestError, RefusedError
 from dynafast.protocol import RESERVED_PREFIX
 from dynafast.storage.interface import FORMAT_KEY, Batch, Family
 from dynafast.storage.rocks import RocksStore
@@ -68,3 +68,20 @@ def test_an_export_with_collections_and_databases_is_imported_after_the_switch(t
             assert (zero.hgetall("h"), zero.smembers("s"), zero.get("far")) == ({b"a": b"1"}, {b"m"}, b"1")
             assert (seven.zscore("h", "m"), seven.lrange("l", 0, -1), seven.get("s")) == (0.1, [b"a", b"b"], b"text")
             assert all(800 < left <= 1000 for left in (zero.ttl("h"), seven.ttl("s")))
+
+
+def test_items_are_refused_until_the_switch() -> None:
+    with Cluster(1) as cluster:
+        with_old_format(cluster)
+        with cluster.client() as client:
+            maps = client.sorted_map(b"cart"), client.atomic.sorted_map(b"cart")
+            for items in maps:
+                with pytest.raises(BadRequestError, match="dynafast upgrade"):
+                    items[b"milk"] = b"1"
+                with pytest.raises(BadRequestError, match="dynafast upgrade"):
+                    items.page()
+            assert not any(page for page, _ in client.pages(atomic=True))
+            assert client.upgrade()
+            for items in maps:
+                items[b"milk"] = b"1"
+                assert list(items) == [b"milk"]
