@@ -5,6 +5,7 @@ from typing_extensions import disjoint_base
 from dynafast._ext.data.cache import HotRecords
 from dynafast._ext.data.record import Record
 from dynafast.errors import CorruptRecordError
+from dynafast.storage.interface import SCAN_SIZE as SCAN_SIZE
 from dynafast.storage.interface import Store
 
 @disjoint_base
