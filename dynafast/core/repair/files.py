@@ -14,10 +14,8 @@ Until then the node serves what it can read, and a warning says what it waits fo
 peer: they are rebuilt. Other files cannot be replaced, and the warning says so.
 """
 
-from collections.abc import Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.request.view import Peer
@@ -169,7 +167,7 @@ class FileRepair(BackgroundTask):
             return f"{away[0]} does not answer. Start, replace or remove it"
         return None if others else LAST_COPY.format(partition)
 
-    def _share(self, peer: Peer, partition: int) -> Generator[Ask, Any, None]:
+    def _share(self, peer: Peer, partition: int) -> Conversation:
         """Push the readable records that *peer* lacks."""
         replica = self.cluster.replica
         try:
