@@ -285,7 +285,9 @@ cdef class Trees:
         end = len(borders) - 1 if last is None else bisect_left(borders, last)
         if not first <= end < len(borders) or (after and borders[first - 1] != after):
             return None
-        return (borders[first:end], large.sums[first:end + 1]) if last in (None, borders[end]) else None
+        if last is not None and borders[end] != last:
+            return None
+        return borders[first:end], large.sums[first:end + 1]
 
     @property
     def cutting(self):
