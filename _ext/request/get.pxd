@@ -6,6 +6,7 @@ from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options, Outcome
 
 
@@ -38,6 +39,7 @@ cdef class Get(Quorum):
     cdef bint takes(self, Py_ssize_t size) except -1
     cdef Deferred deferred(self)
     cdef int repair(self) except -1
+    cdef int repair_replica(self, Peer peer, bytes object_key, Record record) except -1
 
 
 cdef class DeferredGet(Deferred):

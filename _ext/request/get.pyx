@@ -28,6 +28,7 @@ cdef enum:
     READ_PATIENCE_NS = 50_000_000   # how long a get waits for this node's disk before it asks the other replicas
     LINGER_NS = 100_000_000         # how long an answered get waits for late answers, to repair those replicas too
     HEDGE_FACTOR = 4                # spare replicas are asked after so many times the usual latency of the others
+    POSITION_SIZE = 8               # bytes of an object key before the key
     SAMPLE_BITS = 5                 # one of 2**SAMPLE_BITS gets asks all replicas
 
 
@@ -357,9 +358,7 @@ cdef class Get(Quorum):
     cdef int repair(self) except -1:
         """Read repair, after the reply: send the merged record to the seats whose answer differs from it."""
         cdef RequestTable table = self.table
-        cdef Peer peer
-        cdef Buffer out = table.scratch
-        cdef uint64_t digest, rid
+        cdef uint64_t digest
         cdef int i
         if self.found.entry_count == 0 or table.replica.is_over(self.found):
             return 0
@@ -371,18 +370,23 @@ cdef class Get(Quorum):
         for i in range(self.count):
             if self.slots[i].state != DONE or not self.slots[i].stated or self.slots[i].digest == digest:
                 continue
-            peer = <Peer>self.slots[i].peer
-            if peer.me:
-                if self.round >= table.replica.round and table.view.mine(self.partition):
-                    try:
-                        table.replica.merge(self.object_key, self.found)
-                    except StoreError:
-                        pass                # a later get or anti-entropy repairs it
-            elif peer.reachable():
-                out.size = 0
-                rid = table.pending.new_rid()   # no operation has this id, so the response is ignored
-                put_store(out, rid, self.key, 0, REPAIR, self.round, self.found)
-                peer.link.send_message(rid, out.data, out.size)
+            self.repair_replica(<Peer>self.slots[i].peer, self.object_key, self.found)
+        return 0
+
+    cdef int repair_replica(self, Peer peer, bytes object_key, Record record) except -1:
+        """Have a replica merge a record that this request has read."""
+        cdef RequestTable table = self.table
+        cdef Buffer out = table.scratch
+        cdef uint64_t rid
+        if peer.me:
+            if self.round >= table.replica.round and table.view.mine(self.partition):
+                with suppress(StoreError):  # a later read or anti-entropy repairs it
+                    table.replica.merge(object_key, record)
+        elif peer.reachable():
+            out.size = 0
+            rid = table.pending.new_rid()   # no operation has this id, so the response is ignored
+            put_store(out, rid, object_key[POSITION_SIZE:], 0, REPAIR, self.round, record)
+            peer.link.send_message(rid, out.data, out.size)
         return 0
 
     cdef int give_up(self) except -1:

@@ -4,18 +4,15 @@ The coordinator reads its own slice, and sends the bounds and a digest to other 
 the same, or with their slice. Only seats count, because a fallback has no more than some of the items.
 """
 
-from contextlib import suppress
-
 from dynafast.errors import RequestError, StoreError
 from dynafast.protocol import Op, is_uint
 
 from libc.stdint cimport uint8_t, uint64_t
 
-from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, read_expect
+from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.get cimport Get
-from dynafast._ext.request.messages cimport put_store
 from dynafast._ext.request.operation cimport timeout_of
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
@@ -24,12 +21,11 @@ from dynafast._ext.request.slices cimport Slice, Span, decode_slice, read_slice
 from dynafast._ext.request.stats cimport RANGING
 from dynafast._ext.request.table cimport Request, RequestTable, breaks
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport CLIENT, ERROR, LARGE, OK, PEER, REPAIR, Connection
+from dynafast._ext.wire.connection cimport CLIENT, ERROR, LARGE, OK, PEER, Connection
 
 cdef enum:
     DISPUTE_NS = 40_000_000         # how long further replicas are waited for, which may save agreements
     REPAIRS_MAX = 128               # records that one range read repairs; anti-entropy does the rest
-    POSITION_SIZE = 8
 
 cdef int _RANGE = Op.RANGE, _SLICE = Op.SLICE
 
@@ -252,7 +248,7 @@ cdef class Range(Get):
                 continue
             for place in self.slices:
                 if left and (place not in copies or (<Record>copies[place]).hash() != record.hash()):
-                    _repair(table, <Peer>self.slots[<int>place].peer, key, record, self.round)
+                    self.repair_replica(<Peer>self.slots[<int>place].peer, key, record)
                     left -= 1
         return 0
 
@@ -262,22 +258,6 @@ cdef Record _merged(dict copies):
     for record in copies.values():
         merged = record if merged is None or merged is record else merged.merged(record)
     return merged
-
-
-cdef int _repair(RequestTable table, Peer peer, bytes object_key, Record record, uint64_t round) except -1:
-    """Have a replica merge a record that was read in the GC epoch *round*."""
-    cdef Buffer out = table.scratch
-    cdef uint64_t rid
-    if peer.me:
-        if round >= table.replica.round and table.view.mine(table.replica.partition_of(object_key)):
-            with suppress(StoreError):      # a later read or anti-entropy repairs it
-                table.replica.merge(object_key, record)
-    elif peer.reachable():
-        out.size = 0
-        rid = table.pending.new_rid()       # no operation has this id, so the response is ignored
-        put_store(out, rid, object_key[POSITION_SIZE:], 0, REPAIR, round, record)
-        peer.link.send_message(rid, out.data, out.size)
-    return 0
 
 
 cdef class RangeRelay(Request):
