@@ -250,6 +250,7 @@ def test_what_the_document_says_of_a_code_after_a_put_is_what_clients_go_by() ->
 def test_error_codes_of_document_are_those_of_the_code() -> None:
     """Every code that a source file names is in the table, and the table has no other."""
     sources = [*(document.ROOT / "dynafast").rglob("*.py"), *(document.ROOT / "_ext").rglob("*.p[xy][ix]")]
+    sources = [path for path in sources if "dynamodb" not in path.relative_to(document.ROOT).parts]  # Amazon's codes
     found = set().union(*(codes_in(path.read_text(encoding="utf-8")) for path in sources))
     assert found == {code for code, *_ in document.table("code |")}
 
