@@ -43,8 +43,8 @@ demo: build
 # A file's tests stay together, since they may share a cluster.
 PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 
-# The suites that start many processes, compile, measure, or need system packages. `make test` runs all others.
-SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries packaging redis upgrade web)
+# The suites that start many processes, simulate, compile, measure, or need system packages. `make test` runs all others.
+SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries packaging redis sim upgrade web)
 
 test: build
 	@$(PYTEST) -m 'not alone' tests $(addprefix --ignore ,$(SLOW))
