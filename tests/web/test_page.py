@@ -53,7 +53,7 @@ def test_the_page_shows_every_node_and_fits_on_a_phone(tab: Page) -> None:
 @pytest.mark.parametrize("width", [360, 390])
 def test_large_figures_stay_apart_on_a_phone(tab: Page, width: int) -> None:
     tab.set_viewport_size({"width": width, "height": 800})
-    expect(tab.locator("#requests td")).to_have_count(18, timeout=WAIT_MS)
+    expect(tab.locator("#requests td")).to_have_count(21, timeout=WAIT_MS)
     gaps = tab.evaluate(
         """() => [...document.querySelectorAll("#requests tbody tr")].flatMap((row) => {
             ["123,456", "888 µs", "888 ms"].forEach((text, i) => (row.cells[i + 1].textContent = text));
