@@ -70,6 +70,13 @@ def comparable(reply: Reply, name: bytes) -> Any:
     return mark, b"0" if value == b"-0" and name.startswith(b"Z") else value  # the difference "zero"
 
 
+def agree(ours: Reply, real: Reply, name: bytes) -> bool:
+    """Return whether two replies are equal, or Redis's is the first page of a scan that ours returns whole."""
+    if name.endswith(b"SCAN") and ours.mark == real.mark == "*" and real.value[0].value != b"0":
+        return ours.value[0].value == b"0" and set(real.value[1].value) <= set(ours.value[1].value)
+    return comparable(ours, name) == comparable(real, name)
+
+
 def has_refusal(reply: Reply) -> bool:
     if isinstance(reply.value, list):
         return any(map(has_refusal, reply.value))
@@ -107,9 +114,9 @@ class Pair:
             raise Diverged("watch")
         if name == b"EXEC" and isinstance(ours.value, list) and isinstance(real.value, list):
             for queued, *both in zip(self.queued, ours.value, real.value, strict=True):
-                assert comparable(both[0], queued) == comparable(both[1], queued), (queued, both)
+                assert agree(*both, queued), (queued, both)
         else:
-            assert comparable(ours, name) == comparable(real, name), (words, ours, real)
+            assert agree(ours, real, name), (words, ours, real)
         self.queued = [*self.queued, *[name] * (ours == ("+", b"QUEUED"))] if connection.in_multi else []
         if name == b"SPOP" and ours.mark != "-" and ours.value:
             raise Diverged("order")
