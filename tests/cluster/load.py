@@ -1,7 +1,6 @@
 """Writers and readers on a real cluster while something happens to it, and what must be there afterwards."""
 
-import contextlib
-import random
+import atexit
 import socket
 import threading
 import time
@@ -28,11 +27,15 @@ def eventually(condition: Callable[[], bool], what: str, *, within_s: float = DE
 
 
 def free_address() -> str:
-    """Return an address of this machine at which nothing listens, and which the system gives to nobody by itself."""
-    while True:
-        port = random.randrange(15_000, 30_000)
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return f"127.0.0.1:{port}"
+    """Return a loopback address at which nothing listens, reserved until this process ends.
+
+    Linux gives a bound port to no other socket, except to a server that asks for it with SO_REUSEADDR, as nodes do.
+    """
+    reservation = socket.socket()
+    atexit.register(reservation.close)
+    reservation.bind(("127.0.0.1", 0))
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    return f"127.0.0.1:{reservation.getsockname()[1]}"
 
 
 class Load:

@@ -92,13 +92,28 @@ class Typist:
         self._count += 1
         said, status = self._folder / f"said-{self._count}", self._folder / f"status-{self._count}"
         assert self._shell.stdin is not None
-        self._shell.stdin.write(f"{{ {self.placed(command)}\n}} > {said} 2>&1 < /dev/null; echo $? > {status}\n")
+        self._shell.stdin.write(f"{{ {self.placed(command)}\n}} > {said} 2>&1 < /dev/null; echo $? $! > {status}\n")
         self._shell.stdin.flush()
         eventually(lambda: status.exists() and status.read_text() != "", command, within_s=DEADLINE_S)
+        code, *job = status.read_text().split()
         if command.endswith("&"):
-            eventually(lambda: re.search(r"^ready ", said.read_text(), re.M) is not None, command, within_s=DEADLINE_S)
-        assert status.read_text() == "0\n", (command, said.read_text())
+            self._await_ready(command, said, Path("/proc", *job))
+        assert code == "0", (command, said.read_text())
         return said.read_text()
+
+    def _await_ready(self, command: str, said: Path, process: Path) -> None:
+        """Wait until a job says that it is ready. If it ends or hangs instead, fail with its output and all logs."""
+
+        def is_ready() -> bool:
+            assert process.exists(), f"ended before it was ready: {command}"
+            return re.search(r"^ready ", said.read_text(), re.M) is not None
+
+        try:
+            eventually(is_ready, command, within_s=DEADLINE_S)
+        except AssertionError as error:
+            for path in (said, *sorted(self._folder.glob("*.log"))):
+                error.add_note(f"{path.name}:\n{path.read_text()[-3000:]}")
+            raise
 
     def run(self, program: str) -> None:
         """Run a program, which must print what its comments say."""
