@@ -20,12 +20,13 @@ from anyio.abc import ByteStream, TaskGroup
 
 from dynafast._ext.client.core import Close, Core, Open, Wake, Write
 from dynafast._ext.client.exchange import Wait, advance
-from dynafast._ext.client.limiter import Limiter, Slot
+from dynafast._ext.client.limiter import Limiter
 from dynafast._ext.client.link import Link
 from dynafast.address import parse_address
 from dynafast.client.calls import Call, CallSteps, Run
 from dynafast.client.health import log_changes
 from dynafast.client.results import Resolver
+from dynafast.client.waiters import Waiter, waiter_class
 from dynafast.errors import DynafastError
 from dynafast.security.filter import Filter
 from dynafast.security.tls import shake_hands
@@ -35,22 +36,6 @@ LAST_S = 1.0  # for what a cancelled task has yet to do
 LINGER_POLL_S = 0.005
 
 _T = TypeVar("_T")
-
-
-class _Waiter(Slot):
-    """Lets the task of one call sleep and be woken."""
-
-    _event: anyio.Event | None = None
-
-    async def wait(self) -> None:
-        """Return after the next `wake`."""
-        self._event = anyio.Event()
-        await self._event.wait()
-
-    def wake(self) -> None:
-        """Wake the task if it waits."""
-        if self._event is not None:
-            self._event.set()
 
 
 class _Wire:
@@ -81,13 +66,14 @@ class Streams:
         self._wires: dict[Link, _Wire] = {}
         self._tasks: TaskGroup | None = None
         self._home: tuple[int, object] | None = None  # the process and the event loop in which the client was entered
+        self._waiter_class = Waiter
         self._needed = 0  # blocks of `needed` that have not ended
 
     async def open(self) -> None:
         """Bind the client to the running event loop."""
         if self._tasks is not None or self._core.closed:
             raise RuntimeError("an AsyncClient can be entered once: make a new one")
-        self._home = _here()
+        self._home, self._waiter_class = _here(), waiter_class()
         self._tasks = anyio.create_task_group()
         await self._tasks.__aenter__()
 
@@ -130,7 +116,7 @@ class Streams:
             raise RuntimeError(
                 "this AsyncClient was entered in another event loop or process: make a new one for each event loop"
             )
-        waiter = _Waiter(size)
+        waiter = self._waiter_class(size)
         self._limiter.enter(waiter, time.monotonic())
         succeeded = False
         try:
@@ -139,7 +125,7 @@ class Streams:
             else:
                 # Let all calls that were started at the same time enter the queue first. That may take seconds, which
                 # must not count as time of this call.
-                await anyio.lowlevel.checkpoint()
+                await waiter.checkpoint()
             if waiter.failure is not None:
                 raise waiter.failure
             result = await self._drive(begin, waiter)
@@ -164,24 +150,19 @@ class Streams:
                     break
             raise
 
-    async def _drive(self, begin: Callable[[Call], CallSteps[_T]], waiter: _Waiter) -> _T:
+    async def _drive(self, begin: Callable[[Call], CallSteps[_T]], waiter: Waiter) -> _T:
         steps = begin(Call(self._core, waiter, self._resolver))
         try:
             while isinstance(step := advance(steps), (Wait, Run)):
                 self._perform()
                 if isinstance(step, Run):
                     step.call()
-                else:
-                    await self._wait(waiter, step)
+                elif left_s := step.left_s(self._core):
+                    await waiter.wait(left_s)
             return step
         finally:
             steps.close()
             self._perform()
-
-    async def _wait(self, waiter: _Waiter, step: Wait) -> None:
-        if left_s := step.left_s(self._core):
-            with anyio.move_on_after(left_s):
-                await waiter.wait()
 
     # ---- connections
 
@@ -190,7 +171,7 @@ class Streams:
         while effects := self._core.effects():
             for effect in effects:
                 if isinstance(effect, Wake):
-                    if isinstance(effect.owner, _Waiter):
+                    if isinstance(effect.owner, Waiter):
                         effect.owner.wake()
                 elif isinstance(effect, Write):
                     wire = self._wires.get(effect.link)
