@@ -63,6 +63,10 @@ class Scope:
                     if not blame_placeholder or isinstance(error, NestedTooDeeply):
                         raise
                     raise ValidationError(f"{_VALUES} contains invalid value: {error} for key {placeholder}") from None
+        if self._names or self._values:
+            self._check_size()
+
+    def _check_size(self) -> None:
         size = sum(len(name.encode()) for name in self._names.values()) + sum(map(value_size, self._values.values()))
         if size > SUBSTITUTIONS_MAX:
             raise ValidationError(f"{_NAMES} and {_VALUES} exceed the maximum combined size of 2 MB; size: {size}")
