@@ -319,7 +319,7 @@ class Simulation(SimulatedCluster):
 
 
 @contextmanager
-def _seldom_collected() -> Iterator[None]:
+def seldom_collected() -> Iterator[None]:
     """Run the garbage collector less often: a run is one big reference cycle, and creates few others."""
     before = gc.get_threshold()
     gc.set_threshold(COLLECTED_COUNT, *before[1:])
@@ -329,7 +329,7 @@ def _seldom_collected() -> Iterator[None]:
         gc.set_threshold(*before)
 
 
-@_seldom_collected()
+@seldom_collected()
 def simulate(
     seed: int,
     *,

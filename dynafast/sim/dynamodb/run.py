@@ -14,7 +14,7 @@ from dynafast.sim.dynamodb.history import ITEMS
 from dynafast.sim.dynamodb.workload import Request, Workload, Write
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
-from dynafast.sim.run import LIVENESS_NS, Result, Simulation
+from dynafast.sim.run import LIVENESS_NS, Result, Simulation, seldom_collected
 from dynafast.sim.world import MS, SECOND, Sink, World
 
 USERS_COUNT = 5
@@ -118,6 +118,7 @@ def _run(sim: Simulation) -> None:
     _complete(sim, "audit", load.audit)
 
 
+@seldom_collected()
 def simulate(
     seed: int,
     *,
