@@ -44,15 +44,17 @@ class BrokenRule:
 
 
 BROKEN_RULES = {
-    "trim-early": BrokenRule(BACK, 17),
+    "trim-early": BrokenRule(BACK, 25),
     "counter-from-context": BrokenRule(SAME_DOT, 5),
     "blind-hint-ack": BrokenRule((*LOST, "receipts-true"), 4),
-    "confirm-before-flush": BrokenRule((*LOST, *BACK, "receipts-true"), 4),
-    "reap-targets-only": BrokenRule(BACK, 2),
+    "confirm-before-flush": BrokenRule((*LOST, *BACK, "receipts-true"), 148),
+    "reap-targets-only": BrokenRule(BACK, "hint-delivered-long-after-a-deletion"),
     "late-frame": BrokenRule(BACK, "frame-delayed-past-a-reaping"),
     "count-nodes": BrokenRule((*LOST, *BACK, "quorum-met", "receipts-true"), 2),
     # A drop writes hinted records back as they were when its round began: delivered ones return, newer ones are lost.
-    "stale-drop": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own", "comes-to-rest: keeps hints"), 2),
+    "stale-drop": BrokenRule(
+        (*LOST, "receipts-true", "comes-to-rest: does not own", "comes-to-rest: keeps hints"), 2479
+    ),
     "half-built-tree": BrokenRule((*LOST, "merkle-tells", "trees-true"), "all-restarted-at-once"),
     # The next rules concern the journal, from which trees and expiry index are recovered.
     "ignore-gap": BrokenRule(("trees-true",), "hole-in-the-log"),
@@ -75,11 +77,11 @@ BROKEN_RULES = {
     "clean-copy": BrokenRule(SAME_DOT, "put-back-after-a-start-unheard-of"),
     # A node does not notice that it runs on an old copy of its folder. The simulator waits in vain for it to end.
     "count-starts": BrokenRule((*LOST, *BACK, "comes-to-rest: a change is under way"), 30),
-    "send-before-write": BrokenRule(SAME_DOT, 20),
+    "send-before-write": BrokenRule((*SAME_DOT, "story: no replica has"), "put-after-one-that-the-disk-refused"),
     # The next rules concern writes that a client sends again (docs/internals/architecture.md, "Retries").
-    "unmarked-repeat": BrokenRule((*BACK, *SAME_DOT), 8),
+    "unmarked-repeat": BrokenRule((*BACK, *SAME_DOT), 235),
     "ask-nobody": BrokenRule((*BACK, "story: the last value"), "repeated-where-nothing-is-known"),
-    "new-dot": BrokenRule(BACK, 8),
+    "new-dot": BrokenRule((*BACK, "story: the last value"), "retried-on-both-sides-and-replaced-often"),
     "merge-by-dots": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-version": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-context": BrokenRule((*BACK, "story: the last value"), "repeated-where-it-was-replaced"),
@@ -89,14 +91,14 @@ BROKEN_RULES = {
     "ignore-only": BrokenRule(("story: the second update",), "two-updates-of-one-value"),
     "late-put": BrokenRule((*BACK, "story: the repeat is refused"), "repeated-after-a-reaping"),
     # The next rules concern values that end.
-    "ends-apart": BrokenRule(("ends-agree", *BACK), 67),
+    "ends-apart": BrokenRule(("ends-agree", *BACK, "story: the copies expire"), "retried-later-with-a-ttl"),
     "ended-put": BrokenRule((*LOST, *BACK, "story: the repeat is refused"), "repeated-after-its-end"),
     "end-of-newest": BrokenRule((*BACK, "story: the replaced value"), "ended-while-the-replaced-value-was-away"),
     "endless-context": BrokenRule((*BACK, "story: the replaced value"), "replaced-where-it-never-was"),
     # A node that is away, or gone for good, seems to answer: nobody keeps hints for it, nor can it be removed.
     "wrong-id": BrokenRule((*LOST, *BACK, "receipts-true", "comes-to-rest: lists the members"), 22),
     "list-one-replica": BrokenRule(("listed-once", "story: the missed key"), "scan-at-a-stale-replica"),
-    "forget-origin": BrokenRule(("import-is-safe", "values-written"), 117),
+    "forget-origin": BrokenRule(("import-is-safe", "values-written"), 80),
     "same-is-now": BrokenRule(("read-your-writes", "newest-wins", "story: the newest"), "read-with-two-stale-replicas"),
     # The next rules concern corrupt SST files.
     "discard-early": BrokenRule((*LOST, *BACK, "story: the deleted value"), "corrupt-file-over-a-deleted-value"),

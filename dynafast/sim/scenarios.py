@@ -10,6 +10,7 @@ from dynafast.protocol import Op
 from dynafast.sim import (
     ballots,
     clock_scenarios,
+    copies,
     corrupt_files,
     folders,
     large_leaves,
@@ -59,6 +60,7 @@ for told in (
     *streams.STORIES,
     *clock_scenarios.SCENARIOS,
     *recovery.SCENARIOS,
+    *copies.SCENARIOS,
     *large_leaves.SCENARIOS,
 ):
     story(told)
@@ -689,21 +691,11 @@ def repeated_where_nothing_is_known(stage: Stage) -> None:
     stage.expect(stage.get(three, key, r=3).values == (b"4",), "the last value stands alone")
 
 
-def _split(stage: Stage, key: bytes) -> tuple[list[Host], list[Host]]:
-    """Part the first holder of a key, with a fallback, from the other holders and machines. Return both sides."""
-    one, two, three = stage.holders(key)
-    fallback, other = stage.others(key)
-    here, there = [one, fallback], [two, three, other]
-    stage.part(here, there)
-    stage.wait(15)
-    return here, there
-
-
 @story
 def repeated_beyond_a_partition(stage: Stage) -> None:
     """A put is replaced on one side of a partition and repeated on the other, where nobody has heard of either."""
     key = b"repeated-beyond"
-    here, there = _split(stage, key)
+    here, there = stage.split(key)
     one, two, three = here[0], there[0], there[1]
     seen = stage.put(one, key, b"first")
     sent = stage.sent(key)
@@ -723,7 +715,7 @@ def repeated_beyond_a_partition(stage: Stage) -> None:
 def repeated_where_it_was_replaced(stage: Stage) -> None:
     """A put is replaced on the other side of a partition, where nobody has its value, and then repeated there."""
     key = b"repeated-there"
-    here, there = _split(stage, key)
+    here, there = stage.split(key)
     one, two, three = here[0], there[0], there[1]
     seen = stage.put(one, key, b"first")
     sent = stage.sent(key)

@@ -177,6 +177,15 @@ class Stage:
             self.sim.network.unblock(one.name, other.name)
             self.sim.network.unblock(other.name, one.name)
 
+    def split(self, key: bytes) -> tuple[list[Host], list[Host]]:
+        """Part the first holder of a key, with a fallback, from the other holders and machines. Return both sides."""
+        one, two, three = self.holders(key)
+        fallback, other = self.others(key)
+        here, there = [one, fallback], [two, three, other]
+        self.part(here, there)
+        self.wait(15)
+        return here, there
+
     def start_copy(self, host: Host, made: Disk | None = None, *, away_from: list[Host] | None = None) -> Host:
         """Start a copy of a machine's disk on a new machine, and return that machine.
 
