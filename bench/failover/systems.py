@@ -79,7 +79,7 @@ class Dynafast(System):
         for machine in lab.machines:
             join = [] if machine is first else ["--join", f"{first.address}:7411"]
             where = ["--data", "data", "--name", machine.name, "--listen", f"{machine.address}:7411"]
-            machine.commands = [[*COMMAND, *where, *join]]
+            machine.commands = [[*COMMAND, *where, *join, "--trusted-network"]]
             machine.start()
             log = machine.folder / "log"
             wait_for(lambda log=log: "ready " in log.read_text(), "dynafast")
