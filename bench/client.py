@@ -60,7 +60,7 @@ def run(arguments: list[str]) -> int:
                     costs[side].append(_cost_us(pair[side], keys))
             ratio = median(a / b for a, b in zip(*costs, strict=True))
             rows.append([name, median(costs[0]), median(costs[1]), ratio, AIMS[name]])
-    text = table(["call", "dynafast µs", "redis-py µs", "ratio", "aim"], rows)
+    text = table(["call", "dynafast µs", "redis-py µs", "ratio", "target"], rows)
     print(text)
     save(options.json, "client", arguments, rows=rows, text=text)
     return 0
