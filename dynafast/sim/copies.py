@@ -1,7 +1,9 @@
 """Scenarios in which one write has several copies, or a copy outlives the write. Random seeds seldom find these."""
 
+from dynafast._ext.data.record import Record
 from dynafast.protocol import Op
 from dynafast.sim.disk import record_of
+from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
 from dynafast.sim.stage import Stage
 from dynafast.storage.interface import object_key
@@ -37,9 +39,7 @@ def retried_later_with_a_ttl(stage: Stage) -> None:
     stage.put(here[0], key, b"short", ttl=30_000)
     stage.wait(3)
     _retry(stage, there[0], key)
-    stored = object_key(stage.sim.position(key), key)
-    first, second = (record_of(side[0].disk.get(stored)).ends for side in (here, there))
-    stage.expect(first == second, "the copies expire together")
+    stage.expect(_record(stage, here[0], key).ends == _record(stage, there[0], key).ends, "the copies expire together")
     stage.unite(here, there)
 
 
@@ -52,8 +52,7 @@ def put_after_one_that_the_disk_refused(stage: Stage) -> None:
     stage.ask(one, Op.PUT, key, b"refused", None, b"the refused put.", None)
     one.disk.full = False
     stage.wait(1)
-    record = record_of(two.disk.get(object_key(stage.sim.position(key), key)))
-    stage.expect(len(record.versions) == 1, "no replica has the refused put")
+    stage.expect(len(_record(stage, two, key).versions) == 1, "no replica has the refused put")
     stage.put(one, key, b"second", w=3)
 
 
@@ -72,6 +71,13 @@ def hint_delivered_long_after_a_deletion(stage: Stage) -> None:
     stage.unite([three], fallbacks)
     stage.rest()
     stage.expect(not stage.get(three, key, r=3).values, "what was deleted stays deleted")
+
+
+def _record(stage: Stage, host: Host, key: bytes) -> Record:
+    stored = host.disk.get(object_key(stage.sim.position(key), key))
+    if stored is None:
+        raise ViolationError("story", f"{host.name} has no record of {key!r}")
+    return record_of(stored)
 
 
 def _retry(stage: Stage, host: Host, key: bytes) -> None:
