@@ -41,8 +41,10 @@ def test_a_corrupt_sst_file_is_set_aside_and_discarded(tmp_path: Path, finder: s
     if finder == "read":
         with pytest.raises(CorruptRecordError):
             store.scan(Family.OBJECTS, b"", None, limit=100)
-    else:
+    else:  # after the last write, so that no refused write reports it
+        store._objects.set_options({"disable_auto_compactions": "true"})
         write_tables(store, 4)
+        store._objects.set_options({"disable_auto_compactions": "false"})
     wait_until(lambda: store.tick() or store.corrupt_files, "the file is reported")
     [file] = store.corrupt_files
     assert (file.name, file.family, file.first, file.last) == (path.name, Family.OBJECTS, b"000", b"099")
