@@ -44,7 +44,7 @@ demo: build
 PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 
 # The suites that start many processes, simulate, compile, measure, or need system packages. `make test` runs all others.
-SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries packaging redis sim upgrade web)
+SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries net packaging redis sim storage upgrade web)
 
 test: build
 	@$(PYTEST) -m 'not alone' tests $(addprefix --ignore ,$(SLOW))
