@@ -93,36 +93,38 @@ class Error(str):
 
 def answers(data: bytes) -> tuple[list[Any], bytes]:
     """Return the whole answers in *data*, RESP 2 or 3, and what is left."""
-    found = []
+    found, at = [], 0
     while True:
-        one = _answer(data)
+        one = _answer(data, at)
         if one is None:
-            return found, data
+            return found, data[at:]
         found.append(one[0])
-        data = one[1]
+        at = one[1]
 
 
-def _answer(data: bytes) -> tuple[Any, bytes] | None:
-    kind, (line, end, rest) = data[:1], data[1:].partition(b"\r\n")
-    if not end:
+def _answer(data: bytes, at: int) -> tuple[Any, int] | None:
+    """Return the answer that begins at *at*, and where it ends."""
+    end = data.find(b"\r\n", at)
+    if end < 0:
         return None
+    kind, line, at = data[at : at + 1], data[at + 1 : end], end + 2
     if kind == b"+":
-        return line.decode(), rest
+        return line.decode(), at
     if kind == b"-":
-        return Error(line.decode()), rest
+        return Error(line.decode()), at
     if kind == b":":
-        return int(line), rest
+        return int(line), at
     if kind == b"_" or (kind in b"$*" and line == b"-1"):
-        return None, rest
+        return None, at
     if kind == b"$":
-        size = int(line)
-        return None if len(rest) < size + 2 else (rest[:size], rest[size + 2 :])
-    assert kind in (b"*", b"%"), data[:40]
+        end = at + int(line)
+        return None if len(data) < end + 2 else (data[at:end], end + 2)
+    assert kind in (b"*", b"%"), kind + line[:40]
     items = []
     for _ in range(int(line) * (2 if kind == b"%" else 1)):
-        one = _answer(rest)
+        one = _answer(data, at)
         if one is None:
             return None
         items.append(one[0])
-        rest = one[1]
-    return (dict(zip(items[::2], items[1::2], strict=True)) if kind == b"%" else items), rest
+        at = one[1]
+    return (dict(zip(items[::2], items[1::2], strict=True)) if kind == b"%" else items), at
