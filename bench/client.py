@@ -5,6 +5,8 @@ of the calling thread: the median of all rounds, and that of their ratios. Value
 """
 
 import argparse
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +21,7 @@ from dynafast.testing import Cluster
 KEYS = [b"key-%d" % number for number in range(300)]
 MANY = KEYS[:100]
 VALUE = bytes(100)
+IMPORTS = 7
 AIMS = {"get": 0.6, "put": 0.6, "100 gets": 1.0, "100 puts": 1.0}
 
 
@@ -60,10 +63,17 @@ def run(arguments: list[str]) -> int:
                     costs[side].append(_cost_us(pair[side], keys))
             ratio = median(a / b for a, b in zip(*costs, strict=True))
             rows.append([name, median(costs[0]), median(costs[1]), ratio, AIMS[name]])
+    imports = [(_import_us("dynafast"), _import_us("redis")) for _ in range(IMPORTS)]
+    rows.append(["import", *map(median, zip(*imports, strict=True)), median(a / b for a, b in imports), 1.0])
     text = table(["call", "dynafast µs", "redis-py µs", "ratio", "target"], rows)
     print(text)
     save(options.json, "client", arguments, rows=rows, text=text)
     return 0
+
+
+def _import_us(module: str) -> float:
+    code = f"import time; begun = time.process_time(); import {module}; print(time.process_time() - begun)"
+    return 1e6 * float(subprocess.check_output([sys.executable, "-c", code]))
 
 
 def _cost_us(call: Callable[[bytes], object], keys: list[bytes]) -> float:

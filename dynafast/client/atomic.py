@@ -10,7 +10,7 @@ May not: touch a socket, a clock or a random source; wait.
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from functools import partial
-from secrets import token_bytes
+from os import urandom
 from typing import Protocol, TypeVar
 
 from dynafast._ext.client.arguments import check_value
@@ -152,7 +152,7 @@ class Atomic:
         Raises:
             RefusedError: somebody else held the lock all the time; the code is ``conflict``.
         """
-        id = token_bytes(LOCK_ID_SIZE)
+        id = urandom(LOCK_ID_SIZE)
         begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
         try:
             try:
@@ -304,7 +304,7 @@ class AsyncAtomic:
         Raises:
             RefusedError: somebody else held the lock all the time; the code is ``conflict``.
         """
-        id = token_bytes(LOCK_ID_SIZE)
+        id = urandom(LOCK_ID_SIZE)
         begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
         with self._streams.needed():
             try:

@@ -311,8 +311,7 @@ def test_blocking_client_loads_nothing_of_the_server() -> None:
     assert loaded & {"trio", "anyio", "structlog", "rocksdict", "click", "rich", "asyncio", "pytest"} == set()
 
 
-def test_import_takes_less_than_100_ms(tmp_path: Any) -> None:
-    """Processor time, the best of five: what other processes do meanwhile is not ours."""
-    code = "import time; t = time.process_time(); import dynafast; print(time.process_time() - t)"
-    cached = {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(tmp_path)}
-    assert min(float(python(code, **cached)) for _ in range(5)) < 0.1
+def test_import_loads_few_modules() -> None:
+    """The time that it takes is in `python -m bench client`."""
+    code = "import sys; before = len(sys.modules); import dynafast; print(len(sys.modules) - before)"
+    assert int(python(code)) < 120
