@@ -26,7 +26,8 @@ KEYS = 2000
 WINDOW = 50
 WINDOWS = 120
 # Counting is on inside the first of these functions, and off again inside the others, which do background work.
-TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "__pyx_pw_*go_on")
+# Callgrind ignores a pattern that has the same literal beginning as an earlier one.
+TOGGLES = ("__pyx_pw_*Reactor_*turn", "*Connection__pass_to_node", "*_4Call_received", "*_7request_*go_on")
 CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", *(f"--toggle-collect={name}" for name in TOGGLES))
 
 
