@@ -1,11 +1,9 @@
-from collections.abc import Callable
 from typing import Any
 
 from dynafast.errors import CorruptRecordError
 
 SEAL_SIZE: int
 
-def put_sealed(put: Callable[[bytes, bytes], object], staged: dict[bytes, bytes]) -> int: ...
 def take_sealed(
     iterator: Any, down_to: bytes | None, limit: int, size_max: int
 ) -> list[tuple[bytes, bytes | CorruptRecordError]]: ...

@@ -28,17 +28,6 @@ def seal(bytes key not None, bytes value not None):
     return stored
 
 
-def put_sealed(put not None, dict staged not None):
-    """Call ``put(key, sealed)`` for each entry of *staged*; return the bytes of keys and values, without checksums."""
-    cdef Py_ssize_t size = 0
-    cdef bytes key, sealed
-    for key in sorted(staged):              # neighbors share their path through the memtable, and its cache lines
-        sealed = staged[key]
-        put(key, sealed)
-        size += PyBytes_GET_SIZE(key) + PyBytes_GET_SIZE(sealed) - SEAL_BYTES
-    return size
-
-
 def take_sealed(iterator not None, bytes down_to, Py_ssize_t limit, Py_ssize_t size_max):
     """Return the next entries of a RocksDB iterator as ``(key, value)``, with the error as the value if it is damaged.
 
@@ -55,17 +44,14 @@ def take_sealed(iterator not None, bytes down_to, Py_ssize_t limit, Py_ssize_t s
             break
         stored = value_of()
         size += PyBytes_GET_SIZE(stored)
-        found.append((key, try_unseal(key, stored)))
+        found.append((key, _value_in(stored) if _is_intact(key, stored) else _mismatch(key, stored)))
         go_on()
     return found
 
 
 def try_unseal(bytes key not None, bytes stored not None):
     """Do as `unseal`, but return the error."""
-    try:
-        return unseal(key, stored)
-    except CorruptRecordError as error:
-        return error
+    return _value_in(stored) if _is_intact(key, stored) else _mismatch(key, stored)
 
 
 def unseal(bytes key not None, bytes stored not None):
@@ -74,9 +60,21 @@ def unseal(bytes key not None, bytes stored not None):
     Raises:
         CorruptRecordError: the checksum does not fit the value and this key.
     """
+    if not _is_intact(key, stored):
+        raise _mismatch(key, stored)
+    return _value_in(stored)
+
+
+cdef inline bint _is_intact(bytes key, bytes stored) except -1:
     cdef Py_ssize_t size = PyBytes_GET_SIZE(stored) - SEAL_BYTES
     cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(stored)
-    if size >= 0 and load_be(at, SEAL_BYTES) == checksum(key, at + SEAL_BYTES, size):
-        return PyBytes_FromStringAndSize(<const char *>at + SEAL_BYTES, size)
+    return size >= 0 and load_be(at, SEAL_BYTES) == checksum(key, at + SEAL_BYTES, size)
+
+
+cdef inline bytes _value_in(bytes stored):
+    return PyBytes_FromStringAndSize(PyBytes_AS_STRING(stored) + SEAL_BYTES, PyBytes_GET_SIZE(stored) - SEAL_BYTES)
+
+
+cdef object _mismatch(bytes key, bytes stored):
     shown = key[:40].hex() + ("…" if len(key) > 40 else "")
-    raise CorruptRecordError(f"checksum mismatch under key {shown} ({len(stored)} bytes stored)")
+    return CorruptRecordError(f"checksum mismatch under key {shown} ({len(stored)} bytes stored)")

@@ -8,12 +8,14 @@ accepted, and a power cut loses only what no `sync` has covered. All errors of r
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from rocksdict import ReadOptions, WriteBatch
 
-from dynafast._ext.checksum import SEAL_SIZE, put_sealed, seal, take_sealed, try_unseal, unseal
+from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
+from dynafast._ext.submit import submit
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.budget import Budget
 from dynafast.storage.database import Database
@@ -30,8 +32,6 @@ if sys.platform == "linux":
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
 _SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
 _ERASED = (Family.OBJECTS, Family.HINTS)  # the families whose deletions start a pass of the eraser
-_OBJECTS, _MERKLE = Family.OBJECTS, Family.MERKLE  # every write needs them, and enum attributes are slow
-_NOTHING = Batch()  # an empty batch, to write only what is staged
 
 
 class RocksStore(Database):
@@ -98,35 +98,17 @@ class RocksStore(Database):
         """See `Store`."""
         if not self.staged:
             return
-        journal = self.journal
         try:
-            if len(self.staged) == 1 and self._handles and journal is not None and (entry := journal.entry()):
-                self._commit_one(entry)
-                journal.accepted()
-            else:
-                self._submit(_NOTHING)
+            self._submit(None)
         except BaseException:
             self.staged.clear()
-            if journal is not None:
-                journal.refused()
+            if self.journal is not None:
+                self.journal.refused()
             raise
-
-    def _commit_one(self, entry: tuple[bytes, bytes]) -> None:
-        """Write the only staged write and its journal entry, with less overhead than `_submit` has."""
-        (key, sealed), (number, items) = self.staged.popitem(), entry
-        changes = WriteBatch(raw_mode=True)
-        changes.put(key, sealed, self._handles[_OBJECTS])
-        changes.put(number, items, self._handles[_MERKLE])
-        try:
-            self._database.write(changes)
-        except Exception as error:
-            raise self._refused(error) from error
-        self._accepted_bytes += len(key) + len(sealed) + len(number) + len(items) - 2 * SEAL_SIZE
-        self.sequence += 1
 
     def put(self, key: bytes, value: bytes) -> int:
         """See `Store`."""
-        return self._submit(Batch([(_OBJECTS, key, value)]))
+        return self._submit(partial(self._add, Batch([(Family.OBJECTS, key, value)])))
 
     def read(self, family: Family, key: bytes) -> bytes | None:
         """See `Store`."""
@@ -143,51 +125,42 @@ class RocksStore(Database):
         if not batch.ops and not (self.journal and self.journal.entry()):
             self._check_open()
             return self.sequence
-        return self._submit(batch)
+        sequence = self._submit(partial(self._add, batch))
+        self.eraser.deletions += any(
+            family in _ERASED and not isinstance(change, bytes) for family, _, change in batch.ops
+        )
+        return sequence
 
-    def _submit(self, batch: Batch) -> int:
-        """Write the staged writes and *batch* as one change."""
-        handles, journal = self._handles, self.journal
-        if not handles:
+    def _submit(self, add_more: Callable[[WriteBatch], int] | None) -> int:
+        """Write the staged writes and what *add_more* adds as one change. Return its sequence number."""
+        if not self._handles:
             self._check_open()
             raise self._refused(StoreError("the database could not be opened again after an error"))
-        changes = WriteBatch(raw_mode=True)
-        changes.set_default_column_family(handles[_OBJECTS])  # cheaper than to name it for each write
-        size, deletes = put_sealed(changes.put, self.staged), False
+        size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
+        self._accepted_bytes += size
+        self.sequence += 1
+        return self.sequence
+
+    def _add(self, batch: Batch, changes: WriteBatch) -> int:
+        """Add *batch* to *changes*; return the bytes of its keys and values."""
+        size = 0
         for family, key, change in batch.ops:
             size += len(key)
             if change is None:
-                deletes = deletes or family in _ERASED
                 changes.delete(key, self._handles[family])
             elif isinstance(change, Until):
-                deletes = deletes or family in _ERASED
                 changes.delete_range(key, change.end, self._handles[family])
             else:
                 changes.put(key, seal(key, change), self._handles[family])
                 size += len(change)
-        entry = None if journal is None else journal.entry()
-        if entry is not None:
-            key, sealed = entry
-            changes.put(key, sealed, handles[_MERKLE])
-            size += len(key) + len(sealed) - SEAL_SIZE
-        try:
-            self._database.write(changes)
-        except Exception as error:
-            raise self._refused(error) from error
-        if journal is not None and entry is not None:
-            journal.accepted()
-        self.staged.clear()
-        self._accepted_bytes += size
-        self.eraser.deletions += deletes
-        self.sequence += 1
-        return self.sequence
+        return size
 
     def scan(
         self, family: Family, start: bytes, end: bytes | None, *, limit: int, reverse: bool = False
     ) -> list[tuple[bytes, bytes | CorruptRecordError]]:
         """See `Store`."""
         if self.staged:
-            self._submit(_NOTHING)
+            self._submit(None)
         bounds = ReadOptions()
         if end is not None:  # else RocksDB would step over all deleted keys behind the range
             bounds.set_iterate_upper_bound(end)  # keeps only a pointer: *end* must outlive the iterator
