@@ -106,10 +106,11 @@ class Database:
         """Return a column family. It is valid until the database is reopened."""
         return self._families[family]
 
-    def number(self, name: str, family: Family = Family.OBJECTS) -> int:
-        """Return one of RocksDB's numeric properties."""
+    def number(self, name: str, family: Family | None = Family.OBJECTS) -> int:
+        """Return one of RocksDB's numeric properties. None stands for the default column family."""
         try:
-            return self._families[family].property_int_value(f"rocksdb.{name}") or 0
+            part = self._database if family is None else self._families[family]
+            return part.property_int_value(f"rocksdb.{name}") or 0
         except Exception as error:
             raise store_error(error) from error
 
@@ -199,7 +200,8 @@ class Database:
         """Notice background errors and corrupt files, and reopen the database where that helps. Raises StoreError."""
         now = time.monotonic()
         if now - self._probed[0] >= PROBE_S and self._handles:
-            before, self._probed = self._probed[1], (now, self._count_background_errors())
+            # RocksDB counts the errors of all column families in the default one.
+            before, self._probed = self._probed[1], (now, self.number("background-errors", None))
             if self._probed[1] != before and (error := self.background_error()) is not None:
                 self._refused(error)
         while self._suspects:
@@ -214,13 +216,6 @@ class Database:
                 if not self._handles:  # closed, and not opened again: from here on, refused writes cause the attempts
                     self._reopen_at = None
                 raise
-
-    def _count_background_errors(self) -> int:
-        """RocksDB counts those of all column families in the default one."""
-        try:
-            return self._database.property_int_value("rocksdb.background-errors") or 0
-        except Exception as error:
-            raise store_error(error) from error
 
     def _find(self, names: set[str]) -> list[tuple[Family, Table]]:
         return [(family, table) for family in Family for table in self.tables(family) if table.name in names]
