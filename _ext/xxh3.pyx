@@ -7,6 +7,7 @@ vector instructions of each processor.
 
 from xxhash import xxh3_64_intdigest
 
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.string cimport memcpy
 
 cdef extern from *:
@@ -19,6 +20,7 @@ cdef extern from "Python.h":
 
 cdef enum:
     SHORT_MAX = 240                 # bytes
+    COPIED_MAX = 400                # bytes: a copy for the library costs less than a memoryview
     END_OFFSET = 136 - 17           # in the secret: for the last 16 bytes of an input of 129 to 240 bytes
     LATE_OFFSET = 3                 # in the secret: for the ninth group of 16 bytes and those after it
 
@@ -136,6 +138,8 @@ cdef bint READS_AS_IT_LIES = _is_little_endian()    # XXH3 reads little-endian n
 cdef uint64_t hash_raw(const uint8_t *data, Py_ssize_t size, uint64_t seed) except? 0:
     """Return the hash of *size* bytes."""
     if size > SHORT_MAX or not READS_AS_IT_LIES:
+        if size <= COPIED_MAX:
+            return xxh3_64_intdigest(PyBytes_FromStringAndSize(<const char *>data, size), seed)
         return xxh3_64_intdigest(PyMemoryView_FromMemory(<char *>data, size, PyBUF_READ), seed)
     if size <= 16:
         return _to_16(data, size, seed)
