@@ -1,6 +1,7 @@
 """Sphinx makes the site from the Markdown files of this repository: `make site`. docs/index.md lists the pages."""
 
 import re
+from pathlib import Path
 
 from pygments.lexers.special import TextLexer
 from sphinx.application import Sphinx
@@ -16,6 +17,7 @@ html_theme = "furo"  # brings its fonts and scripts along, so the site needs no 
 html_extra_path = ["start"]  # sends a visitor of the site's address to the first page
 html_static_path = ["static"]
 html_css_files = ["wide.css"]
+html_search_scorer = str(Path(__file__).with_name("scorer.js"))
 html_copy_source = False
 html_show_copyright = False
 
