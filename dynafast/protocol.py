@@ -41,6 +41,16 @@ def partition_at(position: int, partitions: int) -> int:
     return position * partitions >> 64
 
 
+def cursor_at(cluster: bytes, partition: int, after: bytes) -> bytes:
+    """Return the cursor of a scan of *cluster* that continues in *partition*, above the object key *after*."""
+    return cluster[:8] + partition.to_bytes(4, "big") + after
+
+
+def cursor_parts(cursor: bytes) -> tuple[int, bytes]:
+    """Return the partition and the object key of a scan's cursor."""
+    return int.from_bytes(cursor[8:12], "big"), cursor[12:]
+
+
 class Op(IntEnum):
     """Operations: the first field of every message.
 

@@ -46,6 +46,11 @@ cdef class RingMap:
             if self.index(i) >= len(nodes) and self.index(i) != _NO_NODE:
                 raise PeerProtocolError("the table of a ring names a node that is not listed")
 
+    @property
+    def partitions(self):
+        """The number of partitions."""
+        return len(self.rows)
+
     cpdef Py_ssize_t partition(self, bytes key) except -1:
         """Return the partition of *key*."""
         return 0 if self.shift == 64 else <Py_ssize_t>(position_of(key) >> self.shift)

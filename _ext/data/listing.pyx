@@ -5,10 +5,13 @@ A row is ``(digest of the record, whether the record has a value)``. May not: as
 
 from dynafast.errors import CorruptRecordError
 
-from libc.stdint cimport uint64_t
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from libc.stdint cimport uint8_t, uint64_t
 
+from dynafast._ext.checksum cimport SEAL_BYTES
+from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.atomic cimport is_atomic
-from dynafast._ext.data.record cimport Local, Record, load_stored
+from dynafast._ext.data.record cimport Local, Record, borrow_stored
 from dynafast._ext.keys cimport item_start
 
 cdef enum:
@@ -51,23 +54,30 @@ def live_keys(list page not None, bytes prefix not None, uint64_t now, *, bint h
     """Return ``(keys, size)`` of what `Records.stored` has returned, for a scan that has no rows to compare.
 
     The keys are those that begin with *prefix*, have a value at the timestamp *now*, and are neither atomic nor, if
-    the data format *has_items*, items. The size is the bytes of all records.
+    the data format *has_items*, items. The size is the bytes of all records, as `SCAN_SIZE` counts them.
 
     Raises:
         CorruptRecordError: a record cannot be read.
     """
     cdef list keys = []
     cdef Py_ssize_t size = 0
+    cdef Record record = Record()
+    cdef Cursor cursor
     cdef Local local
     cdef bytes key
     for key, stored in page:
-        if isinstance(stored, CorruptRecordError):
+        if type(stored) is not bytes:
             raise stored
-        size += len(<bytes>stored)
+        size += SEAL_BYTES + len(<bytes>stored)
         if is_atomic(key) or (has_items and item_start(key, POSITION_SIZE)):
             continue
-        if key.startswith(prefix, POSITION_SIZE) and load_stored(stored, &local).end() > now:
-            keys.append(key[POSITION_SIZE:])
+        if prefix and not key.startswith(prefix, POSITION_SIZE):
+            continue
+        cursor.at = <const uint8_t *>PyBytes_AS_STRING(stored)
+        cursor.end = cursor.at + len(<bytes>stored)
+        borrow_stored(record, cursor, &local)
+        if record.end() > now:
+            keys.append(PyBytes_FromStringAndSize(PyBytes_AS_STRING(key) + POSITION_SIZE, len(key) - POSITION_SIZE))
     return keys, size
 
 

@@ -11,6 +11,7 @@ from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
 from dynafast.client.atomic import Atomic
 from dynafast.client.calls import Call, batches
+from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
 from dynafast.client.maps.blocking import SortedMap
 from dynafast.client.paging import entries
@@ -351,12 +352,11 @@ class Client:
             r: replicas that must respond for each key; None: as many as the cluster's setting says.
             timeout: seconds for each page; None: the timeout of the client.
         """
-        cursor = None
-        while True:
-            keys, cursor, _ = self._run(partial(Call.keys, prefix=prefix, cursor=cursor, r=r, timeout=timeout))
+        segments = [Segment()]
+        while segments:
+            step = partial(Call.segment_keys, prefix=prefix, segments=segments, r=r, timeout=timeout)
+            keys, segments = self._run(step)
             yield from keys
-            if cursor is None:
-                return
 
     def items(
         self, prefix: bytes = b"", *, r: int | None = None, timeout: float | None = None

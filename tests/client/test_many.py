@@ -41,6 +41,15 @@ def test_scan_yields_each_key_once_and_items_what_a_get_returns(cluster: Cluster
             next(client.scan("text"))  # type: ignore[arg-type]
 
 
+@pytest.mark.parametrize("partitions", [1, 4, 1024])
+def test_a_scan_in_segments_yields_each_key_once(partitions: int) -> None:
+    """Keys of 4 kB end a page early, so that segments take several pages, which end inside partitions."""
+    keys = [b"%04000d" % number for number in range(1500)]
+    with Cluster(1, partitions=partitions) as cluster, cluster.client() as client:
+        assert client.put_many([(key, b"") for key in keys]) == {}
+        assert sorted(client.scan()) == keys
+
+
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
 def test_async_scan_yields_the_same(cluster: Cluster, backend: str) -> None:
     async def main() -> None:

@@ -2,24 +2,44 @@
 
 from collections.abc import Generator, Sequence
 from functools import partial
-from typing import Any
+from itertools import pairwise
+from typing import Any, NamedTuple
 
 from dynafast._ext.client.arguments import (
     read_options,
 )
-from dynafast._ext.client.messages import Request, read_listed
+from dynafast._ext.client.exchange import Exchange
+from dynafast._ext.client.messages import Done, Request, read_listed
+from dynafast._ext.client.ring import RingMap
 from dynafast._ext.keys import items_prefix, split_item
 from dynafast.client.calls.atomic import AtomicCalls, atomic_value
 from dynafast.client.calls.base import Step
 from dynafast.client.results import AtomicValue, GetResult, Receipt, Resolver, Version
 from dynafast.errors import (
     BadRequestError,
+    DynafastError,
     PeerProtocolError,
     RefusedError,
 )
-from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, Op, is_uint
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, Op, cursor_at, cursor_parts, is_uint
 
 TYPE_TRIES_MAX = 8  # reads of an atomic key whose type keeps changing
+SEGMENTS_PER_NODE = 2  # each page goes to a random node, so with one each some nodes would idle
+SEGMENTS_MAX = 8
+
+
+class Segment(NamedTuple):
+    """A part of the ring that a scan has yet to list.
+
+    Attributes:
+        cursor: where it begins; None: at the beginning of the ring.
+        end: the first partition that is not part of it.
+        ring: tells the partition of a key. None: the scan has not been split, and the segment has no *end*.
+    """
+
+    cursor: bytes | None = None
+    end: int = 0
+    ring: RingMap | None = None
 
 
 class ScanCalls(AtomicCalls):
@@ -35,9 +55,38 @@ class ScanCalls(AtomicCalls):
         With None for a cursor, these keys are the last. With *atomic*, atomic keys come too.
         """
         keys, cursor, replicas = yield from self._scan(prefix, cursor, r, timeout, atomic=atomic)
-        if not set(map(type, keys)) <= {bytes}:
-            raise PeerProtocolError("an answer to SCAN without values must list keys")
-        return keys, cursor, replicas
+        return _checked_keys(keys), cursor, replicas
+
+    def segment_keys(
+        self, prefix: bytes, segments: list[Segment], *, r: int | None, timeout: float | None
+    ) -> Generator[Step, Any, tuple[list[bytes], list[Segment]]]:
+        """Return the next keys of all *segments*, which are read at the same time, and what is left of the segments.
+
+        Begin with ``[Segment()]``. It is split once the client knows the ring, so that several nodes share the work.
+        """
+        options = {**read_options(r, None, None), "prefix": _checked_prefix(prefix)}
+
+        def begin(cursor: bytes | None) -> Exchange[Done]:
+            request = Request(Op.SCAN, (), options if cursor is None else {**options, "cursor": cursor})
+            return Exchange(self._core, request, self._deadline, self._owner)
+
+        self._limit(timeout)
+        answers = yield from self._together(begin, [(segment.cursor,) for segment in segments])
+        found: list[bytes] = []
+        left: list[Segment] = []
+        for (_, end, ring), answer in zip(segments, answers, strict=True):
+            if isinstance(answer, DynafastError):
+                raise answer
+            keys, cursor, _ = _page_in(answer.result)
+            _checked_keys(keys)
+            if ring is None:
+                left += [] if cursor is None else _split(cursor, self._core.ring)
+            elif cursor is not None and cursor_parts(cursor)[0] < end:
+                left.append(Segment(cursor, end, ring))
+            else:  # the page may reach into the next segment
+                keys = [key for key in keys if ring.partition(key) < end]
+            found += keys
+        return found, left
 
     def items(
         self,
@@ -121,11 +170,7 @@ class ScanCalls(AtomicCalls):
         if cursor is not None:
             options["cursor"] = cursor
         self._limit(timeout)
-        answer = yield from self._done(None, Request(Op.SCAN, (), options))
-        found, cursor, replicas = answer.get("keys"), answer.get("cursor"), answer.get("replicas")
-        if not isinstance(found, list) or not (cursor is None or isinstance(cursor, bytes)) or not is_uint(replicas):
-            raise PeerProtocolError("an answer to SCAN must have keys, a cursor and the number of replicas")
-        return found, cursor, replicas
+        return _page_in((yield from self._done(None, Request(Op.SCAN, (), options))))
 
     def _with_atomic(
         self, page: list[tuple[bytes, GetResult]], timeout: float | None
@@ -163,6 +208,33 @@ def listed_results(rows: list[Any], replicas: int, resolver: Resolver | None) ->
     """Return the names and results in the rows of a SCAN or RANGE, which *replicas* primaries have answered."""
     receipt = Receipt(replicas, replicas, replicas, 0, 0, sloppy=False, forwarded=False)
     return read_listed(rows, GetResult, receipt, resolver)
+
+
+def _page_in(answer: object) -> tuple[list[Any], bytes | None, int]:
+    """Return what an answer to SCAN lists, its cursor, and how many replicas have answered."""
+    match answer:
+        case {"keys": list(found), "cursor": None | bytes() as cursor, "replicas": replicas} if is_uint(replicas):
+            return found, cursor, replicas
+    raise PeerProtocolError("an answer to SCAN must have keys, a cursor and the number of replicas")
+
+
+def _split(cursor: bytes, ring: RingMap | None) -> list[Segment]:
+    """Return segments of about equal size that cover the ring from *cursor* on."""
+    if ring is None:
+        return [Segment(cursor)]
+    first, _ = cursor_parts(cursor)
+    count = max(1, min(SEGMENTS_PER_NODE * len(ring.addresses), SEGMENTS_MAX, ring.partitions - first))
+    bounds = [first + (ring.partitions - first) * number // count for number in range(count + 1)]
+    return [
+        Segment(cursor if start == first else cursor_at(cursor, start, b""), end, ring)
+        for start, end in pairwise(bounds)
+    ]
+
+
+def _checked_keys(keys: list[Any]) -> list[bytes]:
+    if not set(map(type, keys)) <= {bytes}:
+        raise PeerProtocolError("an answer to SCAN without values must list keys")
+    return keys
 
 
 def _checked_prefix(prefix: object) -> bytes:

@@ -24,10 +24,9 @@ from dynafast.core.redis.session import Services, Session
 from dynafast.core.redis.steps import Page, Plan, Run
 from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
 from dynafast.core.redis.transactions import enqueue
-from dynafast.core.requests.selection import cursor_at, cursor_parts
 from dynafast.errors import AccessDeniedError, RequestError
 from dynafast.limits import KEY_MAX
-from dynafast.protocol import Op, meaning
+from dynafast.protocol import Op, cursor_at, cursor_parts, meaning
 
 _KEY, _CONTROL, _NODE = Kind.KEY, Kind.CONTROL, Kind.NODE  # looking up a member of an enum is slow
 _WILDCARD = re.compile(rb"[*?[\\]")

@@ -26,7 +26,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import records_of
 from dynafast.core.requests.rights import hidden_prefix, listed_prefixes, stored_prefixes
-from dynafast.core.requests.selection import Selection, cursor_at, select
+from dynafast.core.requests.selection import Selection, select
 from dynafast.errors import (
     BadRequestError,
     CorruptRecordError,
@@ -37,8 +37,8 @@ from dynafast.errors import (
     RequestError,
     UnavailableError,
 )
-from dynafast.protocol import Op, is_uint
-from dynafast.storage.interface import partition_range
+from dynafast.protocol import Op, cursor_at, is_uint
+from dynafast.storage.interface import SCAN_SIZE, partition_range
 
 SCANS_MAX = 8  # requests at once
 READ_COUNT = 64  # records that a node reads at once: that takes a third of a millisecond
@@ -135,7 +135,8 @@ class Scans(BackgroundTask):
             page = self.cluster.replica.stored(partition, after + b"\0" if after else start, end, 2 * count)
             requests = self.runner.requests
             keys, size = live_keys(page, prefix, requests.time, has_items=requests.new_format)
-            return Listed(page[-1][0] if page else None, len(page), {}, 0, {}, keys), size
+            more = len(page) == 2 * count or size >= SCAN_SIZE
+            return Listed(page[-1][0] if more else None, len(page), {}, 0, {}, keys), size
         return self._read(partition, after, prefix, count)
 
     # ---- one request

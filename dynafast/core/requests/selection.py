@@ -7,10 +7,9 @@ from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.requests.rights import ITEM_MARKS, item_prefixes, narrowed, narrowed_items, stored_prefixes
 from dynafast.errors import BadRequestError
 from dynafast.limits import KEY_MAX
-from dynafast.protocol import ATOMIC_PREFIX, is_uint, partition_at
+from dynafast.protocol import ATOMIC_PREFIX, cursor_at, cursor_parts, is_uint, partition_at
 
 OPTIONS = ("prefix", "cursor", "values", "r", "atomic", "items")
-_MARK_SIZE = 8  # bytes of the cluster id in a cursor
 
 Place = tuple[int, bytes]  # a partition, and the object key above which a scan continues there
 
@@ -109,20 +108,10 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
     )
 
 
-def cursor_at(cluster: bytes, partition: int, after: bytes) -> bytes:
-    """Return the cursor of a scan that continues in *partition*, above the object key *after*."""
-    return cluster[:_MARK_SIZE] + partition.to_bytes(4, "big") + after
-
-
-def cursor_parts(cursor: bytes) -> Place:
-    """Return the partition and the object key of a cursor."""
-    return int.from_bytes(cursor[_MARK_SIZE : _MARK_SIZE + 4], "big"), cursor[_MARK_SIZE + 4 :]
-
-
 def _place(cursor: object, facts: ClusterFacts) -> Place:
     if cursor is None:
         return 0, b""
-    if isinstance(cursor, bytes) and len(cursor) >= _MARK_SIZE + 4 and cursor.startswith(facts.cluster[:_MARK_SIZE]):
+    if isinstance(cursor, bytes) and cursor == cursor_at(facts.cluster, *cursor_parts(cursor)):
         partition, after = cursor_parts(cursor)
         position = int.from_bytes(after[:8], "big")
         if partition < facts.partitions and (
