@@ -59,6 +59,8 @@ class ParallelBuild(build_ext):
             sys.stdout.write(f"[{number:2}/{len(self.extensions)}] Compiled {ext.name}\n")
 
 
+# Every request passes through these. They gain from more inlining, which takes longer to compile.
+HOT = {"cache", "connection", "quorum", "record", "responder", "xxh3"}
 LINUX_ONLY = {"flusher", "reactor"}  # made of inotify and epoll; elsewhere RocksDB and trio do their work
 
 # The largest first: it takes longest, and the others fit beside it.
@@ -70,7 +72,7 @@ extensions = [
     Extension(
         ".".join(path.with_suffix("").parts),
         [path.as_posix()],
-        extra_compile_args=compile_args,
+        extra_compile_args=[*compile_args, "-O3"] if path.stem in HOT and not DEBUG else compile_args,
         extra_link_args=link_args,
     )
     for path in sources
