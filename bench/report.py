@@ -84,8 +84,8 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
 
 
 def _read(name: str, results: Path) -> list[Found]:
-    paths = [*results.glob(f"{name}.json"), *results.glob(f"{name}-*.json")]
-    found = [json.loads(path.read_text(encoding="utf-8")) for path in sorted(paths)]
+    paths = [*results.glob(f"{name}.json"), *sorted(results.glob(f"{name}-*.json"))]
+    found = [json.loads(path.read_text(encoding="utf-8")) for path in paths]
     return sorted(found, key=lambda one: [list(paper.EXPERIMENTS).index(name) for name in one.get("experiments", ())])
 
 
