@@ -45,6 +45,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 
 # The suites that start many processes, simulate, compile, measure, or need system packages. `make test` runs all others.
 SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries net packaging redis sim storage upgrade web)
+SLOW += tests/client/test_cluster.py tests/core/test_storm.py
 
 test: build
 	@$(PYTEST) -m 'not alone' tests $(addprefix --ignore ,$(SLOW))

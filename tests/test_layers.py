@@ -2,6 +2,7 @@
 
 import ast
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -78,17 +79,26 @@ class _CythonNames(TreeVisitor):  # type: ignore[misc]
         self.names.add(str(node.name))
 
 
+@cache
+def cython_tree(path: Path) -> Nodes.Node:
+    return parse_from_strings(path.stem, path.read_text(), level="module_pxd" if path.suffix == ".pxd" else None)
+
+
+@cache
+def python_nodes(path: Path) -> list[ast.AST]:
+    return list(ast.walk(ast.parse(path.read_text())))
+
+
 def cython_names(*paths: Path) -> _CythonNames:
     found = _CythonNames()
     for path in paths:
-        level = "module_pxd" if path.suffix == ".pxd" else None
-        found.visit(parse_from_strings(path.stem, path.read_text(), level=level))
+        found.visit(cython_tree(path))
     return found
 
 
 def python_imports(path: Path) -> Iterator[str]:
     """Every module that a file imports anywhere, for types too."""
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in python_nodes(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -98,7 +108,7 @@ def python_imports(path: Path) -> Iterator[str]:
 
 
 def python_names(path: Path) -> set[str]:
-    return {node.id for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Name)}
+    return {node.id for node in python_nodes(path) if isinstance(node, ast.Name)}
 
 
 CORE_FILES = sorted(

@@ -24,12 +24,20 @@ def scatter(cluster: Cluster, rng: random.Random, count: int, *, deleted: float 
             member.node.cluster.replica.merge(okey(key), record(number, value))
 
 
+def converge(cluster: Cluster) -> None:
+    """Run until the replicas are alike. Comparing them after every step would take most of the time."""
+    deadline_ns = cluster.now_ns + 30_000_000_000
+    while not alike(cluster):
+        assert cluster.now_ns < deadline_ns, "the replicas still differ"
+        run_ms(cluster, 500)
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_replicas_that_differ_anyhow_become_byte_identical(seed: int) -> None:
     cluster = Cluster(5, partitions=16, seed=seed)
     scatter(cluster, random.Random(seed), 300)
     assert not alike(cluster)
-    cluster.run_until(lambda: alike(cluster), limit_ms=30_000)
+    converge(cluster)
 
 
 def test_a_tombstone_reaches_replicas_that_have_the_value_at_once_and_the_others_after_a_while() -> None:
@@ -48,7 +56,7 @@ def test_a_tombstone_reaches_replicas_that_have_the_value_at_once_and_the_others
 def test_nothing_is_sent_once_all_is_found_equal_and_nothing_changes() -> None:
     cluster = Cluster(5)
     scatter(cluster, random.Random(1), 100)
-    cluster.run_until(lambda: alike(cluster), limit_ms=30_000)
+    converge(cluster)
     run_ms(cluster, 150_000)  # until the checkpoint that follows the tombstones
     counted = count_calls(cluster)
     run_ms(cluster, 60_000)
@@ -109,7 +117,7 @@ def test_a_node_that_was_cut_off_is_compared_as_soon_as_it_is_back() -> None:
 def test_a_tree_that_is_being_built_is_compared_with_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(3)
     scatter(cluster, random.Random(2), 50)
-    cluster.run_until(lambda: alike(cluster), limit_ms=30_000)
+    converge(cluster)
     monkeypatch.setattr("dynafast.core.node.BUILD_COUNT", 0)
     for member in cluster.members:
         for partition in contents(member):
@@ -143,4 +151,4 @@ def test_replicas_in_different_rounds_become_alike_too() -> None:
     for number, member in enumerate(cluster.members):
         member.node.cluster.replica.raise_round(3 * number)
     scatter(cluster, random.Random(3), 50)
-    cluster.run_until(lambda: alike(cluster), limit_ms=30_000)
+    converge(cluster)
