@@ -99,6 +99,7 @@ site: $(VENV)/site
 
 # The tests of compiled modules once more, on a copy that is built for the address and undefined-behaviour sanitizers.
 # Python itself is not, so their library must be loaded first, and Python's own allocator must stand aside.
+# pytest must not capture the descriptors: the report of a sanitizer that ends the process would be lost.
 sanitize: build
 	@rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	@tar -cf - --exclude='*.so' --exclude='*.c' --exclude=__pycache__ \
@@ -106,7 +107,7 @@ sanitize: build
 	cd $(SANITIZED) && DYNAFAST_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py --quiet build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$$(gcc -print-file-name=libasan.so)" PYTHONMALLOC=malloc \
 	    ASAN_OPTIONS=detect_leaks=0 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
-	    $(CURDIR)/$(BIN)/python -m pytest tests/ext tests/client/test_link.py tests/client/test_results.py
+	    $(CURDIR)/$(BIN)/python -m pytest --capture=sys tests/ext tests/client/test_link.py tests/client/test_results.py
 
 # Fresh seeds of the simulator for as long as one likes; those that fail are kept.
 MINUTES ?= 10

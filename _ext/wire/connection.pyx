@@ -389,7 +389,7 @@ cdef class Connection:
         if self.put_off and not self.closing:
             self.handler.proceed(self)
         self.full = self.crowded()
-        return self.feed_raw(NULL, 0)
+        return self.feed_raw(<const uint8_t *>b"", 0)
 
     cpdef void left(self, Py_ssize_t stuck) noexcept:
         """Tell that the socket has not taken *stuck* bytes yet of the output that the shell took."""
