@@ -44,14 +44,14 @@ def take_sealed(iterator not None, bytes down_to, Py_ssize_t limit, Py_ssize_t s
             break
         stored = value_of()
         size += PyBytes_GET_SIZE(stored)
-        found.append((key, _value_in(stored) if _is_intact(key, stored) else _mismatch(key, stored)))
+        found.append((key, _value_or_error(key, stored)))
         go_on()
     return found
 
 
 def try_unseal(bytes key not None, bytes stored not None):
     """Do as `unseal`, but return the error."""
-    return _value_in(stored) if _is_intact(key, stored) else _mismatch(key, stored)
+    return _value_or_error(key, stored)
 
 
 def unseal(bytes key not None, bytes stored not None):
@@ -63,6 +63,10 @@ def unseal(bytes key not None, bytes stored not None):
     if not _is_intact(key, stored):
         raise _mismatch(key, stored)
     return _value_in(stored)
+
+
+cdef inline object _value_or_error(bytes key, bytes stored):
+    return _value_in(stored) if _is_intact(key, stored) else _mismatch(key, stored)
 
 
 cdef inline bint _is_intact(bytes key, bytes stored) except -1:
