@@ -21,6 +21,7 @@ cdef class Backlog:
     cdef Py_ssize_t deferred        # number of Operations in `reads` and `paused`
     cdef Py_ssize_t deferred_bytes  # of the writes among them
     cdef int check_deferred(self, Py_ssize_t size) except -1
+    cdef Py_ssize_t read_room(self) noexcept
     cdef int await_read(self, Operation request) except -1
     cdef int pause(self, Operation request) except -1
     cdef int resume(self) except -1

@@ -15,7 +15,7 @@ from dynafast._ext.wire.connection cimport Handler
 cdef enum:
     DEFERRED_MAX = 8192             # requests that wait for the disk, including those that have ended meanwhile
     DEFERRED_BYTES_MAX = 64 * 1024 * 1024    # of the writes among them
-    READ_BYTES = 16 * 1024 * 1024   # of records that are read from the disk at once, as far as can be told before
+    READ_BYTES = 32 * 1024 * 1024   # of records that are read from the disk at once, as far as can be told before
     READ_SIZE_FIRST = 1024 * 1024   # assumed size of a record before any was read
 
 
@@ -53,13 +53,17 @@ cdef class Backlog:
         self.deferred_bytes += request.deferred_bytes
         return 0
 
-    def take_reads(self, int limit):
-        """Return up to *limit* object keys whose records must be read, the oldest first; give the results to `read`.
+    cdef Py_ssize_t read_room(self) noexcept:
+        """Return how many more records may be read now.
 
         The size of a record is not known before. So each is taken to be as large as the largest one that was read
-        lately, and no more keys are returned than fit into READ_BYTES at that size.
+        lately, and no more are read at once than fit into READ_BYTES at that size.
         """
-        limit = min(limit, max(1, READ_BYTES // self.read_size))
+        return max(2, READ_BYTES // self.read_size) - (len(self.reads) - len(self.unread))
+
+    def take_reads(self, int limit):
+        """Return up to *limit* object keys whose records must be read, the oldest first; give the results to `read`."""
+        limit = min(limit, self.read_room())
         return [self.unread.popleft() for _ in range(min(len(self.unread), limit))]
 
     def read(self, keys not None, found not None):

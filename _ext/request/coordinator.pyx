@@ -307,11 +307,11 @@ cdef class Coordinator(RequestTable):
 
     @property
     def reads_wanted(self):
-        """Whether a request waits for a record that no thread is reading yet."""
+        """Whether a request waits for a record that no thread is reading yet, and there is room to read it."""
         return self.wants_reads()
 
     cdef bint wants_reads(self) noexcept:
-        return bool(self.backlog.unread)
+        return bool(self.backlog.unread) and self.backlog.read_room() > 0
 
     def take_reads(self, int limit):
         """See `Backlog`."""

@@ -179,7 +179,7 @@ class Node:
 
     @property
     def reads_wanted(self) -> bool:
-        """Whether a request waits for a record on the disk that `take_reads` has not returned yet."""
+        """Whether a request waits for a record on the disk that `take_reads` would return now."""
         return self.coordinator.reads_wanted
 
     @property

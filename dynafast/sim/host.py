@@ -35,7 +35,7 @@ from dynafast.sim.world import EPOCH_MS, MS, SECOND, World
 TICK_NS = 40 * MS
 PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
 PIECE_NS = 400_000  # a piece of background work seems to take up to so long
-READS_MAX = 4  # reads of the disk at a time; a real node has fewer threads for them
+READS_MAX = 4  # reads of the disk at a time
 
 
 @dataclass(slots=True)

@@ -56,6 +56,18 @@ def test_a_get_of_a_record_on_the_disk_waits_and_others_go_on() -> None:
     assert (answer[1], values(answer)) == (900, [b"1"])
 
 
+def test_the_records_that_are_being_read_fit_a_bound() -> None:
+    cluster = cold_cluster()
+    member, client = cluster.members[0], cluster.client(0)
+    turn_cold(cluster)
+    for id in range(900, 1000):
+        client.send([Op.GET, id, b"%d" % id, {}])
+    keys = member.node.take_reads()
+    assert (len(keys), member.node.reads_wanted) == (32, False)  # until one was read, a record counts as 1 MiB
+    member.node.read(keys, member.store.get_many(keys))
+    assert member.node.reads_wanted
+
+
 @pytest.mark.parametrize("key", [b"there", b"missing"])
 def test_requests_of_one_key_share_one_read(key: bytes) -> None:
     cluster = cold_cluster()

@@ -1,5 +1,6 @@
 """Who reads a record that is in no cache: the event loop by itself, or a thread."""
 
+import threading
 import time
 from pathlib import Path
 
@@ -8,8 +9,8 @@ import pytest
 from dynafast._ext.checksum import seal
 from dynafast._ext.lookup import Lookup
 from dynafast.storage.failures import store_error
-from dynafast.storage.interface import ON_DISK
-from dynafast.storage.reading import Reader
+from dynafast.storage.interface import ON_DISK, READ_MAX
+from dynafast.storage.reading import THREADS, THREADS_MAX, Reader
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
 from tests.ext.leaks import assert_no_leak
@@ -91,4 +92,33 @@ def test_threads_return_what_they_have_read() -> None:
     found: list[object] = []
     wait_until(lambda: bool(found.extend(reader.end()) or found), "the keys are read")
     assert (found, reader.busy) == ([([b"a", b"b"], [b"aa", b"bb"])], 0)
+    reader.close()
+
+
+def read_all(reader, keys):
+    found, left = [], list(keys)
+
+    def finished():
+        found.extend(key for read, _ in reader.end() for key in read)
+        while left and reader.free:
+            reader.begin(left[:READ_MAX])
+            del left[:READ_MAX]
+        return len(found) == len(keys)
+
+    wait_until(finished, "the keys are read")
+    assert sorted(found) == sorted(keys)
+
+
+@pytest.mark.parametrize(("key_s", "threads"), [(0.0001, THREADS), (0.005, THREADS_MAX)])
+def test_only_a_slow_disk_gets_many_threads(monkeypatch, key_s, threads):
+    clock = threading.local()
+
+    def get_many(keys):
+        clock.now += key_s * len(keys)
+        return keys
+
+    monkeypatch.setattr(time, "perf_counter", lambda: clock.__dict__.setdefault("now", 0.0))
+    reader = Reader(get_many)
+    read_all(reader, [b"%d" % i for i in range(2000)])
+    assert (len(reader._threads), reader.busy) == (threads, 0)
     reader.close()
