@@ -71,6 +71,14 @@ def cpu_s(pids: Iterable[int]) -> float:
     return total / _TICKS_PER_S
 
 
+def stolen_s() -> float:
+    """Return the processor time that the hypervisor has withheld from this machine so far, in seconds."""
+    try:
+        return int(Path("/proc/stat").read_text().split(maxsplit=9)[8]) / _TICKS_PER_S
+    except OSError:
+        return 0.0
+
+
 def children(pid: int) -> list[int]:
     """Return the ids of the running processes that the process *pid* has started."""
     found = []

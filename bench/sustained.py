@@ -14,7 +14,7 @@ from typing import Any
 
 from bench import load
 from bench.load import Histogram, Result, Workload
-from bench.machine import peak_mb, settle
+from bench.machine import peak_mb, settle, stolen_s
 from bench.output import progress, save, table
 from dynafast.testing import Cluster
 
@@ -66,7 +66,7 @@ def _size(directory: Path) -> int:
 
 def _paced(cluster: Cluster, workload: Workload, name: str, rate: float, seconds: float) -> dict[str, Any]:
     print(f"{name}: {rate:,.0f} requests/s for {seconds:g} s", file=sys.stderr, flush=True)
-    before = stalls(cluster)
+    before, stolen = stalls(cluster), stolen_s()
     result = load.run(
         load.native(cluster.addresses),
         workload,
@@ -76,10 +76,10 @@ def _paced(cluster: Cluster, workload: Workload, name: str, rate: float, seconds
         tick=PERIOD_S,
         seed=round(rate),  # so that the second load does not find the keys of the first in the cache
     )
-    return summary(name, result, stalls(cluster) - before)
+    return summary(name, result, stalls(cluster) - before, (stolen_s() - stolen) / seconds)
 
 
-def summary(name: str, result: Result, stalled: int) -> dict[str, Any]:
+def summary(name: str, result: Result, stalled: int, stolen_cores: float = 0.0) -> dict[str, Any]:
     """Return the results of one load as a JSON object."""
     periods, failed = [], 0
     for tick in result.ticks:
@@ -95,6 +95,7 @@ def summary(name: str, result: Result, stalled: int) -> dict[str, Any]:
         "errors": result.errors,
         "unsent": result.unsent,
         "stalls": stalled,
+        "stolen_cores": stolen_cores,
         "server_us": result.server_us,
         "met": not result.failed and behind_ms < LIMIT_MS and 0 < latency.ms(99.9) < LIMIT_MS,
     }
@@ -125,6 +126,7 @@ def tables(found: Mapping[str, Any]) -> str:
             f"At {one['offered']:,.0f} requests/s ({one['load']}):",
             table(["until", "requests", "failed", "p50 ms", "p99", "p99.9", "max"], rows),
             f"Failures: {_causes(one['errors'])}. Unsent at the end: {one['unsent']:,}. Write stalls: {one['stalls']}. "
+            f"Cores withheld by the hypervisor: {one['stolen_cores']:.2f}. "
             f"Target (no failure, p99.9 under {LIMIT_MS:.0f} ms): {'met' if one['met'] else 'missed'}.",
         ]
     return "\n\n".join(parts)
