@@ -61,7 +61,8 @@ class ParallelBuild(build_ext):
 
 # Every request passes through these. They gain from more inlining, which takes longer to compile.
 HOT = {"cache", "connection", "quorum", "record", "responder", "xxh3"}
-LINUX_ONLY = {"flusher", "reactor"}  # made of inotify and epoll; elsewhere RocksDB and trio do their work
+# These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
+LINUX_ONLY = {"flusher", "pacer", "reactor"}
 
 # The largest first: it takes longest, and the others fit beside it.
 sources = sorted(Path("dynafast/_ext").rglob("*.pyx"), key=lambda path: (-path.stat().st_size, path))
@@ -74,6 +75,7 @@ extensions = [
         [path.as_posix()],
         extra_compile_args=[*compile_args, "-O3"] if path.stem in HOT and not DEBUG else compile_args,
         extra_link_args=link_args,
+        libraries=["rt"] if path.stem == "pacer" else [],  # glibc before 2.34 has its timers there
     )
     for path in sources
     if not PREBUILT and (sys.platform == "linux" or path.stem not in LINUX_ONLY)

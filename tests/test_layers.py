@@ -22,7 +22,7 @@ NATIVE_ROOMS = {
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
-NATIVE_STORAGE = ["lookup", "submit", "wire/flusher"]
+NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor"]
 NATIVE_CLIENT = ["client/boottime", "client/driver"]  # have a clock, threads and sockets
 NATIVE_SIM = ["sim/timeline", "sim/wires"]

@@ -39,11 +39,14 @@ from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
 from dynafast.storage.budget import MIB, cgroup_limit, plan, share_heap
 from dynafast.storage.descriptors import raise_limit
+from dynafast.storage.pacing import Pacing, thread_pacer
 from dynafast.storage.reading import Reader
 from dynafast.storage.rocks import RocksStore
 
 TICK_S = 0.02
-SWITCH_S = 0.00005  # a thread that has read from the disk waits so long for a busy loop; Python's default is 5 ms
+# A thread that has read from the disk waits this long for a busy loop. Python's default is 5 ms. Each waiting thread
+# wakes up once per interval, so a much shorter one spends the processor on context switches.
+SWITCH_S = 0.001
 ERASE_S = 0.5  # between two looks whether the eraser has work
 DAY_S = 86_400.0
 WARN_DAYS = 30
@@ -340,9 +343,10 @@ class _Server:
 
     async def _tick(self) -> None:
         """Perform the regular duties of the process until the node has stopped."""
-        stopped = False
+        stopped, pacing = False, Pacing(self._store, thread_pacer())
         while not stopped:
             self._turn()
+            pacing.tick(time.monotonic())
             self._store.tick()
             stopped = self._duties.tick(time.monotonic_ns())
             # Sleep after the last tick too: a signal that came but is not read yet would end the process.

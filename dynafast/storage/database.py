@@ -146,6 +146,11 @@ class Database:
         """See `Store`."""
         return self._refusing[0] == self.sequence and _NO_SPACE.search(self._refusal) is not None
 
+    @property
+    def recovering(self) -> bool:
+        """Whether the database may be reopened soon, for which the caller will wait."""
+        return bool(self._suspects) or self._reopen_at is not None or self.refusal is not None
+
     def failure(self, error: Exception) -> StoreError:
         """Return the error to raise for an error of rocksdict, and note the SST file that it calls corrupt."""
         mapped = store_error(error)

@@ -75,6 +75,11 @@ class Eraser:
         total = sum(self._size(family) for family in Family)
         self._pass = self._requested = _Pass(self.deletions, requested=True, total=total)
 
+    @property
+    def hurried(self) -> bool:
+        """Whether a requested pass is under way."""
+        return self._pass is not None and self._pass.requested
+
     def progress(self) -> dict[str, object]:
         """Return the state of the last requested pass, as `Store.compaction` describes it."""
         last = self._requested

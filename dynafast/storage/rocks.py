@@ -38,6 +38,7 @@ class RocksStore(Database):
     """A `Store` in the folder *path*, which is made if it does not exist.
 
     Attributes:
+        accepted_bytes: the bytes of all keys and values written since the store was opened.
         eraser: erases deleted data from the disk, if the owner runs it.
         throttle: slows writers down while compaction is behind. The owner must call `tick` for that.
 
@@ -51,11 +52,11 @@ class RocksStore(Database):
         super().__init__(path, budget or Budget())
         self._logs: LogFlusher | None = None  # syncs the logs on Linux; None on other systems
         self._lost: StoreError | None = None  # the error of a failed sync, for which no later sync can make up
-        self._accepted_bytes = self._synced_bytes = 0
+        self.accepted_bytes = self._synced_bytes = 0
         self.journal: Journal | None = None
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
-        self.throttle = Throttle(lambda: self._accepted_bytes)
-        self.eraser = Eraser(self, lambda: self._accepted_bytes)
+        self.throttle = Throttle(lambda: self.accepted_bytes)
+        self.eraser = Eraser(self, lambda: self.accepted_bytes)
         self._ticked = -1  # `sequence` at the last `tick`
         self._is_open = True
         try:
@@ -74,7 +75,12 @@ class RocksStore(Database):
     @property
     def unsynced_bytes(self) -> int:
         """See `Store`."""
-        return self._accepted_bytes - self._synced_bytes
+        return self.accepted_bytes - self._synced_bytes
+
+    @property
+    def lookups(self) -> int:
+        """How many keys `glance` has looked up in RocksDB."""
+        return self._lookup.lookups
 
     def get(self, key: bytes) -> bytes | None:
         """See `Store`."""
@@ -137,7 +143,7 @@ class RocksStore(Database):
             self._check_open()
             raise self._refused(StoreError("the database could not be opened again after an error"))
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
-        self._accepted_bytes += size
+        self.accepted_bytes += size
         self.sequence += 1
         return self.sequence
 
@@ -183,7 +189,7 @@ class RocksStore(Database):
 
     def sync(self) -> int:
         """See `Store`."""
-        sequence, accepted_bytes = self.sequence, self._accepted_bytes
+        sequence, accepted_bytes = self.sequence, self.accepted_bytes
         self._check_open()
 
         def sync() -> int:
@@ -238,11 +244,12 @@ class RocksStore(Database):
             self._recover()
             if self._ticked != self.sequence or self.throttled:
                 self._ticked = self.sequence
-                backlog = self._backlog()
+                backlog = self.backlog()
                 self.throttle.adjust(backlog.pressure)
                 self._fit_indexes(backlog.size)
 
-    def _backlog(self) -> Backlog:
+    def backlog(self) -> Backlog:
+        """Return the work that RocksDB has yet to do for the records. Raises StoreError."""
         return Backlog(
             level0_files=self.number("num-files-at-level0"),
             debt=self.number("estimate-pending-compaction-bytes"),
@@ -252,12 +259,12 @@ class RocksStore(Database):
 
     def stats(self) -> dict[str, int]:
         """See `Store`."""
-        backlog = self._backlog()
+        backlog = self.backlog()
         return {
             "memory_budget": self.budget.total,
             "block_cache_bytes": self.number("block-cache-usage"),
             "memtable_bytes": sum(self.number("size-all-mem-tables", family) for family in Family),
-            "lookups": self._lookup.lookups,
+            "lookups": self.lookups,
             "disk_lookups": self._lookup.waited + self._lookup.deferred,
             "level0_files": backlog.level0_files,
             "compaction_debt": backlog.debt,
@@ -313,7 +320,7 @@ class _StoreFlusher:
 
     def begin(self) -> None:
         """See `Flusher`."""
-        self._accepted_bytes = self._store._accepted_bytes
+        self._accepted_bytes = self._store.accepted_bytes
         self.accepted()
         self._logs.begin()
 

@@ -36,11 +36,16 @@ class Backlog:
     memtables: float
 
     @property
+    def debt_limit(self) -> float:
+        """The debt at which the pressure begins to rise."""
+        return DEBT_BYTES + self.size / 2
+
+    @property
     def pressure(self) -> float:
         """0 while RocksDB keeps up, and up to 1 as it falls behind."""
         low, high = LEVEL0_FILES
         level0 = (self.level0_files - low) / (high - low)
-        debt = self.debt / (DEBT_BYTES + self.size / 2) - 1
+        debt = self.debt / self.debt_limit - 1
         return min(1.0, max(0.0, level0, debt, self.memtables - (MEMTABLES - 1)))
 
 

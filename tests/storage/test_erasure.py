@@ -98,7 +98,7 @@ def test_a_step_waits_until_the_budget_covers_it(
     assert not store.eraser.due(0.0)
     delete(store, b"secret")
     assert not store.eraser.due(0.0)
-    store._accepted_bytes += written
+    store.accepted_bytes += written
     worked = [now for now in range(1, 200) if store.eraser.due(now) and not store.eraser.work()]
     assert worked[0] in seconds
     assert len(worked) == len(Family)  # one pass, and then no more
