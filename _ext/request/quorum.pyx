@@ -419,12 +419,12 @@ cdef class Quorum(Request):
         return hopeless
 
     cdef int send_away(self) except -1:
-        """Answer that this node cannot tell."""
+        """Answer without the suspected nodes. That fails, unless they were awaited beyond a quorum that is met."""
         cdef int i
         for i in range(self.count):
             if self.slots[i].state == ASKED and (<Peer>self.slots[i].peer).suspected:
                 self.slots[i].state = FAILED
-        return self.give_up()
+        return self.conclude() if self.met() else self.give_up()
 
     cdef int refuse(self, str code, str message, object details) except -1:
         self.finish()

@@ -136,6 +136,24 @@ def test_a_replica_that_has_missed_writes_shows_them(*, atomic: bool) -> None:
     assert all((stale.store.get(stored(b"k", name)) is None) == atomic for name in NAMES), "read repair"
 
 
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_majority_that_differs_is_enough_once_the_third_replica_is_suspected(number: int) -> None:
+    cluster = Cluster(3, stage=Stage.ENABLED)
+    stale, silent, other = (cluster.members[n] for n in (0, number, 3 - number))
+    cluster.hold(other, stale)
+    write(cluster.client(3 - number), b"k", b"a", atomic=True)
+    cluster.held[other.name, stale.name].clear()
+    cluster.release(other, stale)
+    cluster.hold(silent, stale)
+    pipe = cluster.client(0)
+    pipe.send([Op.RANGE, 900, b"k", {"atomic": True}])
+    assert not pipe.answers()
+    stale.node.coordinator.suspect(stale.node.cluster.peers[silent.node.cluster.own.id])
+    cluster.run_until(lambda: bool(pipe.received))
+    [answer] = pipe.answers()
+    assert (answer[0], [row[0] for row in answer[2][0]]) == (Op.OK, [b"a"])
+
+
 def test_a_corrupt_record_is_no_answer_and_too_few_replicas_are_an_error() -> None:
     cluster = Cluster(3, stage=Stage.ENABLED)
     first, pipe = cluster.members[0], cluster.client(0)
