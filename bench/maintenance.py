@@ -21,6 +21,7 @@ from bench.output import progress, save, table
 from dynafast import Client
 from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError
+from dynafast.storage import pacing
 from dynafast.testing import Cluster, Node
 
 SIZES = (1_000_000, 10_000_000)
@@ -72,6 +73,7 @@ class Lab:
 
     def settle(self) -> None:
         """Wait until the nodes are idle."""
+        time.sleep(pacing.IDLE_S)  # until then, a node with a paced compaction looks idle
         settle([node.pid for node in self.cluster.nodes if node.pid], SETTLE_S)
 
 
