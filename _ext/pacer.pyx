@@ -4,8 +4,7 @@ A timer sends each thread a signal once in a period, and the handler sleeps thro
 the thread this is like being preempted. It may hold a lock meanwhile, which is why the period is short.
 """
 
-import os
-
+from cpython.exc cimport PyErr_SetFromErrno
 from libc.stdint cimport int64_t
 from libc.string cimport memset
 from posix.time cimport CLOCK_MONOTONIC, TIMER_ABSTIME, clock_gettime, itimerspec, nanosleep, timespec
@@ -82,7 +81,7 @@ cdef class _Timer:
         memset(&event, 0, sizeof(event))
         event.sigev_notify, event.sigev_signo, event.sigev_notify_thread_id = SIGEV_THREAD_ID, SIGRTMIN, thread
         if timer_create(CLOCK_MONOTONIC, &event, &self.id):
-            raise OSError(errno, os.strerror(errno))
+            PyErr_SetFromErrno(OSError)
         self.exists = True
 
     def __dealloc__(self):
@@ -117,7 +116,7 @@ cdef class Pacer:
         memset(&action, 0, sizeof(action))
         action.sa_handler, action.sa_flags = _pause, SA_RESTART
         if sigaction(SIGRTMIN, &action, NULL):
-            raise OSError(errno, os.strerror(errno))
+            PyErr_SetFromErrno(OSError)
         self.timers = [_Timer(thread) for thread in threads]
 
     def allow(self, double share):

@@ -77,7 +77,7 @@ class Eraser:
 
     @property
     def hurried(self) -> bool:
-        """Whether a requested pass is under way."""
+        """Whether a requested pass is running."""
         return self._pass is not None and self._pass.requested
 
     def progress(self) -> dict[str, object]:
