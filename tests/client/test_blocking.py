@@ -2,7 +2,6 @@
 
 import gc
 import os
-import signal
 import subprocess
 import sys
 import threading
@@ -148,25 +147,6 @@ def test_connection_closed_while_idle_is_noticed_before_a_put_is_risked_on_it(
         client.put(b"k", b"2")
         assert len(server[0].requests(PUT)) == 2
         assert server[0].requests(GET) == []
-
-
-def test_interrupted_call_leaves_the_client_usable() -> None:
-    with Server() as server, Client(server.addresses) as client:
-        keys = fill(server, 2)
-        client.get(keys[0])
-        server[0].rule = lambda item: Twist.MUTE if item[0] == GET and item[2] == keys[0] else None
-
-        def interrupt(_signal: int, _frame: object) -> None:
-            raise KeyboardInterrupt
-
-        before = signal.signal(signal.SIGALRM, interrupt)
-        try:
-            signal.setitimer(signal.ITIMER_REAL, 0.05)
-            with pytest.raises(KeyboardInterrupt):
-                client.get(keys[0])
-        finally:
-            signal.signal(signal.SIGALRM, before)
-        assert client.get(keys[1]).value == expected(keys[1])
 
 
 def test_function_of_an_update_may_use_the_client() -> None:

@@ -3,6 +3,7 @@
 A trace function stands in for the handler, which lets a test visit each line in turn.
 """
 
+import gc
 import itertools
 import signal
 import sys
@@ -26,6 +27,20 @@ from tests.client.test_blocking import expected, fill
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 
 
+@contextmanager
+def collector_paused() -> Iterator[None]:
+    """Keeps an interruption out of the garbage collector's callbacks (Hypothesis has one) and of finalizers.
+
+    Python ignores an exception that is raised there, so the client would never see it. If a trace function raises
+    it, CPython 3.11 also frees that function and then calls it.
+    """
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
 class Handler:
     """Calls *action* before line number *at*, counted over all Python code that the client runs."""
 
@@ -44,11 +59,12 @@ class Handler:
 
     def run(self, call: Callable[[], object]) -> None:
         before = sys.gettrace()
-        sys.settrace(self._trace)
-        try:
-            call()
-        finally:
-            sys.settrace(before)
+        with collector_paused():
+            sys.settrace(self._trace)
+            try:
+                call()
+            finally:
+                sys.settrace(before)
 
 
 def raiser(kind: type[BaseException]) -> Callable[..., None]:
@@ -59,18 +75,29 @@ def raiser(kind: type[BaseException]) -> Callable[..., None]:
 
 
 @contextmanager
-def alarms(handler: Callable[..., object], interval_s: float) -> Iterator[None]:
-    before = signal.signal(signal.SIGALRM, handler)
-    signal.setitimer(signal.ITIMER_REAL, interval_s, interval_s)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+def alarms(handler: Callable[..., object], delay_s: float, *, repeat: bool = True) -> Iterator[None]:
+    with collector_paused():
+        before = signal.signal(signal.SIGALRM, handler)
+        signal.setitimer(signal.ITIMER_REAL, delay_s, delay_s if repeat else 0)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, before)
 
 
 def update(client: Client) -> None:
     client.update(b"k", lambda _: b"v")
+
+
+def test_interrupted_call_leaves_the_client_usable() -> None:
+    with Server() as server, Client(server.addresses) as client:
+        keys = fill(server, 2)
+        client.get(keys[0])
+        server[0].rule = lambda item: Twist.MUTE if item[0] == GET and item[2] == keys[0] else None
+        with pytest.raises(KeyboardInterrupt), alarms(raiser(KeyboardInterrupt), 0.05, repeat=False):
+            client.get(keys[0])
+        assert client.get(keys[1]).value == expected(keys[1])
 
 
 @pytest.mark.parametrize(("kind", "connected"), [(KeyboardInterrupt, False), (TimeoutError, True), (ValueError, True)])
