@@ -339,7 +339,7 @@ class AsyncClient:
         segments = [Segment()]
         while segments:
             step = partial(Call.segment_keys, prefix=prefix, segments=segments, r=r, timeout=timeout)
-            keys, segments = await self._run(step)
+            keys, segments, _ = await self._run(step)
             for key in keys:
                 yield key
 

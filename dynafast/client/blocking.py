@@ -355,7 +355,7 @@ class Client:
         segments = [Segment()]
         while segments:
             step = partial(Call.segment_keys, prefix=prefix, segments=segments, r=r, timeout=timeout)
-            keys, segments = self._run(step)
+            keys, segments, _ = self._run(step)
             yield from keys
 
     def items(

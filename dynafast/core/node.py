@@ -47,6 +47,7 @@ from dynafast.core.members.links import Links
 from dynafast.core.members.starts import Starts
 from dynafast.core.redis.operations import run
 from dynafast.core.redis.service import Redis, ScriptRunner
+from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
 from dynafast.core.tasks import TASKS
 from dynafast.errors import BadRequestError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, Status
@@ -69,6 +70,7 @@ class Node:
         settings: the settings that ``status --config`` and redis clients are shown.
         build_count: how many records background work reads in one piece.
         piece_keys: how many keys a piece of a large Merkle leaf has on average.
+        scan_partitions: how many partitions one page of a scan looks into.
         stopwatch: times background work and the load, for `Admission`; None: work takes no time.
         background_limit: the largest share of the event loop's time that background work gets, in percent.
         rest_ms: how old tombstones are before they are collected: as old as a put may be that a client still repeats.
@@ -97,6 +99,7 @@ class Node:
         settings: dict[str, object],
         build_count: int = BUILD_COUNT,
         piece_keys: int = DEFAULT_PIECE_KEYS,
+        scan_partitions: int = SCAN_PARTITIONS_MAX,
         stopwatch: Stopwatch | None = None,
         background_limit: int = 100,
         rest_ms: int = 0,
@@ -152,6 +155,7 @@ class Node:
             trace=trace,
             settings=settings,
             build_count=build_count,
+            scan_partitions=scan_partitions,
             rest_ms=rest_ms,
             stopwatch=stopwatch,
             background_limit=background_limit,

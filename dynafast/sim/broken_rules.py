@@ -1,8 +1,8 @@
 """Broken rules: safeguards that are left out on purpose, to show that the simulator notices when one is missing.
 
 ``dynafast sim --break NAME`` leaves a safeguard out: the core asks for its name where the safeguard is
-(``runner.broken_rules``). ``unmarked-repeat``, ``forget-origin`` and ``client-follows-far`` concern the client library;
-the simulator breaks these rules around it.
+(``runner.broken_rules``). ``unmarked-repeat``, ``forget-origin``, ``overlap-segments`` and ``client-follows-far``
+concern the client library; the simulator breaks these rules around it.
 
 A missing safeguard also changes the course of a run, which may then meet another bug. So each rule lists the violations
 that can follow from it, and no other violation counts.
@@ -98,6 +98,7 @@ BROKEN_RULES = {
     # A node that is away, or gone for good, seems to answer: nobody keeps hints for it, nor can it be removed.
     "wrong-id": BrokenRule((*LOST, *BACK, "receipts-true", "comes-to-rest: lists the members"), 22),
     "list-one-replica": BrokenRule(("listed-once", "story: the missed key"), "scan-at-a-stale-replica"),
+    "overlap-segments": BrokenRule(("listed-once",), 47),
     "forget-origin": BrokenRule(("import-is-safe", "values-written"), 80),
     "same-is-now": BrokenRule(("read-your-writes", "newest-wins", "story: the newest"), "read-with-two-stale-replicas"),
     # The next rules concern corrupt SST files.

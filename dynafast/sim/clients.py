@@ -18,6 +18,7 @@ from dynafast._ext.keys import item_start, split_item
 from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call, CallSteps, Run, Step
 from dynafast.client.calls.items import Items
+from dynafast.client.calls.scan import Segment
 from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
@@ -459,7 +460,10 @@ class Client:
     def _list(self) -> Script[None]:
         """List all keys, and check how often each one comes."""
         before = [history.strict for history in self._keys]
-        pages = yield from self._scan(Call.keys)
+        if self._wishes.random() < 0.5:
+            pages: list[Any] | None = yield from self._scan(Call.keys, None)
+        else:
+            pages = yield from self._scan(self._segment_keys, [Segment()])
         if pages is None:
             return
         found = [key for keys, _, _ in pages for key in keys]
@@ -467,6 +471,13 @@ class Client:
         for history, acked in zip(self._keys, before, strict=True):
             listed = strict and not item_start(history.key)  # a scan of keys leaves items out
             history.check_listed(self.now, acked if listed else 0, found.count(history.key))
+
+    def _segment_keys(
+        self, call: Call, prefix: bytes, segments: list[Segment], **options: Any
+    ) -> Generator[Step, Any, tuple[list[bytes], list[Segment], int]]:
+        if "overlap-segments" in self._library.core.broken_rules:
+            segments = [segment._replace(end=segment.end + 1) for segment in segments]
+        return call.segment_keys(prefix, segments, **options)
 
     def _read_range(self, read: RangeRead) -> Script[None]:
         """Read a range of ordinary items, and report a get of each."""
@@ -514,17 +525,17 @@ class Client:
             told = dict(outcomes or ())
             for history in self._keys:
                 history.check_imported(self.now, told.get(history.key))
-        pages = yield from self._scan(Call.items)
+        pages = yield from self._scan(Call.items, None)
         if pages is not None:
             self._export = [(key, one.versions) for page, _ in pages for key, one in page]
 
-    def _scan(self, method: Callable[..., Generator[Step, Any, _Page]]) -> Script[list[_Page] | None]:
-        """Return all pages of `Call.keys` or `Call.items`, or None if too many failed.
+    def _scan(self, method: Callable[..., Generator[Step, Any, _Page]], start: object) -> Script[list[_Page] | None]:
+        """Return all pages of a *method* such as `Call.keys`, from the cursor *start* on, or None if too many failed.
 
         A page that fails is asked for again, as the users of the library do.
         """
         pages: list[_Page] = []
-        cursor, failures = None, 0
+        cursor, failures = start, 0
         while failures < SCAN_TRIES:
             call = Call(self._library.core, self, _union)
             page = yield from self._try("scan", method(call, b"", cursor, r=None, timeout=None))
@@ -533,7 +544,7 @@ class Client:
                 continue
             cursor = page[1]
             pages.append(page)
-            if cursor is None:
+            if not cursor:
                 return pages
         return None
 

@@ -34,6 +34,7 @@ from dynafast.sim.world import EPOCH_MS, MS, SECOND, World
 
 TICK_NS = 40 * MS
 PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
+SCAN_PARTITIONS = 2  # so that a scan of a small ring takes several pages
 PIECE_NS = 400_000  # a piece of background work seems to take up to so long
 READS_MAX = 4  # reads of the disk at a time
 
@@ -287,6 +288,7 @@ class Process:
             settings={},
             build_count=host.plan.build_count,
             piece_keys=PIECE_KEYS,
+            scan_partitions=SCAN_PARTITIONS,
             stopwatch=self._stopwatch,
             placing=host.plan.placing,
             cache_bytes=host.plan.cache_bytes,

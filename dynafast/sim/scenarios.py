@@ -733,23 +733,24 @@ def scan_while_members_change(stage: Stage) -> None:
     keys = stage.fill(200)
     found: list[bytes] = []
     cursor: bytes | None = None
-    for page in range(1000):
-        answer = None
-        while answer is None or answer[0] != Op.OK:  # a node that is busy, or partitions on the move: ask another
-            running = [host for host in stage.hosts if host.up]
-            answer = stage.ask(running[page % len(running)], Op.SCAN, {"cursor": cursor})
-            page += 1
+
+    def leave() -> None:
+        stage.hosts[1].may_leave = True
+        stage.operate(stage.hosts[2], Op.LEAVE, stage.hosts[1].name)
+
+    changes: list[Callable[[], object]] = [stage.join, leave, stage.hosts[0].kill]
+    for turn in range(1000):
+        running = [host for host in stage.hosts if host.up]
+        answer = stage.ask(running[turn % len(running)], Op.SCAN, {"cursor": cursor})
+        if answer is None or answer[0] != Op.OK:  # a node that is busy, or partitions on the move: ask another
+            continue
         found += answer[2]["keys"]
         cursor = answer[2]["cursor"]
         if cursor is None:
             break
-        if page == 1:
-            stage.join()
-        if page == 2:
-            stage.hosts[1].may_leave = True
-            stage.operate(stage.hosts[2], Op.LEAVE, stage.hosts[1].name)
-        if page == 4:
-            stage.hosts[0].kill()
+        if changes:
+            changes.pop(0)()
+    stage.expect(not changes, "the scan has ended before the members changed")
     stage.expect(sorted(found) == sorted(keys), f"{len(set(found))} keys of 200, {len(found)} times")
 
 

@@ -59,8 +59,8 @@ class ScanCalls(AtomicCalls):
 
     def segment_keys(
         self, prefix: bytes, segments: list[Segment], *, r: int | None, timeout: float | None
-    ) -> Generator[Step, Any, tuple[list[bytes], list[Segment]]]:
-        """Return the next keys of all *segments*, which are read at the same time, and what is left of the segments.
+    ) -> Generator[Step, Any, tuple[list[bytes], list[Segment], int]]:
+        """Do as `keys` does, for all *segments* at the same time. What is left of them takes the place of the cursor.
 
         Begin with ``[Segment()]``. It is split once the client knows the ring, so that several nodes share the work.
         """
@@ -74,11 +74,13 @@ class ScanCalls(AtomicCalls):
         answers = yield from self._together(begin, [(segment.cursor,) for segment in segments])
         found: list[bytes] = []
         left: list[Segment] = []
+        quorums: list[int] = []
         for (_, end, ring), answer in zip(segments, answers, strict=True):
             if isinstance(answer, DynafastError):
                 raise answer
-            keys, cursor, _ = _page_in(answer.result)
+            keys, cursor, replicas = _page_in(answer.result)
             _checked_keys(keys)
+            quorums.append(replicas)
             if ring is None:
                 left += [] if cursor is None else _split(cursor, self._core.ring)
             elif cursor is not None and cursor_parts(cursor)[0] < end:
@@ -86,7 +88,7 @@ class ScanCalls(AtomicCalls):
             else:  # the page may reach into the next segment
                 keys = [key for key in keys if ring.partition(key) < end]
             found += keys
-        return found, left
+        return found, left, min(quorums)
 
     def items(
         self,

@@ -40,6 +40,7 @@ class BackgroundRunner:
         trace: receives events.
         settings: the settings that ``status --config`` shows.
         build_count: how many records background work reads in one piece.
+        scan_partitions: how many partitions one page of a scan looks into.
         stopwatch, background_limit: see `Admission`.
         broken_rules: names of safeguards to leave out, for the simulator.
 
@@ -58,6 +59,7 @@ class BackgroundRunner:
         trace: Trace,
         settings: Mapping[str, object],
         build_count: int,
+        scan_partitions: int,
         rest_ms: int,
         stopwatch: Stopwatch | None,
         background_limit: int,
@@ -69,6 +71,7 @@ class BackgroundRunner:
         self.trace = trace
         self.settings = settings
         self.build_count = build_count
+        self.scan_partitions = scan_partitions
         self.rest_ms = rest_ms
         self.broken_rules = broken_rules
         self.admission = Admission(requests, stopwatch=stopwatch, limit_percent=background_limit, refused=self._refused)

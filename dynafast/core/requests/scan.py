@@ -45,7 +45,7 @@ READ_COUNT = 64  # records that a node reads at once: that takes a third of a mi
 ALONE_COUNT = 256  # the same while there are next to no requests that could wait for that
 EXAMINED_MAX = 512  # records that one SCAN reads, from each replica
 ALONE_EXAMINED_MAX = 8192  # the same for keys without values, while there are next to no requests
-SCAN_PARTITIONS_MAX = 64  # partitions that one SCAN looks into
+SCAN_PARTITIONS_MAX = 64  # partitions that one SCAN looks into, by default
 PAGE_NS = 500_000_000  # after which the answer ends: it must come in time also while a scan has little room
 SIZE_MAX = 1024 * 1024  # bytes of values after which the answer ends; clients then read those of atomic keys
 LISTED_SIZE = 16 * 1024  # what a key of another node counts, whose size is not known
@@ -171,7 +171,7 @@ class Scans(BackgroundTask):
         examined = size = 0
         agreed = False  # whether this node alone can answer for the rest of the partition
         partition, after = resume = wanted.start  # *resume* is what the cursor may reveal of this place
-        end = partition + SCAN_PARTITIONS_MAX
+        end = partition + self.runner.scan_partitions
         until_ns = self.runner.now_ns + PAGE_NS
         keys_only = not (wanted.values or wanted.atomic or wanted.items or wanted.bounded)
         most = ALONE_EXAMINED_MAX if keys_only and self.runner.admission.alone else EXAMINED_MAX
