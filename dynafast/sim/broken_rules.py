@@ -101,6 +101,9 @@ BROKEN_RULES = {
     "overlap-segments": BrokenRule(("listed-once",), 47),
     "forget-origin": BrokenRule(("import-is-safe", "values-written"), 80),
     "same-is-now": BrokenRule(("read-your-writes", "newest-wins", "story: the newest"), "read-with-two-stale-replicas"),
+    # A removed node lives on, and counts towards a quorum that readers do not meet.
+    "give-to-unaware": BrokenRule(LOST, "seat-beside-a-removed-node"),
+    "give-while-cut-off": BrokenRule(LOST, "seat-from-a-removed-node"),
     # The next rules concern corrupt SST files.
     "discard-early": BrokenRule((*LOST, *BACK, "story: the deleted value"), "corrupt-file-over-a-deleted-value"),
     "give-up-unshared": BrokenRule(LOST, "corrupt-file-beside-a-last-copy"),

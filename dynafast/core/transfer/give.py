@@ -127,7 +127,7 @@ class Give(BackgroundTask):
                 raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
-        gives = runner.task(Changes).is_surely_member()
+        gives = runner.task(Changes).is_surely_member() or "give-while-cut-off" in runner.broken_rules
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
         batch = Batch()
         answer: list[Seat] = []
