@@ -21,7 +21,6 @@ from bench.output import progress, save, table
 from dynafast import Client
 from dynafast._ext.keys import item_key
 from dynafast.errors import DynafastError
-from dynafast.storage import pacing
 from dynafast.testing import Cluster, Node
 
 SIZES = (1_000_000, 10_000_000)
@@ -73,7 +72,6 @@ class Lab:
 
     def settle(self) -> None:
         """Wait until the nodes are idle."""
-        time.sleep(pacing.IDLE_S)  # until then, a node with a paced compaction looks idle
         settle([node.pid for node in self.cluster.nodes if node.pid], SETTLE_S)
 
 

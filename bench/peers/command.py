@@ -177,7 +177,8 @@ def _measure_resp(
     requests = redis_benchmark.requests_for(_resp(running), shape, seconds, rate)
     used = cpu_s(running.pids)
     found = redis_benchmark.run(_resp(running), shape, requests)
-    settle(running.pids, SETTLE_S)  # a write also costs the compaction that follows it
+    if not measure.reads:
+        settle(running.pids, SETTLE_S)  # a write also costs the compaction that follows it
     return {
         "rate": found.rate,
         "mean_ms": found.mean_ms,
