@@ -68,7 +68,7 @@ class Eraser:
         self._credit = 0.0
         self._planned: tuple[float, int] | None = None  # the time of the last estimate, and `written` then
         self._remind_at: float | None = None
-        self._remind = False
+        self._remind = self._period_set = False
 
     def request(self) -> None:
         """Begin a pass that ignores the budget, in place of the current one."""
@@ -196,7 +196,9 @@ class Eraser:
             raise database.background_error() or StoreError(f"RocksDB has not compacted {min(left)}: see its file LOG")
 
     def _set_period(self) -> None:
-        self._flush()
+        if self._period_set:  # at first the memtables are only minutes old, and a flush may set off a large compaction
+            self._flush()
+        self._period_set = True
         for family in Family:
             period = str(PERIOD_S)
             self._database.family(family).set_options({"ttl": period, "periodic_compaction_seconds": period})

@@ -123,6 +123,17 @@ def test_periodic_compaction_erases_an_overwritten_value(
     wait_until(a_day_passes, "RocksDB has rewritten the old file")
 
 
+def test_an_idle_store_is_flushed_after_a_day_and_not_soon_after_its_start(store: RocksStore, tmp_path: Path) -> None:
+    store.put(b"key", b"value")
+    assert not store.eraser.due(0)
+    flushed = []
+    for now in (erasure.FIRST_REMINDER_S, erasure.FIRST_REMINDER_S + erasure.REMINDER_S):
+        assert store.eraser.due(now)
+        store.eraser.work()
+        flushed.append(bool(files(tmp_path, ".sst")))
+    assert flushed == [False, True]
+
+
 def test_a_pass_fails_if_rocksdb_does(store: RocksStore, tmp_path: Path) -> None:
     fill(store, 200)
     erase(store)
