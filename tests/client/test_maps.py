@@ -129,6 +129,14 @@ def test_bad_bounds_are_named_and_delete_nothing(items: Map, options: dict[str, 
     assert list(items) == [b"a"]
 
 
+def test_an_unknown_option_is_named_with_the_known_ones(items: Map) -> None:
+    with pytest.raises(TypeError, match=r"^a range has no option 'cursor': pass it to page"):
+        items.keys(cursor=b"c")
+    for method, arguments in (("page", ()), ("put_many", ({},)), ("delete_many", ([],)), ("delete_range", ())):
+        with pytest.raises(TypeError, match=rf"^{method}\(\) has no option 'end': it takes .*timeout"):
+            getattr(items, method)(*arguments, end=b"b")
+
+
 def test_a_cursor_belongs_to_its_key_and_direction(client: Client, items: Map) -> None:
     items.put_many({b"a": b"", b"b": b"", b"c": b""})
     cursor = items.page(limit=1).cursor
@@ -215,6 +223,10 @@ def test_the_async_maps_do_the_same(cluster: Cluster, key: bytes) -> None:
         async with AsyncClient(cluster.addresses, timeout=20) as client:
             for owner in (client, client.atomic):
                 items = owner.sorted_map(key)
+                with pytest.raises(TypeError, match="no truth value"):
+                    bool(items)
+                with pytest.raises(TypeError, match="no option 'limit'"):
+                    await items.delete_range(limit=1)
                 assert await items.put_many(dict.fromkeys((b"a", b"b", b"c", b"d"), b"1")) == {}
                 await items.put(b"e", b"2")
                 await items.update(b"e", lambda old: (old or b"") * 2)

@@ -21,6 +21,7 @@ from dynafast.client.maps.options import (
     Timeout,
     UpdateOptions,
     WriteOptions,
+    check_names,
 )
 from dynafast.client.paging import AsyncRuns, async_entries
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
@@ -41,10 +42,15 @@ class AsyncBaseMap(Generic[_Found]):
     def __aiter__(self) -> AsyncIterator[bytes]:
         return self.keys()
 
+    def __bool__(self) -> bool:
+        raise TypeError("an asynchronous map has no truth value: use await map.count(limit=1)")
+
     def range(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[bytes, _Found]]:
+        check_names("a range", options, RangeOptions)
         return async_entries(self._run, RangeReader(self._items, **options).page)
 
     async def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, _Found]]:
+        check_names("page()", options, RangeOptions)
         return await self._run(lambda call: call.range_page(self._items, cursor, **options))
 
     def keys(self, **options: Unpack[RangeOptions]) -> AsyncIterator[bytes]:
@@ -62,6 +68,7 @@ class AsyncBaseMap(Generic[_Found]):
     async def put_many(
         self, pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes], **options: Unpack[PutOptions]
     ) -> dict[bytes, DynafastError]:
+        check_names("put_many()", options, PutOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(pairs):
             begin = partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options)
@@ -69,12 +76,14 @@ class AsyncBaseMap(Generic[_Found]):
         return failed
 
     async def delete_many(self, names: Iterable[bytes], **options: Unpack[WriteOptions]) -> dict[bytes, DynafastError]:
+        check_names("delete_many()", options, WriteOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, _ in batches(names):
             await self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
         return failed
 
     async def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
+        check_names("delete_range()", options, DeleteRangeOptions)
         return await _length(
             async_entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options))
         )

@@ -20,6 +20,7 @@ from dynafast.client.maps.options import (
     Timeout,
     UpdateOptions,
     WriteOptions,
+    check_names,
 )
 from dynafast.client.paging import Runs, entries
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
@@ -65,6 +66,7 @@ class BaseMap(ABC, Generic[_Found]):
             r, pr: for ordinary items, how many replicas must respond. Fallbacks never count.
             timeout: seconds for each page.
         """
+        check_names("a range", options, RangeOptions)
         return entries(self._run, RangeReader(self._items, **options).page)
 
     def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, _Found]]:
@@ -73,6 +75,7 @@ class BaseMap(ABC, Generic[_Found]):
         A page has at most *limit* items, 1000 items and about 1 MiB. It can be short or empty and still have a cursor:
         only a cursor of None means the end. Any client can resume from a cursor, at any later time.
         """
+        check_names("page()", options, RangeOptions)
         return self._run(lambda call: call.range_page(self._items, cursor, **options))
 
     def keys(self, **options: Unpack[RangeOptions]) -> Iterator[bytes]:
@@ -98,6 +101,7 @@ class BaseMap(ABC, Generic[_Found]):
 
         Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
         """
+        check_names("put_many()", options, PutOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(pairs):
             self._run(partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options), size=size)
@@ -105,6 +109,7 @@ class BaseMap(ABC, Generic[_Found]):
 
     def delete_many(self, names: Iterable[bytes], **options: Unpack[WriteOptions]) -> dict[bytes, DynafastError]:
         """Delete many items, each as `delete` does. Return the error of each item that failed."""
+        check_names("delete_many()", options, WriteOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, _ in batches(names):
             self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
@@ -116,6 +121,7 @@ class BaseMap(ABC, Generic[_Found]):
         The items are read and deleted page by page, so one that is added meanwhile may stay. After an error, some are
         deleted already: call it again. The other options are those of `delete_many`.
         """
+        check_names("delete_range()", options, DeleteRangeOptions)
         return sum(1 for _ in entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
 
     @abstractmethod

@@ -1,5 +1,6 @@
-"""The keyword options of the methods of sorted maps, for type checkers and editors."""
+"""The keyword options of the methods of sorted maps, for type checkers and editors, and a check of their names."""
 
+from collections.abc import Mapping
 from typing import TypedDict
 
 
@@ -77,3 +78,11 @@ class RangeOptions(Bounds, total=False):
 
 class DeleteRangeOptions(Bounds, WriteOptions, total=False):
     """Those of the deletion of a range."""
+
+
+def check_names(what: str, options: Mapping[str, object], known: type) -> None:
+    """Raise TypeError for an option that the class *known* lacks. Python's own error would name an inner function."""
+    for name in options:
+        if name not in known.__annotations__:
+            remedy = "pass it to page()" if name == "cursor" else f"it takes {', '.join(sorted(known.__annotations__))}"
+            raise TypeError(f"{what} has no option {name!r}: {remedy}")
