@@ -18,6 +18,7 @@ from typing import Any, BinaryIO
 import click
 
 from dynafast import BadRequestError, Client, DynafastError, GetResult, Version
+from dynafast._ext.keys import item_start
 from dynafast.cli.formats import lines
 from dynafast.cli.formats.rows import Row, Warnings, check
 from dynafast.cli.formats.source import FORMATS, Source
@@ -33,7 +34,8 @@ from dynafast.wording import size_text
 Show = Callable[[int, float | None], None]
 Page = list[tuple[bytes, GetResult]]
 
-BATCHES_MAX = 4  # of an import, under way at once
+BATCHES_MAX = 4  # of an import, in flight at once
+ITEMS_FORMAT = 3  # the first data format that has items
 # Names under which nobody expects the binary format.
 _FOREIGN_SUFFIXES = {
     *FORMATS,
@@ -261,7 +263,8 @@ class _Import:
 
     def load_text(self, table: Table | None, field: str | None, item_field: str | None, *, as_new: bool) -> None:
         """Check all of a table, or else of a JSON file, and then import it."""
-        cluster = self._client.status()["cluster"]["id"]
+        status = self._client.status()
+        cluster, has_items = status["cluster"]["id"], status.get("format", 0) >= ITEMS_FORMAT
 
         def read(warnings: Warnings) -> Iterator[Row]:
             for row in lines.read_rows(self._source, field, cluster) if table is None else table.rows(warnings):
@@ -270,7 +273,10 @@ class _Import:
                         f"line {row.line}: this is an export of this cluster, and --key would overwrite values with"
                         " whole lines. Leave out --key, or confirm with --as-new"
                     )
-                yield row if item_field is None else lines.as_item(row, item_field)
+                stored = row if item_field is None else lines.as_item(row, item_field)
+                if not has_items and item_start(stored.key):
+                    raise BadRequestError(f"line {row.line}: items need the new data format: run dynafast upgrade")
+                yield stored
 
         warnings = Warnings()
         try:
