@@ -5,6 +5,7 @@ timeout, so it runs in the background. An exception may interrupt any line; the 
 """
 
 import _socket
+import codecs
 import errno
 import os
 import socket
@@ -25,6 +26,10 @@ from dynafast.security.filter import Filter
 RECEIVE_SIZE = 64 * 1024
 
 _RECEIVE_TIME = struct.pack("@ll", 0, int(RECEIVE_S * 1e6))  # a struct timeval
+
+# `getaddrinfo` would import this codec at the first call. A signal handler's call could then find it half imported,
+# and Python would remember it as unknown.
+codecs.lookup("idna")
 
 _Choices = list[tuple[int, Any]]  # address families and socket addresses
 _Locked = Callable[[Callable[[], None]], None]

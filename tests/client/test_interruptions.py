@@ -6,6 +6,7 @@ A trace function stands in for the handler, which lets a test visit each line in
 import gc
 import itertools
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -131,6 +132,18 @@ def test_a_handler_can_make_calls_at_any_line() -> None:
             if not handler.called:
                 break
         assert seen == [expected(keys[1])] * line != []
+
+
+def test_a_call_imports_nothing() -> None:
+    """A handler's call would find the module half imported."""
+    program = """
+import sys, dynafast
+client, before = dynafast.Client(sys.argv[1]), set(sys.modules)
+client.update(b"k", lambda _: b"v")
+assert set(sys.modules) == before, set(sys.modules) - before
+"""
+    with Server() as server:
+        subprocess.run([sys.executable, "-c", program, server.addresses[0]], check=True, timeout=60)
 
 
 def test_a_handler_can_close_the_client_at_any_line() -> None:
