@@ -123,11 +123,19 @@ class Source:
         )
 
 
+def _wide_encodings(head: bytes) -> Iterator[str]:
+    """Yield those that fit the first characters, and then, for other scripts, those that fit most line breaks."""
+    yield from (encoding for pattern, encoding in _ZERO_PATTERNS.items() if re.match(pattern, head))
+    for encoding in _ZERO_PATTERNS.values():
+        if 2 * len(re.findall("[\r\n]", head.decode(encoding, "replace"))) > len(re.findall(b"[\r\n]", head)):
+            yield encoding
+
+
 def _detect_encoding(head: bytes, given: str | None) -> str:
     for mark, encoding in _BYTE_ORDER_MARKS.items():
         if head.startswith(mark):
             return encoding
-    detected = next((encoding for pattern, encoding in _ZERO_PATTERNS.items() if re.match(pattern, head)), "utf-8")
+    detected = next(_wide_encodings(head), "utf-8")
     if given is None:
         return detected
     name = codecs.lookup(given).name

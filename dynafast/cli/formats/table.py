@@ -116,6 +116,8 @@ class Table:
                 if cells == ["```"]:
                     raise BadRequestError(f"line {line}: this is a Markdown code fence: remove the fences")
                 warnings.add("short rows", line, f"short row, {len(cells)} of {needed} cells; the others are null")
+            if header.delimiter == "\t" and any("\t" in cell.partition("\n")[2] for cell in cells):
+                warnings.add("merged rows", line, "a cell starts with a quote, so the next lines are part of it")
             yield line, cells
 
     def _find_header(self) -> _Header | None:
@@ -141,6 +143,7 @@ class Table:
     def _candidates(self, delimiter: str) -> Iterator[_Header]:
         """Yield the rows that name the key column and have nothing but titles above them."""
         title = None
+        loose = None  # names it only in another case, and so is a title if a gap and the exact name follow
         above: list[int] = []  # the widths of the rows since the last empty one
         for line, cells in self._first_records(delimiter):
             filled = _filled(cells)
@@ -150,14 +153,25 @@ class Table:
             spaced = any(cells[1:]) and all(cell.startswith(" ") for cell in cells[1:] if cell)
             spaced = spaced and not self._field.startswith(" ")
             key = find_name([cell.lstrip(" ").strip('"') for cell in cells] if spaced else cells, self._field)
+            if loose is not None:
+                exact = key is not None and not above and self._field in cells
+                yield _Header(line, delimiter, spaced, cells, key or 0, title) if exact else loose
+                return
             # Below rows of its own width, the name is data in another table. One such row may still be a title.
             wide = sum(width >= filled for width in above)
             if key is not None and (not wide or (wide == 1 and not any(cell.strip().isdigit() for cell in cells))):
-                yield _Header(line, delimiter, spaced, cells, key, title)
+                header = _Header(line, delimiter, spaced, cells, key, title)
                 if filled > 1:
-                    return
+                    if self._field in cells:
+                        yield header
+                        return
+                    loose = header
+                else:
+                    yield header
             title = title or line
             above.append(0 if cells[0].startswith(("#", "```", "sep=")) else filled)
+        if loose is not None:
+            yield loose
 
     def _without_spaces(self, header: _Header) -> _Header:
         """Read a header like 'id, "last, first"' again: a quote counts only once the space before it is skipped."""
@@ -199,8 +213,9 @@ class Table:
                     yield begin, cells
                     begin, size = number + 1, 0
             except csv.Error as error:
+                problem = str(error).replace("\t", r"\t")
                 raise _MalformedError(
-                    f"in the row that begins in line {begin}: {error}. A cell that starts with a quote must end with"
+                    f"in the row that begins in line {begin}: {problem}. A cell that starts with a quote must end with"
                     ' one, and quotes inside it must be doubled ("")'
                 ) from None
 
