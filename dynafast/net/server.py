@@ -197,6 +197,8 @@ class _Server:
             await self._serve(start, address)
         finally:
             self._sockets.close()
+        if self._store.fatal is not None:
+            raise self._store.fatal
         self._node.close()  # only now: tasks that were cancelled may have run once more, and written something
         self.rival = self._node.rival
         if self._node.ended in _OLD:
@@ -348,7 +350,7 @@ class _Server:
             self._turn()
             pacing.tick(time.monotonic())
             self._store.tick()
-            stopped = self._duties.tick(time.monotonic_ns())
+            stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
             # Sleep after the last tick too: a signal that came but is not read yet would end the process.
             await trio.sleep(TICK_S)
 

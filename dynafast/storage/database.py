@@ -7,6 +7,9 @@ descriptors are available. Accepted writes are in the WAL, and so are not lost.
 RocksDB also refuses all writes once a compaction has met a corrupt block. So as soon as a read or a compaction names a
 corrupt SST file, the database is reopened with compaction suspended for that column family, until the owner has the
 file discarded. After a corrupt blob file only blob garbage collection is suspended: compaction reads no blobs then.
+
+If reopening fails, the database stays closed and refuses writes until a later attempt succeeds. None can if RocksDB
+finds a file corrupt while it opens, as it does a truncated one: that error is `fatal`.
 """
 
 import re
@@ -53,6 +56,7 @@ class Database:
         corrupt_files, sequence, staged: see `Store`.
         budget: the memory that the store may use, and the share that it leaves to the record cache.
         in_use: held by a thread that compacts; the database is neither closed nor reopened meanwhile.
+        fatal: why the database has closed permanently, or None.
     """
 
     def __init__(self, path: Path, budget: Budget) -> None:
@@ -61,6 +65,7 @@ class Database:
         self.sequence = 0
         self.staged: dict[bytes, bytes] = {}
         self.in_use = threading.Lock()
+        self.fatal: CorruptRecordError | None = None
         self._path = path
         self._lookup = Lookup(self.staged, ON_DISK, self.failure)
         self._suspects: set[str] = set()  # files that errors have named; any thread adds to it
@@ -108,6 +113,8 @@ class Database:
 
     def number(self, name: str, family: Family | None = Family.OBJECTS) -> int:
         """Return one of RocksDB's numeric properties. None stands for the default column family."""
+        if not self._handles and self.refusal:  # heartbeats and STATUS must go on, to carry the warning
+            return 0
         try:
             part = self._database if family is None else self._families[family]
             return part.property_int_value(f"rocksdb.{name}") or 0
@@ -248,5 +255,10 @@ class Database:
                 self.corrupt_files.remove(file)
             self._open()
             self._reopen_at = None
+        except StoreError as error:
+            if not self._handles:
+                self._refusing, self._refusal = (self.sequence, time.monotonic()), str(error)
+                self.fatal = error if isinstance(error, CorruptRecordError) else None
+            raise
         finally:
             self.in_use.release()

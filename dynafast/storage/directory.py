@@ -50,7 +50,7 @@ def opening_error(path: Path, error: Exception) -> StoreError:
     if isinstance(mapped, CorruptRecordError):
         return CorruptRecordError(
             f"{path} is corrupt and may lack acknowledged writes, so it is not opened ({error}): "
-            "move it away and let the node join again with an empty directory"
+            "move it away, and replace the node (serve --replace). If it had the only copy, import a backup"
         )
     return type(mapped)(f"cannot open {path}: {error}")
 
@@ -95,6 +95,11 @@ def prepare(path: Path) -> None:
             f"{path} has the column families {', '.join(sorted(families))}, format version {FORMAT} has "
             f"{', '.join(sorted(_FAMILIES))}: it belongs to another program or format, or its manifest is corrupt; "
             "choose another directory"
+        )
+    if has_data and not any(name.endswith(".log") for name in sizes):  # RocksDB always keeps one, but does not check
+        raise CorruptRecordError(
+            f"the write-ahead log (*.log) of {path} is missing, so acknowledged writes may be lost: put it back, or"
+            " replace the node (serve --replace). If the node had stopped cleanly, create an empty 000000.log there"
         )
     try:
         for name, tail in tails.items():

@@ -1,8 +1,13 @@
 """Translates the errors of rocksdict into those of `dynafast.errors`."""
 
+import re
+
 from rocksdict import DbClosedError
 
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
+
+# RocksDB looks for a blob file only when it reads a value from it.
+_MISSING_BLOBS = re.compile(r"No such file or directory: \w+ (stat a file|open a file for random read).*\.blob:")
 
 
 def store_error(error: Exception) -> StoreError:
@@ -21,6 +26,6 @@ def store_error(error: Exception) -> StoreError:
     text = str(error)
     if text.startswith("Result incomplete"):
         return StoreBusyError(f"the store asks for a pause: {text}")
-    if text.startswith("Corruption"):
+    if text.startswith("Corruption") or _MISSING_BLOBS.search(text):
         return CorruptRecordError(text)
     return StoreError(text)

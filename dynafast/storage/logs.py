@@ -11,7 +11,7 @@ RocksDB (9.8) refuses a log with a wrong checksum. But it does not notice three 
 Each of these would hang the node, or lose acknowledged writes without a word. So this module refuses such a log.
 
 Conversely, RocksDB refuses a WAL whose last record is torn and followed by zeros. That is what a power cut leaves when
-the file's size has reached the disk and its last sectors have not. `check_log` finds where to cut such a tail off.
+the file's size has reached the disk and its last bytes have not. `check_log` finds where to cut such a tail off.
 """
 
 from collections.abc import Iterator
@@ -23,6 +23,7 @@ from dynafast.errors import CorruptRecordError
 _BLOCK_SIZE = 32 * 1024
 _HEADER_SIZE = 7  # checksum (4 bytes), length (2), both little-endian, type (1); no record crosses the end of a block
 _SECTOR_SIZE = 512
+_ZEROS_MIN = 8  # fewer at the end of a log may well belong to its last record, unless they fill a sector's beginning
 _WHOLE, _FIRST, _MIDDLE, _LAST = _KINDS = range(1, 5)  # a record, or a part of one; type 0 is never written
 _KINDS_OF_REUSED_LOGS = frozenset({5, 6, 7, 8, 11})  # the store never lets RocksDB reuse a log
 _CASTAGNOLI = 0x82F63B78  # the polynomial of CRC-32C
@@ -46,7 +47,7 @@ def check_log(path: Path) -> int | None:
                 last = (start, block) if end else last
                 if block[end + 4 : end + _HEADER_SIZE] == bytes(3):  # length and type are zero: only zeros may follow
                     zeros = start + end
-                    end += 4 * ((zeros + 4) % _SECTOR_SIZE < 4)  # a sector may end within the checksum
+                    end += 4  # the log may be torn within the checksum
             start += len(block)
             if zeros is not None and block.count(0, end) < len(block) - end:
                 raise CorruptRecordError(f"{path.name}: zeros and then more data before byte {start}")
@@ -55,8 +56,10 @@ def check_log(path: Path) -> int | None:
 
 
 def _torn_record(block: bytes) -> int | None:
-    """Return the offset of a record that fails its checksum and has only zeros from a sector boundary within it on."""
-    boundary = -(-len(block.rstrip(b"\0")) // _SECTOR_SIZE) * _SECTOR_SIZE
+    """Return the offset of a record that fails its checksum and within which the block's final zeros begin."""
+    boundary = len(block.rstrip(b"\0"))
+    if len(block) - boundary < _ZEROS_MIN:
+        boundary = -(-boundary // _SECTOR_SIZE) * _SECTOR_SIZE
     offset = 0
     while offset < boundary < len(block):
         end = offset + _HEADER_SIZE + int.from_bytes(block[offset + 4 : offset + 6], "little")

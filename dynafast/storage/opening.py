@@ -34,13 +34,12 @@ def begin(store: Store) -> tuple[int, bool]:
     elif found not in (b"%d" % FORMAT, b"%d" % NEW_FORMAT):
         raise StoreFormatError(
             f"the store has format version {found.decode('ascii', 'replace')}, this program reads and writes "
-            f"versions {FORMAT} and {NEW_FORMAT}: use the dynafast that wrote it, or let the node join again with an"
-            " empty directory"
+            f"versions {FORMAT} and {NEW_FORMAT}: use the dynafast that wrote it, or replace the node (serve --replace)"
         )
     else:
         last = store.read(Family.META, BOOT_KEY)
         if last is None:
-            raise StoreFormatError("the store has no boot counter: let the node join again with an empty directory")
+            raise StoreFormatError("the store has no boot counter: replace the node (serve --replace)")
         boot, was_clean = int(last) + 1, store.read(Family.META, CLEAN_KEY) is not None
     batch = Batch()
     batch.put(Family.META, FORMAT_KEY, found or b"%d" % FORMAT)

@@ -141,7 +141,7 @@ class RocksStore(Database):
         """Write the staged writes and what *add_more* adds as one change. Return its sequence number."""
         if not self._handles:
             self._check_open()
-            raise self._refused(StoreError("the database could not be opened again after an error"))
+            raise self._refused(StoreError(self._refusal))  # why it could not be reopened
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
         self.accepted_bytes += size
         self.sequence += 1

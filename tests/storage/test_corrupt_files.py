@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from dynafast.errors import CorruptRecordError, StoreBusyError
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
+from dynafast.storage import database
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.logs import check_log, framed, records
 from dynafast.storage.rocks import RocksStore
@@ -63,8 +64,32 @@ def test_a_corrupt_sst_file_is_set_aside_and_discarded(tmp_path: Path, finder: s
     store.close()
 
 
-def test_a_corrupt_blob_file_stops_neither_writes_nor_compaction(tmp_path: Path) -> None:
-    store, _ = corrupt_store(tmp_path, ".blob")
+def test_a_store_that_cannot_be_reopened_says_why_and_tries_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, _ = corrupt_store(tmp_path, ".sst")
+    with pytest.raises(CorruptRecordError):
+        store.scan(Family.OBJECTS, b"", None, limit=100)
+    (tmp_path / "CURRENT").rename(tmp_path / "LOG.old.1")
+    store.tick()
+    assert "lacks its file CURRENT" in str(store.refusal)
+    assert (store.fatal, store.usage(), store.pauses, store.stats()["level0_files"]) == (None, (0, 0), False, 0)
+    (tmp_path / "LOG.old.1").rename(tmp_path / "CURRENT")
+    monkeypatch.setattr(database, "REOPEN_S", 0.0)
+    with pytest.raises(StoreError, match="lacks its file CURRENT"):
+        store.put(b"key", b"value")
+    store.put(b"key", b"value")
+    assert store.refusal is None
+    store.close()
+
+
+@pytest.mark.parametrize("missing", [False, True])
+def test_a_corrupt_blob_file_stops_neither_writes_nor_compaction(tmp_path: Path, *, missing: bool) -> None:
+    store, path = corrupt_store(tmp_path, ".blob")
+    if missing:
+        path.unlink()
+        with pytest.raises(CorruptRecordError):
+            store.get(b"001")
     store._objects.set_options({"blob_garbage_collection_age_cutoff": "1.0"})
     write_tables(store, 4)
     wait_until(lambda: store.tick() or store.corrupt_files, "the file is reported")

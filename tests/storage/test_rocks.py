@@ -338,6 +338,32 @@ def test_a_wal_that_is_torn_at_any_sector_and_ends_in_zeros_is_opened(tmp_path: 
     store.close()
 
 
+@pytest.mark.parametrize(("lost", "zeros"), [(8, 8), (100, 100), *((lost, 4096) for lost in (1, 100, *range(-7, 0)))])
+def test_a_wal_that_is_torn_within_a_sector_and_ends_in_zeros_is_opened(tmp_path: Path, lost: int, zeros: int) -> None:
+    """A negative loss counts from the beginning of the last record, and so tears its header."""
+    store = RocksStore(tmp_path / "live")
+    store.put(b"first", b"v")
+    begins = the_log(tmp_path / "live").stat().st_size
+    store.put(b"last", b"v" * 200)
+    torn = shutil.copytree(tmp_path / "live", tmp_path / "torn")
+    store.close()
+    content = the_log(torn).read_bytes()
+    the_log(torn).write_bytes(content[: -lost if lost > 0 else begins - lost] + bytes(zeros))
+    opened = RocksStore(torn)
+    assert (opened.get(b"first"), opened.get(b"last")) == (b"v", None)
+    opened.close()
+
+
+def test_a_store_without_its_wal_is_not_opened(killed: Path) -> None:
+    RocksStore(killed).close()
+    (log,) = killed.glob("*.log")
+    log.unlink()
+    with pytest.raises(CorruptRecordError, match=r"write-ahead log.* is missing.*create an empty 000000.log"):
+        RocksStore(killed)
+    (killed / "000000.log").touch()
+    assert objects_in(killed) == [True] * 20
+
+
 @pytest.mark.parametrize("back", [200, 1500])  # in the last record, and in the one before
 def test_damage_before_a_tail_of_zeros_is_not_taken_for_a_torn_end(killed: Path, back: int) -> None:
     size = the_log(killed).stat().st_size

@@ -132,7 +132,8 @@ class BackgroundRunner:
                 self._refused(error)
 
     def _refused(self, error: StoreError) -> None:
-        if not self._cluster.store.full:  # `Alarms` reports a full disk, and only once
+        store = self._cluster.store
+        if not (store.full or store.refusal):  # `Alarms` reports these, and only once
             self.trace("store.refused", what="background work", error=str(error))
 
     def linked(self, peer: Peer) -> None:
