@@ -26,6 +26,7 @@ from dynafast.cli.formats.table import DELIMITERS, Table
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import JSON, count_text, print_json, print_text, progress
+from dynafast.cli.salvage import readable_pages
 from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
 from dynafast.client.calls import batches
 from dynafast.errors import ExportFileError
@@ -33,6 +34,7 @@ from dynafast.wording import size_text
 
 Show = Callable[[int, float | None], None]
 Page = list[tuple[bytes, GetResult]]
+Pages = Callable[..., Iterable[tuple[Page, bytes | None]]]  # takes the cursor at which to begin, as a keyword
 
 BATCHES_MAX = 4  # of an import, in flight at once
 ITEMS_FORMAT = 3  # the first data format that has items
@@ -49,9 +51,12 @@ _file_argument = click.argument("file", type=click.Path(dir_okay=False, path_typ
 @_file_argument
 @prefix_option
 @click.option("--format", "kind", type=click.Choice(["dynafast", "jsonl"]), help="Default: by the name of FILE.")
+@click.option("--skip-unreadable", is_flag=True, help="Leave out what is corrupt or lacks a quorum; then exit with 4.")
 @json_option
 @node_options()
-def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str, timeout: float) -> None:
+def export(
+    *, file: Path, prefix: str, kind: str | None, skip_unreadable: bool, as_json: bool, at: str, timeout: float
+) -> None:
     """Save all keys and items in FILE, atomic ones too.
 
     Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
@@ -69,25 +74,36 @@ def export(*, file: Path, prefix: str, kind: str | None, as_json: bool, at: str,
             " For JSON Lines, name a .jsonl file or add --format jsonl"
         )
     write = _export_lines if kind == "jsonl" else _export_records
+    incomplete: list[int] = []
+
+    def skipped(partition: int) -> None:
+        incomplete.append(partition)
+        _warn(f"partition {partition} cannot be read in full: some or all of its keys are left out")
+
     with open_client(at, timeout) as client, progress("export") as show:
+        salvage = partial(readable_pages, client, start, skipped=skipped)
+        pages: Pages = salvage if skip_unreadable else partial(client.pages, start, atomic=True)
         try:
-            count = write(client, file, start, show)
+            count = write(client, pages, file, start, show)
         except FileExistsError:
             raise ExportFileError(f"{file} exists: name another file, or delete this one") from None
         except OSError as error:
             raise ExportFileError(f"{file} cannot be written: {error.strerror or error}") from error
     size = file.stat().st_size
+    summary = f"{file} has {count_text(count, 'key')}, {size_text(size)}"
+    if incomplete:
+        raise ExportFileError(f"{summary}, but lacks keys of {count_text(len(incomplete), 'partition')}")
     if as_json:
         print_json({"keys": count, "bytes": size})
     else:
-        click.echo(f"{file} has {count_text(count, 'key')}, {size_text(size)}")
+        click.echo(summary)
 
 
 def _warn(text: str) -> None:
     click.echo(f"dynafast: warning: {text}", err=True)
 
 
-def _export_lines(client: Client, file: Path, prefix: bytes, show: Show) -> int:
+def _export_lines(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
     status = client.status()
     cluster, total = status["cluster"]["id"], None if prefix else _key_count(status)
     with file.open("x", encoding="utf-8") as text:
@@ -95,10 +111,10 @@ def _export_lines(client: Client, file: Path, prefix: bytes, show: Show) -> int:
         def write(page: Page, _cursor: bytes | None) -> None:
             text.writelines(f"{lines.line_of(key, found, cluster)}\n" for key, found in page)
 
-        return _write_pages(client.pages(prefix, atomic=True), write, show, count=0, total=total)
+        return _write_pages(pages(cursor=None), write, show, count=0, total=total)
 
 
-def _export_records(client: Client, file: Path, prefix: bytes, show: Show) -> int:
+def _export_records(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
     status = client.status()
     header = Header(status["cluster"]["id"], prefix, time.time_ns() // 1_000_000)
     count, total, cursor = 0, None if prefix else _key_count(status), None
@@ -112,8 +128,7 @@ def _export_records(client: Client, file: Path, prefix: bytes, show: Show) -> in
             count, cursor = _go_on(archive, header)
         else:
             writer.begin(header)
-        pages = client.pages(prefix, cursor=cursor, atomic=True)
-        count = _write_pages(pages, writer.write, show, count=count, total=total)
+        count = _write_pages(pages(cursor=cursor), writer.write, show, count=count, total=total)
         os.fsync(archive.fileno())
     return count
 

@@ -30,10 +30,13 @@ def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
         chosen = names or tuple(members)
         away = [name for name in chosen if not members[name]["alive"]]
         for name in chosen:
-            if name not in away:
-                _compact_node(client, name, members[name]["address"])
-        if away:
-            raise NotReachedError(f"not compacted, since they do not answer: {', '.join(away)}")
+            try:
+                if name not in away:
+                    _compact_node(client, name, members[name]["address"])
+            except NotReachedError:
+                away.append(name)
+    if away:
+        raise NotReachedError(f"not compacted, since they do not answer: {', '.join(away)}")
 
 
 def _compact_node(client: Client, name: str, address: str) -> None:

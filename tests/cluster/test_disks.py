@@ -1,11 +1,17 @@
-"""Real nodes erase deleted data on request, and heal a corrupt SST file."""
+"""Real nodes erase deleted data on request, and heal a corrupt file or say what to do."""
 
+import json
 import os
 import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
+from dynafast import DynafastError
+from dynafast._ext.keys import position_of
+from dynafast.protocol import partition_at
 from dynafast.testing import Cluster
 from tests.client.server import wait_until
 
@@ -18,9 +24,17 @@ def on_disk(directory: Path, value: bytes) -> bool:
     return False
 
 
-def compact(cluster: Cluster) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "dynafast", "compact", "--at", cluster.addresses[0]]
+def run(cluster: Cluster, *arguments: object) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "dynafast", *map(str, arguments), "--at", cluster.addresses[0]]
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
+
+
+def compact(cluster: Cluster) -> subprocess.CompletedProcess[str]:
+    return run(cluster, "compact")
+
+
+def largest(cluster: Cluster, pattern: str) -> Path:
+    return max(cluster.nodes[0].folder.rglob(pattern), key=lambda path: path.stat().st_size)
 
 
 def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
@@ -39,7 +53,7 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
         assert (result.returncode, result.stdout.count("compacted")) == (0, 2)
         wait_until(lambda: not any(on_disk(cluster.folder, value) for value in secrets.values()), "they are erased")
 
-        table = max((cluster.folder / "n1").rglob("*.sst"), key=lambda path: path.stat().st_size)
+        table = largest(cluster, "*.sst")
         with table.open("r+b") as file:
             file.seek(100_000)
             file.write(b"corrupt")
@@ -53,3 +67,57 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
         assert (status["corrupt"]["files"], status["members"][0]["warnings"]) == (0, [])
         cluster.nodes[1].stop()
         assert all(client.get(key, r=1).value == value for key, value in values.items())
+        assert compact(cluster).stderr.endswith("not compacted, since they do not answer: n2\n")
+
+
+def test_the_values_of_a_missing_blob_file_are_repaired() -> None:
+    with Cluster(nodes=2, partitions=8) as cluster, cluster.client() as client:
+        node, value = cluster.nodes[0], os.urandom(10_000)
+        client.put(b"large", value)
+        assert compact(cluster).returncode == 0
+        node.stop()
+        largest(cluster, "*.blob").unlink()
+        node.start()
+        cluster.wait_until_up()
+
+        def repaired() -> bool:
+            with suppress(DynafastError):
+                return client.get(b"large", r=2).value == value
+            return False
+
+        wait_until(repaired, "both replicas have the value")
+
+
+def test_a_node_whose_store_cannot_be_reopened_stops_and_names_the_remedy() -> None:
+    with Cluster(nodes=1, partitions=8) as cluster, cluster.client() as client:
+        assert not client.put_many((b"%d" % number, os.urandom(1000)) for number in range(300))
+        assert compact(cluster).returncode == 0
+        os.truncate(largest(cluster, "*.sst"), 100_000)
+        assert compact(cluster).returncode != 0
+        assert cluster.nodes[0].wait() == 4
+        assert "serve --replace" in cluster.nodes[0].log.splitlines()[-1]
+
+
+@pytest.mark.parametrize("offset", [1000, 100_000, 290_000])  # in the first, a middle and the last partition
+def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int) -> None:
+    with Cluster(nodes=1, partitions=8) as cluster, cluster.client() as client:
+        keys = {b"%d" % number for number in range(300)}
+        assert not client.put_many((key, os.urandom(1000)) for key in keys)
+        assert compact(cluster).returncode == 0
+        cluster.nodes[0].stop()
+        with largest(cluster, "*.sst").open("r+b") as file:
+            file.seek(offset)
+            file.write(b"corrupt")
+        cluster.nodes[0].start()
+        assert run(cluster, "export", tmp_path / "none.jsonl").returncode == 4
+        wait_until(lambda: "--skip-unreadable" in run(cluster, "status").stdout, "the warning names the remedy")
+        results = [run(cluster, "export", "--skip-unreadable", tmp_path / name) for name in ("a.jsonl", "a.dyn")]
+    saved = {json.loads(line)["key"].encode() for line in (tmp_path / "a.jsonl").read_text().splitlines()}
+    lost = {partition_at(position_of(key), 8) for key in keys - saved}
+    assert 1 <= len(lost) <= 2  # a block may span two
+    for result in results:
+        assert result.returncode == 4
+        assert all(f"partition {partition} cannot be read in full" in result.stderr for partition in lost)
+    with Cluster(nodes=1, partitions=8) as cluster, cluster.client() as client:
+        assert run(cluster, "import", tmp_path / "a.dyn").returncode == 0
+        assert set(client.scan()) == saved

@@ -40,7 +40,10 @@ HEALING = "{} is corrupt: check the disk. This node is fetching the affected par
 WAITING = "{} is corrupt, and cannot be replaced yet: {}"
 HOPELESS = "{} is corrupt and cannot be replaced: check the disk, stop this node, and replace it (serve --replace)"
 BLOBS = "a blob file is corrupt: check the disk. Blob garbage collection is off until this node is restarted"
-LAST_COPY = "no other node has partition {} intact. Export what is readable, and import it into a new cluster"
+LAST_COPY = (
+    "no other node has partition {} in intact files."
+    " Export what is readable (export --skip-unreadable), and import it into a new cluster"
+)
 
 
 class FileRepair(BackgroundTask):

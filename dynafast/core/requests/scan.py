@@ -181,7 +181,13 @@ class Scans(BackgroundTask):
         ):
             if agreed:
                 yield Rest()
-            answers = yield from self._ask(partition, after, wanted.prefix, need, agreed=agreed, keys_only=keys_only)
+            asking = self._ask(partition, after, wanted.prefix, need, agreed=agreed, keys_only=keys_only)
+            try:
+                answers = yield from asking
+            except UnavailableError:
+                if resume == wanted.start:
+                    raise
+                break  # the next page fails, so a caller can have everything up to here
             last = min((listed.last for _, listed in answers if listed.last is not None), default=None)
             rows = yield from self._merged(partition, answers, last, wanted)
             found += answers[0][1].keys
@@ -270,7 +276,7 @@ class Scans(BackgroundTask):
         own = host is not None
         raise UnavailableError(
             f"needed {need + own} replicas of partition {partition}, reachable {len(hosts) + own}{failure}",
-            {"needed": need + own, "reachable": len(hosts) + own},
+            {"needed": need + own, "reachable": len(hosts) + own, "partition": partition},
         )
 
     def _is_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, bool]:

@@ -1,0 +1,28 @@
+"""Reads all that is left of a cluster's data, for ``dynafast export --skip-unreadable``."""
+
+from collections.abc import Callable, Iterator
+
+from dynafast import Client, GetResult, UnavailableError
+from dynafast.protocol import cursor_at, cursor_parts
+
+
+def readable_pages(
+    client: Client, prefix: bytes, *, cursor: bytes | None, skipped: Callable[[int], None]
+) -> Iterator[tuple[list[tuple[bytes, GetResult]], bytes | None]]:
+    """Yield what `Client.pages` does. Skip the rest of a partition that cannot be read, and pass it to *skipped*."""
+    cluster = client.status()["cluster"]
+    while True:
+        try:
+            for page, after in client.pages(prefix, cursor=cursor, atomic=True):
+                cursor = after
+                yield page, cursor
+        except UnavailableError as error:
+            partition = cursor_parts(cursor)[0] if cursor else 0
+            if error.details.get("partition") != partition:
+                raise
+            skipped(partition)
+            last = partition + 1 == cluster["partitions"]
+            cursor = None if last else cursor_at(bytes.fromhex(cluster["id"]), partition + 1, b"")
+            yield [], cursor
+        if cursor is None:
+            return
