@@ -77,7 +77,6 @@ def test_other_encodings_must_be_named(text: str) -> None:
         "Customers\n",
         "Customers,\n,\n",
         "ID\n\n",
-        "Sorted by,ID\n\n",
         "Customers, as of today\n",
         '"Big" customers\n',
         "Exported,2024\nSource,shop\n\n",
@@ -118,6 +117,7 @@ def test_names_and_values_are_stored_as_written(content: str, key: str, value: s
         ('{"id": 2}\n' + JSONL, STORED, "line 3: duplicate key '2', first in line 1"),
         ("id\n 1\n", {" 1": '{"id": " 1"}'}, "line 2: the spaces around ' 1'"),
         ('id\tn\n1\t"a\n2\t5"\n', {"1": '{"id": "1", "n": "a\\n2\\t5"}'}, "line 2: a cell starts with a quote"),
+        ("ID,lang\n\n1,id\n", {"1": '{"ID": "1", "lang": "id"}'}, "line 3: this row names the key column too"),
         ("id\nTotal\n", {"Total": '{"id": "Total"}'}, "line 2: this looks like a row of totals"),
         (",id\n,1\n0,2\n", {"1": '{"": "", "id": "1"}', "2": '{"": "0", "id": "2"}'}, "line 3: column 1 has data"),
     ],
@@ -132,11 +132,6 @@ def test_doubtful_rows_warn_with_their_line(content: str, stored: dict[str, str]
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
 def test_encodings_without_a_mark_are_detected_in_any_script(name: str, encoding: str) -> None:
     assert read(f"{name},id\r\nx,1\r\n".encode(encoding)) == ({"1": f'{{"{name}": "x", "id": "1"}}'}, [])
-
-
-@pytest.mark.parametrize("rest", ["", "id,x\n", "\n1,x\n"])
-def test_a_header_in_another_case_stays_the_header(rest: str) -> None:
-    assert len(read("ID,name\n" + rest)[0]) == len(rest.split())
 
 
 def test_warnings_are_capped() -> None:

@@ -77,6 +77,9 @@ class Table:
         columns = [(index, name) for index, name in enumerate(names) if index not in unnamed or index == self._unnamed]
         row = None
         for line, cells in self._data(header, columns[-1][0] + 1, warnings):
+            if row is None and self._field in cells and self._field not in names:
+                doubt = f"this row names the key column too. If it is the header, remove line {header.line}"
+                warnings.add("second headers", line, doubt)
             for index in unnamed:
                 if index != self._unnamed and index < len(cells) and cells[index].strip(_BLANK):
                     self._keep_unnamed(index, line, header, warnings)
@@ -143,7 +146,6 @@ class Table:
     def _candidates(self, delimiter: str) -> Iterator[_Header]:
         """Yield the rows that name the key column and have nothing but titles above them."""
         title = None
-        loose = None  # names it only in another case, and so is a title if a gap and the exact name follow
         above: list[int] = []  # the widths of the rows since the last empty one
         for line, cells in self._first_records(delimiter):
             filled = _filled(cells)
@@ -153,25 +155,14 @@ class Table:
             spaced = any(cells[1:]) and all(cell.startswith(" ") for cell in cells[1:] if cell)
             spaced = spaced and not self._field.startswith(" ")
             key = find_name([cell.lstrip(" ").strip('"') for cell in cells] if spaced else cells, self._field)
-            if loose is not None:
-                exact = key is not None and not above and self._field in cells
-                yield _Header(line, delimiter, spaced, cells, key or 0, title) if exact else loose
-                return
             # Below rows of its own width, the name is data in another table. One such row may still be a title.
             wide = sum(width >= filled for width in above)
             if key is not None and (not wide or (wide == 1 and not any(cell.strip().isdigit() for cell in cells))):
-                header = _Header(line, delimiter, spaced, cells, key, title)
+                yield _Header(line, delimiter, spaced, cells, key, title)
                 if filled > 1:
-                    if self._field in cells:
-                        yield header
-                        return
-                    loose = header
-                else:
-                    yield header
+                    return
             title = title or line
             above.append(0 if cells[0].startswith(("#", "```", "sep=")) else filled)
-        if loose is not None:
-            yield loose
 
     def _without_spaces(self, header: _Header) -> _Header:
         """Read a header like 'id, "last, first"' again: a quote counts only once the space before it is skipped."""
