@@ -66,7 +66,9 @@ def _torn_record(block: bytes) -> int | None:
         if end > boundary:
             kept = int.from_bytes(block[offset : offset + 4], "little")
             whole = offset + _HEADER_SIZE <= end <= len(block) and any(block[offset:end])
-            return offset if whole and kept != _masked_checksum(block[offset + 6 : end]) else None
+            if not whole or kept == _masked_checksum(block[offset + 6 : end]):
+                return None
+            return None if _holds_a_record(block, offset + _HEADER_SIZE) else offset  # else its length is corrupt
         offset = end
     return None
 

@@ -293,6 +293,14 @@ def killed(killed_once: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(killed_once, tmp_path / "killed"))
 
 
+def copy_of_open(folder: Path, target: Path) -> Path:
+    target.mkdir()
+    for path in folder.iterdir():
+        with suppress(FileNotFoundError):  # RocksDB deletes obsolete files in the background
+            shutil.copy(path, target)
+    return target
+
+
 def the_log(folder: Path) -> Path:
     (log,) = files(folder, ".log")
     return log
@@ -329,7 +337,7 @@ def test_a_wal_that_is_torn_at_any_sector_and_ends_in_zeros_is_opened(tmp_path: 
     in_header = [cut for cut in range(512, ends[-1], 512) if any(0 < cut - end < 7 for end in ends)]
     assert in_header
     for cut in [4096, 32_768, 65_536, 73_728, *in_header]:
-        torn = shutil.copytree(tmp_path / "live", tmp_path / f"{cut}")
+        torn = copy_of_open(tmp_path / "live", tmp_path / f"{cut}")
         os.truncate(log := the_log(torn), cut)
         os.truncate(log, ends[-1])
         opened = RocksStore(torn)
@@ -345,13 +353,27 @@ def test_a_wal_that_is_torn_within_a_sector_and_ends_in_zeros_is_opened(tmp_path
     store.put(b"first", b"v")
     begins = the_log(tmp_path / "live").stat().st_size
     store.put(b"last", b"v" * 200)
-    torn = shutil.copytree(tmp_path / "live", tmp_path / "torn")
+    torn = copy_of_open(tmp_path / "live", tmp_path / "torn")
     store.close()
     content = the_log(torn).read_bytes()
     the_log(torn).write_bytes(content[: -lost if lost > 0 else begins - lost] + bytes(zeros))
     opened = RocksStore(torn)
     assert (opened.get(b"first"), opened.get(b"last")) == (b"v", None)
     opened.close()
+
+
+def test_a_length_that_points_into_the_zeros_of_a_later_record_is_no_torn_end(tmp_path: Path) -> None:
+    store = RocksStore(tmp_path / "live")
+    begins = the_log(tmp_path / "live").stat().st_size
+    store.put(b"first", b"v")
+    store.put(b"last", b"v" + bytes(300))
+    damaged = copy_of_open(tmp_path / "live", tmp_path / "damaged")
+    store.close()
+    content = bytearray(the_log(damaged).read_bytes())
+    content[begins + 5] ^= 1  # adds 256 to the length
+    the_log(damaged).write_bytes(content)
+    with pytest.raises(CorruptRecordError):
+        RocksStore(damaged)
 
 
 def test_a_store_without_its_wal_is_not_opened(killed: Path) -> None:
