@@ -26,7 +26,7 @@ from dynafast.cli.formats.table import DELIMITERS, Table
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import JSON, count_text, print_json, print_text, progress
-from dynafast.cli.salvage import readable_pages
+from dynafast.cli.salvage import AFTER_A_GAP, readable_pages
 from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
 from dynafast.client.calls import batches
 from dynafast.errors import ExportFileError
@@ -170,6 +170,8 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
         count, cursor, end = count + len(page), reader.cursor, archive.tell()
     if reader.complete and not reader.damaged:
         raise ExportFileError("the file has a complete export already: name another file")
+    if cursor == AFTER_A_GAP:
+        raise ExportFileError("this export has skipped unreadable keys, and cannot be continued: name another file")
     archive.seek(end)
     archive.truncate()
     return count, cursor

@@ -1,9 +1,11 @@
-"""Reads all that is left of a cluster's data, for ``dynafast export --skip-unreadable``."""
+"""Reads a cluster's data around what is corrupt, for ``dynafast export --skip-unreadable``."""
 
 from collections.abc import Callable, Iterator
 
 from dynafast import Client, GetResult, UnavailableError
 from dynafast.protocol import cursor_at, cursor_parts
+
+AFTER_A_GAP = b"gap"  # in place of a cursor: an export that continued from there would not know what it lacks
 
 
 def readable_pages(
@@ -11,18 +13,20 @@ def readable_pages(
 ) -> Iterator[tuple[list[tuple[bytes, GetResult]], bytes | None]]:
     """Yield what `Client.pages` does. Skip the rest of a partition that cannot be read, and pass it to *skipped*."""
     cluster = client.status()["cluster"]
+    whole = True
     while True:
         try:
             for page, after in client.pages(prefix, cursor=cursor, atomic=True):
                 cursor = after
-                yield page, cursor
+                yield page, cursor if whole or cursor is None else AFTER_A_GAP
         except UnavailableError as error:
             partition = cursor_parts(cursor)[0] if cursor else 0
             if error.details.get("partition") != partition:
                 raise
             skipped(partition)
+            whole = False
             last = partition + 1 == cluster["partitions"]
             cursor = None if last else cursor_at(bytes.fromhex(cluster["id"]), partition + 1, b"")
-            yield [], cursor
+            yield [], None if last else AFTER_A_GAP
         if cursor is None:
             return

@@ -34,7 +34,12 @@ def compact(cluster: Cluster) -> subprocess.CompletedProcess[str]:
 
 
 def largest(cluster: Cluster, pattern: str) -> Path:
-    return max(cluster.nodes[0].folder.rglob(pattern), key=lambda path: path.stat().st_size)
+    """Of files of about the same size the newest: RocksDB may still be deleting the one that it has replaced."""
+    found = []
+    for path in cluster.nodes[0].folder.rglob(pattern):
+        with suppress(FileNotFoundError):
+            found.append((path.stat().st_size // 100_000, path))
+    return max(found)[1]
 
 
 def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
@@ -112,6 +117,9 @@ def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int
         assert run(cluster, "export", tmp_path / "none.jsonl").returncode == 4
         wait_until(lambda: "--skip-unreadable" in run(cluster, "status").stdout, "the warning names the remedy")
         results = [run(cluster, "export", "--skip-unreadable", tmp_path / name) for name in ("a.jsonl", "a.dyn")]
+        if offset == 1000:  # interrupted after the gap
+            (tmp_path / "cut.dyn").write_bytes((tmp_path / "a.dyn").read_bytes()[:-10])
+            assert "cannot be continued" in run(cluster, "export", tmp_path / "cut.dyn").stderr
     saved = {json.loads(line)["key"].encode() for line in (tmp_path / "a.jsonl").read_text().splitlines()}
     lost = {partition_at(position_of(key), 8) for key in keys - saved}
     assert 1 <= len(lost) <= 2  # a block may span two
