@@ -23,7 +23,7 @@ from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name
 from dynafast.core.cluster import identity
 from dynafast.core.node import Node
-from dynafast.errors import ConfigError, DynafastError, RefusedError, StoreError
+from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
@@ -39,6 +39,7 @@ from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
 from dynafast.storage.budget import MIB, cgroup_limit, plan, share_heap
 from dynafast.storage.descriptors import raise_limit
+from dynafast.storage.directory import opening_error
 from dynafast.storage.pacing import Pacing, thread_pacer
 from dynafast.storage.reading import Reader
 from dynafast.storage.rocks import RocksStore
@@ -112,6 +113,8 @@ def run(settings: Settings) -> bool:
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)  # a second signal must not interrupt the closing of the store
         clean = True
+    except CorruptRecordError as error:  # the start reads all hints and metadata
+        raise store.fatal or opening_error(settings.node.data, error) from error
     finally:
         store.close(clean=clean)
     if ended in _ENDS:

@@ -19,6 +19,7 @@ from dynafast._ext.submit import submit
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.budget import Budget
 from dynafast.storage.database import Database
+from dynafast.storage.directory import opening_error
 from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
@@ -67,6 +68,9 @@ class RocksStore(Database):
         except OSError as error:
             self.close(clean=False)
             raise StoreError(f"cannot watch {path}: {error.strerror}") from error
+        except CorruptRecordError as error:
+            self.close(clean=False)
+            raise opening_error(path, error) from error
         except StoreError as error:
             self.close(clean=False)
             raise type(error)(f"{path}: {error}") from error

@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from dynafast import DynafastError
+from dynafast import Client, DynafastError
 from dynafast._ext.keys import position_of
 from dynafast.protocol import partition_at
-from dynafast.testing import Cluster
+from dynafast.testing import Cluster, ClusterError
 from tests.client.server import wait_until
+from tests.storage.test_rocks import flip_byte
 
 
 def on_disk(directory: Path, value: bytes) -> bool:
@@ -101,6 +102,23 @@ def test_a_node_whose_store_cannot_be_reopened_stops_and_names_the_remedy() -> N
         assert compact(cluster).returncode != 0
         assert cluster.nodes[0].wait() == 4
         assert "serve --replace" in cluster.nodes[0].log.splitlines()[-1]
+
+
+def test_a_node_with_corrupt_hints_names_the_remedy() -> None:
+    with Cluster(nodes=3, partitions=8) as cluster, cluster.client() as client:
+        node = cluster.nodes[0]
+        cluster.nodes[2].kill()
+        wait_until(lambda: not all(row["alive"] for row in client.status(at=node.address)["members"]), "it is down")
+        with Client(node.address) as near:
+            assert not near.put_many((b"%d" % number, b"v") for number in range(2000))
+        node.stop()
+        tables = [path for path in node.folder.rglob("*.sst") if b"hints" in path.read_bytes()]
+        assert tables
+        for path in tables:
+            flip_byte(path, path.stat().st_size // 3)
+        with pytest.raises(ClusterError):
+            node.start()
+        assert "serve --replace" in node.log.splitlines()[-1]
 
 
 @pytest.mark.parametrize("offset", [1000, 100_000, 290_000])  # in the first, a middle and the last partition
