@@ -169,7 +169,7 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
             break
         count, cursor, end = count + len(page), reader.cursor, archive.tell()
     if reader.complete and not reader.damaged:
-        raise ExportFileError("the file has a complete export already: name another file")
+        raise ExportFileError("the file has a finished export already: name another file")
     if cursor == AFTER_A_GAP:
         raise ExportFileError("this export has skipped unreadable keys, and cannot be continued: name another file")
     archive.seek(end)

@@ -4,7 +4,7 @@ import time
 
 import click
 
-from dynafast import Client, DynafastError, NotReachedError
+from dynafast import Client, DynafastError, NotReachedError, RefusedError
 from dynafast.cli.options import node_options, open_client
 from dynafast.protocol import GONE
 from dynafast.wording import size_text
@@ -35,6 +35,10 @@ def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
                     _compact_node(client, name, members[name]["address"])
             except NotReachedError:
                 away.append(name)
+            except RefusedError as error:
+                if error.code != "unknown-op":
+                    raise
+                raise DynafastError(f"{name} runs an earlier release: upgrade it first") from error
     if away:
         raise NotReachedError(f"not compacted, since they do not answer: {', '.join(away)}")
 

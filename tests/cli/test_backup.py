@@ -131,7 +131,7 @@ def test_an_interrupted_export_is_continued(clusters: tuple[str, str], run: Comm
     assert (cut.status, "end of the export is missing" in cut.err) == (Exit.REFUSED, True)
     assert run("export", str(file), "--json", "--at", one).object["keys"] == whole
     complete = run("export", str(file), "--at", one)
-    assert (complete.status, "complete export already" in complete.err) == (Exit.REFUSED, True)
+    assert (complete.status, "finished export already" in complete.err) == (Exit.REFUSED, True)
     other = run("export", str(file), "--at", two)
     assert (other.status, "another cluster" in other.err) == (Exit.REFUSED, True)
 
