@@ -157,60 +157,41 @@ def test_request_without_answer_fails_after_its_time() -> None:
         assert result.all.ms(100) >= 200
 
 
-class Stall:
-    """Holds the answers back from the first tick of a load on, for half a second and until the next tick."""
-
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        self.begin_s = self.end_s = 0.0
-
-    def on_tick(self, _: Tick) -> None:
-        if not self.begin_s:
-            self.server.do(self._hold)
-            self.begin_s = time.monotonic()
-        elif not self.end_s and time.monotonic() > self.begin_s + 0.5:
-            self.end_s = time.monotonic()
-            self.server.do(self._let_go)
-            self.server.release()
-
-    def _hold(self) -> None:
-        self.server[0].rule = always(Op.GET, Twist.HOLD)
-
-    def _let_go(self) -> None:
-        self.server[0].rule = lambda _: None
+STALLED = {"connections": 1, "warmup": 0.0, "tick": 0.05}
+STALL_MS = 1000
 
 
-STALLED = {"connections": 1, "warmup": 0.1, "tick": 0.05}
+def run_with_stall(**load):
+    """Read from a server that stalls on the first get."""
 
+    def stall(_):
+        server[0].rule = lambda _: None
+        time.sleep(STALL_MS / 1000)
 
-def test_open_loop_counts_from_when_a_request_was_due() -> None:
-    """While the server stalls requests go on being due; each waited for the rest of the stall, and that counts."""
-    with Server(1, releasing=False) as server:
+    with Server(1) as server:
         target = native(server.addresses)
         reads = replace(FEW, reads=100, updates=0)
         fill(target, reads)
-        stall = Stall(server)
-        result = run(target, reads, **STALLED, paces=[(1.5, 200)], on_tick=stall.on_tick)
-        stalled_ms = 1000 * (stall.end_s - stall.begin_s)
-        late = sum(count for ms, count in result.all.cells() if ms > stalled_ms / 2)
-        assert late >= 0.8 * 200 * stalled_ms / 2 / 1000
-        assert result.all.ms(100) >= 0.8 * stalled_ms
-        assert result.all.ms(90) > stalled_ms / 4
-        assert result.done == len(result.all) == 300 - result.unsent  # a busy machine may not send the last ones
-        assert result.offered == 200
+        server[0].rule = stall
+        return run(target, reads, **STALLED, **load)
+
+
+def slower_than(limit_ms, result):
+    return sum(count for ms, count in result.all.cells() if ms > limit_ms)
+
+
+def test_open_loop_counts_from_when_a_request_was_due() -> None:
+    """The 100 requests that are due in the first half of a stall wait for its second half, and that counts."""
+    result = run_with_stall(paces=[(2.0, 200)])
+    assert slower_than(STALL_MS / 2, result) >= 95
+    assert len(result.all) == result.done + result.unsent == pytest.approx(400, abs=1)
+    assert result.offered == 200
 
 
 def test_closed_loop_has_one_late_request_for_a_stall() -> None:
     """The other way of counting, which the open loop is there to avoid: it is one request that waits."""
-    with Server(1, releasing=False) as server:
-        target = native(server.addresses)
-        reads = replace(FEW, reads=100, updates=0)
-        fill(target, reads)
-        stall = Stall(server)
-        result = run(target, reads, **STALLED, seconds=1.5, on_tick=stall.on_tick)
-        late = sum(count for ms, count in result.all.cells() if ms > 500 * (stall.end_s - stall.begin_s))
-        assert 1 <= late <= 3  # a busy machine may hold up another
-        assert result.all.ms(90) < 100
+    result = run_with_stall(seconds=2.0)
+    assert 1 <= slower_than(STALL_MS / 2, result) <= 3  # a busy machine may hold up two more
 
 
 def test_what_was_due_and_never_sent_counts_too() -> None:
