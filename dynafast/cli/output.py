@@ -19,6 +19,8 @@ GAP = ".."  # marks the place where a text was shortened
 COLUMN_GAP = "  "
 TEXT_MIN = 8  # characters to which a table shortens a text at most, however narrow the terminal is
 
+Show = Callable[[int, float | None], None]  # what `progress` yields
+
 _NUMBER = re.compile(r"-|[\d.]+( [kMGT]?B)?")
 
 
@@ -80,6 +82,11 @@ def print_text(text: str, *, indent: str = "  ", err: bool = False) -> None:
     click.echo("\n".join(lines), err=err)
 
 
+def warn(text: str) -> None:
+    """Print a warning to stderr, on one line."""
+    click.echo(f"dynafast: warning: {text}", err=True)
+
+
 def print_table(header: Sequence[str], rows: Sequence[Sequence[object]], *, whole: bool = False) -> None:
     """Print a table with aligned columns.
 
@@ -106,7 +113,7 @@ def print_table(header: Sequence[str], rows: Sequence[Sequence[object]], *, whol
 
 
 @contextmanager
-def progress(what: str) -> Iterator[Callable[[int, float | None], None]]:
+def progress(what: str) -> Iterator[Show]:
     """Show on stderr how far a long command is: on a terminal with a bar, else in a line every 10 seconds.
 
     Yield the function to call now and then, with the number of keys done so far and the part of the whole work that

@@ -1,180 +1,29 @@
-"""``dynafast export`` and ``import``: save the records of a cluster in a file, and bring them back to any cluster.
-
-Threads let both commands work on the file while they wait for the nodes, which would else be idle half the time.
-"""
+"""``dynafast import``: loads an export or a text file. Threads wait for the nodes while more of the file is read."""
 
 import codecs
-import fcntl
-import os
-import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from itertools import groupby
 from pathlib import Path
-from typing import Any, BinaryIO
 
 import click
 
-from dynafast import BadRequestError, Client, DynafastError, GetResult, Version
+from dynafast import BadRequestError, Client, DynafastError, Version
 from dynafast._ext.keys import item_start
 from dynafast.cli.formats import lines
 from dynafast.cli.formats.rows import Row, Warnings, check
-from dynafast.cli.formats.source import FORMATS, Source
+from dynafast.cli.formats.source import Source
 from dynafast.cli.formats.table import DELIMITERS, Table
-from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import JSON, count_text, print_json, print_text, progress
-from dynafast.cli.salvage import AFTER_A_GAP, readable_pages
-from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
+from dynafast.cli.output import JSON, Show, count_text, print_json, print_text, progress, warn
+from dynafast.client.archive import ArchiveReader
 from dynafast.client.calls import batches
 from dynafast.errors import ExportFileError
-from dynafast.wording import size_text
 
-Show = Callable[[int, float | None], None]
-Page = list[tuple[bytes, GetResult]]
-Pages = Callable[..., Iterable[tuple[Page, bytes | None]]]  # takes the cursor at which to begin, as a keyword
-
-BATCHES_MAX = 4  # of an import, in flight at once
+BATCHES_MAX = 4  # in flight at once
 ITEMS_FORMAT = 3  # the first data format that has items
-# Names under which nobody expects the binary format.
-_FOREIGN_SUFFIXES = {
-    *FORMATS,
-    *(".txt", ".xls", ".xlsx", ".ods", ".xml", ".yaml", ".yml", ".sql", ".parquet", ".rdb"),
-    *(".zip", ".tar", ".tgz", ".gz", ".bz2", ".xz", ".zst"),
-}
-_file_argument = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-
-
-@click.command()
-@_file_argument
-@prefix_option
-@click.option("--format", "kind", type=click.Choice(["dynafast", "jsonl"]), help="Default: by the name of FILE.")
-@click.option("--skip-unreadable", is_flag=True, help="Leave out what is corrupt or lacks a quorum; then exit with 4.")
-@json_option
-@node_options()
-def export(
-    *, file: Path, prefix: str, kind: str | None, skip_unreadable: bool, as_json: bool, at: str, timeout: float
-) -> None:
-    """Save all keys and items in FILE, atomic ones too.
-
-    Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
-    command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
-    .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
-    """
-    start = prefix.encode(errors="surrogateescape")
-    suffix = file.suffix.lower()
-    kind = kind or FORMATS.get(suffix)
-    if kind == "csv":
-        raise click.UsageError("CSV can be imported, but not exported: name a .jsonl file")
-    if kind != "jsonl" and suffix in _FOREIGN_SUFFIXES:
-        _warn(
-            f"despite its name, {str(file)!r} gets dynafast's binary format, which only dynafast import reads."
-            " For JSON Lines, name a .jsonl file or add --format jsonl"
-        )
-    write = _export_lines if kind == "jsonl" else _export_records
-    incomplete: list[int] = []
-
-    def skipped(partition: int) -> None:
-        incomplete.append(partition)
-        _warn(f"partition {partition} cannot be read in full: some or all of its keys are left out")
-
-    with open_client(at, timeout) as client, progress("export") as show:
-        salvage = partial(readable_pages, client, start, skipped=skipped)
-        pages: Pages = salvage if skip_unreadable else partial(client.pages, start, atomic=True)
-        try:
-            count = write(client, pages, file, start, show)
-        except FileExistsError:
-            raise ExportFileError(f"{file} exists: name another file, or delete this one") from None
-        except OSError as error:
-            raise ExportFileError(f"{file} cannot be written: {error.strerror or error}") from error
-    size = file.stat().st_size
-    summary = f"{file} has {count_text(count, 'key')}, {size_text(size)}"
-    if incomplete:
-        raise ExportFileError(f"{summary}, but lacks keys of {count_text(len(incomplete), 'partition')}")
-    if as_json:
-        print_json({"keys": count, "bytes": size})
-    else:
-        click.echo(summary)
-
-
-def _warn(text: str) -> None:
-    click.echo(f"dynafast: warning: {text}", err=True)
-
-
-def _export_lines(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
-    status = client.status()
-    cluster, total = status["cluster"]["id"], None if prefix else _key_count(status)
-    with file.open("x", encoding="utf-8") as text:
-
-        def write(page: Page, _cursor: bytes | None) -> None:
-            text.writelines(f"{lines.line_of(key, found, cluster)}\n" for key, found in page)
-
-        return _write_pages(pages(cursor=None), write, show, count=0, total=total)
-
-
-def _export_records(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
-    status = client.status()
-    header = Header(status["cluster"]["id"], prefix, time.time_ns() // 1_000_000)
-    count, total, cursor = 0, None if prefix else _key_count(status), None
-    with file.open("r+b" if file.exists() else "xb") as archive:
-        try:
-            fcntl.flock(archive, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise ExportFileError("another export is writing this file: wait for it, or name another file") from None
-        writer = ArchiveWriter(archive)
-        if archive.seek(0, os.SEEK_END):
-            count, cursor = _go_on(archive, header)
-        else:
-            writer.begin(header)
-        count = _write_pages(pages(cursor=cursor), writer.write, show, count=count, total=total)
-        os.fsync(archive.fileno())
-    return count
-
-
-def _write_pages(
-    pages: Iterable[tuple[Page, bytes | None]],
-    write: Callable[[Page, bytes | None], None],
-    show: Show,
-    *,
-    count: int,
-    total: int | None,
-) -> int:
-    """Write each page while the nodes list the next. Return how many keys the file has, which had *count* before."""
-    with ThreadPoolExecutor(1) as thread:
-        writing: Future[None] | None = None
-        for page, cursor in pages:
-            if writing is not None:
-                writing.result()
-            writing = thread.submit(write, page, cursor)
-            count += len(page)
-            show(count, min(0.99, count / total) if total else None)
-        if writing is not None:
-            writing.result()
-    return count
-
-
-def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
-    """Cut an interrupted export behind its last whole block; return how many keys it has, and the cursor there."""
-    archive.seek(0)
-    reader = ArchiveReader(archive)
-    if reader.header is None:
-        raise ExportFileError("the beginning of the file is corrupt: name another file")
-    if (reader.header.cluster, reader.header.prefix) != (header.cluster, header.prefix):
-        raise ExportFileError("the file has an export of another cluster or prefix: name another file")
-    count, cursor, end = 0, None, archive.tell()
-    for page in reader.pages():
-        if reader.damaged:
-            break
-        count, cursor, end = count + len(page), reader.cursor, archive.tell()
-    if reader.complete and not reader.damaged:
-        raise ExportFileError("the file has a finished export already: name another file")
-    if cursor == AFTER_A_GAP:
-        raise ExportFileError("this export has skipped unreadable keys, and cannot be continued: name another file")
-    archive.seek(end)
-    archive.truncate()
-    return count, cursor
 
 
 def _delimiter(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
@@ -194,7 +43,7 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
 
 
 @click.command("import")
-@_file_argument
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @click.option(
     "--format", "kind", type=click.Choice(["jsonl", "json", "csv", "tsv"]), help="Default: by content and name."
 )
@@ -303,7 +152,7 @@ class _Import:
             self.failure = error
             return
         for warning in warnings if count else ["the file has no rows"]:
-            _warn(warning)
+            warn(warning)
         with progress("import") as show:
             for protected, rows in groupby(read(Warnings()), lambda row: row.own and not as_new):
                 items = ((row.key, row.versions) for row in rows)
@@ -386,9 +235,3 @@ class _Import:
             print_text(text)
         if self.failure is not None:
             raise self.failure
-
-
-def _key_count(status: dict[str, Any]) -> int | None:
-    """Return about how many keys the cluster has; None if that is unknown."""
-    counts = [member["keys"] for member in status["members"] if member["keys"] is not None]
-    return sum(counts) // min(status["cluster"]["replicas"], len(counts)) if counts else None
