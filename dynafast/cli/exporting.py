@@ -17,7 +17,7 @@ from dynafast.cli.formats.source import FORMATS
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import Show, count_text, print_json, progress, warn
-from dynafast.cli.salvage import AFTER_A_GAP, readable_pages
+from dynafast.cli.salvage import readable_pages
 from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
 from dynafast.errors import ExportFileError
 from dynafast.wording import size_text
@@ -152,7 +152,7 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
         count, cursor, end = count + len(page), reader.cursor, archive.tell()
     if reader.complete and not reader.damaged:
         raise ExportFileError("the file has a finished export already: name another file")
-    if cursor == AFTER_A_GAP:
+    if reader.has_gaps:
         raise ExportFileError("this export has skipped unreadable keys, and cannot be continued: name another file")
     archive.seek(end)
     archive.truncate()

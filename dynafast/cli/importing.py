@@ -170,6 +170,8 @@ class _Import:
             origin = None if reader.header is None else bytes.fromhex(reader.header.cluster)
             items = ((row.key, row.versions) for page in reader.pages() for row in page)
             self._load(items, show, origin=origin, replace=as_new)
+        if reader.has_gaps:
+            warn("this export lacks keys that were unreadable: it was written with --skip-unreadable")
         if reader.damaged:
             text = f"the file is corrupt in {count_text(reader.damaged, 'place')}: the keys there are missing"
             self.failure = self.failure or ExportFileError(text)

@@ -3,9 +3,8 @@
 from collections.abc import Callable, Iterator
 
 from dynafast import Client, GetResult, UnavailableError
+from dynafast.client.archive import AFTER_A_GAP
 from dynafast.protocol import cursor_at, cursor_parts
-
-AFTER_A_GAP = b"gap"  # in place of a cursor: an export that continued from there would not know what it lacks
 
 
 def readable_pages(
@@ -25,8 +24,10 @@ def readable_pages(
                 raise
             skipped(partition)
             whole = False
-            last = partition + 1 == cluster["partitions"]
-            cursor = None if last else cursor_at(bytes.fromhex(cluster["id"]), partition + 1, b"")
-            yield [], None if last else AFTER_A_GAP
+            yield [], AFTER_A_GAP
+            if partition + 1 == cluster["partitions"]:
+                yield [], None
+                return
+            cursor = cursor_at(bytes.fromhex(cluster["id"]), partition + 1, b"")
         if cursor is None:
             return

@@ -27,6 +27,7 @@ MARK = b"\xffDFBLOCK"
 LEVEL = 1  # of zlib: a higher one takes much longer and saves little
 SEARCH_SIZE = 1 << 20
 BLOCK_MAX = 1 << 28  # bytes; a length above that is damage
+AFTER_A_GAP = b"gap"  # in place of each cursor but the last, once the export has skipped unreadable keys
 
 _HEAD = struct.Struct(f">{len(MARK)}sIQ")
 
@@ -83,6 +84,7 @@ class ArchiveReader:
         cursor: the cursor behind the last block that was read; None before the first, and after the last one.
         complete: whether the last block was read.
         damaged: how many damaged places between whole blocks were skipped.
+        has_gaps: whether the blocks read so far say that the export has skipped unreadable keys.
 
     Raises:
         ExportFileError: the file is no export.
@@ -93,6 +95,7 @@ class ArchiveReader:
         self.cursor: bytes | None = None
         self.complete = False
         self.damaged = 0
+        self.has_gaps = False
         if file.read(len(MAGIC)) != MAGIC:
             raise ExportFileError("the file is no export of dynafast")
         self.header: Header | None = None
@@ -116,6 +119,7 @@ class ArchiveReader:
             skipped = False
             rows, self.cursor = item
             self.complete = self.cursor is None
+            self.has_gaps |= self.cursor == AFTER_A_GAP
             yield [Row(key, tuple(Version(*version) for version in versions), it) for key, versions, it in rows]
 
     def _next(self) -> Any:

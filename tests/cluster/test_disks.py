@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from dynafast._ext.keys import position_of
 from dynafast.protocol import partition_at
 from dynafast.testing import Cluster, ClusterError
 from tests.client.server import wait_until
+from tests.cluster.command import run
 from tests.storage.test_rocks import flip_byte
 
 
@@ -23,11 +23,6 @@ def on_disk(directory: Path, value: bytes) -> bool:
             if value[:50] in path.read_bytes():
                 return True
     return False
-
-
-def run(cluster: Cluster, *arguments: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "dynafast", *map(str, arguments), "--at", cluster.addresses[0]]
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
 
 
 def compact(cluster: Cluster) -> subprocess.CompletedProcess[str]:
@@ -145,5 +140,7 @@ def test_what_is_readable_of_a_last_copy_is_exported(tmp_path: Path, offset: int
         assert result.returncode == 4
         assert all(f"partition {partition} cannot be read in full" in result.stderr for partition in lost)
     with Cluster(nodes=1, partitions=8) as cluster, cluster.client() as client:
-        assert run(cluster, "import", tmp_path / "a.dyn").returncode == 0
+        imported = run(cluster, "import", tmp_path / "a.dyn")
+        assert imported.returncode == 0
+        assert "lacks keys that were unreadable" in imported.stderr
         assert set(client.scan()) == saved

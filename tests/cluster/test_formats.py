@@ -1,7 +1,5 @@
 """``dynafast upgrade`` on real nodes, and the export and import of what the new format adds."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -12,13 +10,9 @@ from dynafast.protocol import RESERVED_PREFIX
 from dynafast.storage.interface import FORMAT_KEY, Batch, Family
 from dynafast.storage.rocks import RocksStore
 from dynafast.testing import Cluster
+from tests.cluster.command import run
 
 OPTIONS = ["--redis", "127.0.0.1:0"]
-
-
-def run(cluster: Cluster, *words: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "dynafast", *map(str, words), "--at", cluster.addresses[0]]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
 
 def connect(cluster: Cluster, database: int) -> redis.Redis:

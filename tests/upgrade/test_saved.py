@@ -2,8 +2,6 @@
 
 import lzma
 import pickle
-import subprocess
-import sys
 import tarfile
 from pathlib import Path
 from typing import Any
@@ -13,6 +11,7 @@ import redis
 
 import dynafast
 from dynafast.testing import Cluster, Node
+from tests.cluster.command import run
 
 SAVED = Path(__file__).with_name("saved")
 COMMITS = sorted(path.parent for path in SAVED.glob("*/data.tar.xz"))
@@ -68,19 +67,16 @@ def test_a_file_with_items_is_refused_whole_before_the_format_switch(tmp_path: P
     rows = tmp_path / "rows.jsonl"
     rows.write_text('{"key": "plain", "value": "1"}\n{"item_of": "cart", "item": "milk", "value": "2"}\n')
     with Cluster(1, partitions=8, folder=tmp_path) as cluster, cluster.client() as client:
-
-        def run(*arguments: object) -> subprocess.CompletedProcess[str]:
-            command = [sys.executable, "-m", "dynafast", *map(str, arguments), "--at", *cluster.addresses]
-            return subprocess.run(command, capture_output=True, text=True, check=False)
-
-        assert "line 2: items need the new data format" in run("import", rows).stderr
+        assert "line 2: items need the new data format" in run(cluster, "import", rows).stderr
         assert not client.get(b"plain")
-        assert [run("upgrade").returncode, run("import", rows).returncode] == [0, 0]
+        assert [run(cluster, "upgrade").returncode, run(cluster, "import", rows).returncode] == [0, 0]
         assert client.sorted_map(b"cart")[b"milk"] == b"2"
 
 
 @pytest.mark.parametrize("export", sorted(SAVED.glob("*/export.*")), ids=lambda path: f"{path.parent.name}/{path.name}")
 def test_a_saved_export_imports_whole(export: Path) -> None:
     with Cluster(1, partitions=8) as cluster, cluster.client() as client:
-        subprocess.run([sys.executable, "-m", "dynafast", "import", "--at", *cluster.addresses, export], check=True)
+        imported = run(cluster, "import", export)
+        assert imported.returncode == 0, imported.stderr
+        assert "warning" not in imported.stderr
         assert_holds_all(client, export.parent)
