@@ -175,7 +175,6 @@ def answers_of(link: Link, count: int) -> bytes:
     return b"".join(pack([OK, ticket.number, ticket.number]) for ticket in tickets)
 
 
-@settings(deadline=None)
 @given(st.lists(st.integers(1, 40), max_size=30))
 def test_answers_are_the_same_however_they_are_cut(cuts: list[int]) -> None:
     link = opened()
@@ -200,7 +199,7 @@ def hostile() -> st.SearchStrategy[bytes]:
     return st.one_of(st.binary(max_size=60), value.map(cbor2.dumps).map(lambda b: len(b).to_bytes(4) + b), framed)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(max_examples=60)
 @given(st.lists(hostile(), max_size=8), st.booleans())
 def test_hostile_bytes_raise_typed_errors_only(pieces: list[bytes], greeted: bool) -> None:
     link = opened()

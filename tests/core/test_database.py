@@ -170,7 +170,7 @@ WORDS = [
 NAMES = sorted(name for name in COMMANDS if name != b"QUIT" and b"SUBSCRIBE" not in name)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300)
 @given(st.lists(st.tuples(st.sampled_from(NAMES), st.lists(st.sampled_from(WORDS), max_size=4)), max_size=5))
 def test_every_command_is_answered_whatever_its_arguments(commands: list[tuple[bytes, list[bytes]]]) -> None:
     pipe = RedisPipe(ALONE.members[0])

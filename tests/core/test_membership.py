@@ -37,7 +37,7 @@ def state(*parts: list[Entry]) -> dict[bytes, Entry]:
     return membership.entries
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 @given(st.lists(entries, max_size=4), st.lists(entries, max_size=4), st.lists(entries, max_size=4))
 def test_merge_is_commutative_associative_and_idempotent(a: list[Entry], b: list[Entry], c: list[Entry]) -> None:
     whole = state(a, b, c)
@@ -53,7 +53,7 @@ def test_removed_is_never_forgotten(seen: list[Entry]) -> None:
     assert removed == {id for id, entry in state(seen).items() if entry.status is Status.REMOVED}
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=100)
 @given(st.lists(entries, max_size=6), st.lists(entries, max_size=6))
 def test_one_exchange_of_digests_makes_two_views_equal(a: list[Entry], b: list[Entry]) -> None:
     ours, theirs = Membership(a), Membership(b)

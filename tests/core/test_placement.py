@@ -273,7 +273,7 @@ def memberships(draw: st.DrawFn) -> tuple[list[Member], int, int]:
     return members, 2 ** draw(st.integers(0, 9)), draw(st.integers(1, 5))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=100)
 @given(memberships(), st.randoms(use_true_random=False))
 def test_every_membership_keeps_the_rules_in_any_order(case: tuple[list[Member], int, int], rng: random.Random) -> None:
     members, partitions, replicas = case
@@ -284,7 +284,7 @@ def test_every_membership_keeps_the_rules_in_any_order(case: tuple[list[Member],
     assert (rows(again), again.members, again.warnings) == (rows(placement), placement.members, placement.warnings)
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=30)
 @given(memberships(), st.integers(1, 4))
 def test_join_to_any_membership_moves_no_more_than_twice_the_minimum(
     case: tuple[list[Member], int, int], weight: int

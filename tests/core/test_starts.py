@@ -92,7 +92,7 @@ chain = [
 told = st.lists(st.sampled_from(chain), max_size=4)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 @given(told, told, told)
 def test_all_nodes_end_with_one_entry_in_whatever_order_they_hear(
     a: list[Entry], b: list[Entry], c: list[Entry]

@@ -1,6 +1,6 @@
-"""Settings of Hypothesis for these tests: no time limit per example, since machines are shared."""
+"""These suites have many property tests, so each gets fewer examples by default."""
 
 from hypothesis import settings
 
-settings.register_profile("ext", deadline=None, max_examples=60, print_blob=True)
+settings.register_profile("ext", settings.get_profile("suite"), max_examples=60)
 settings.load_profile("ext")

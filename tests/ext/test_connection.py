@@ -271,7 +271,7 @@ def fresh_answers(data: bytes, cut: int | None) -> tuple[list[Any], bool]:
     return talk(Cluster(1, partitions=1), data, cut=cut)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=60)
 @given(st.lists(messages, max_size=6))
 def test_whole_and_byte_by_byte_give_the_same_answers(sent: list[Any]) -> None:
     data = pack(HELLO) + b"".join(pack(message) for message in sent)
@@ -281,7 +281,7 @@ def test_whole_and_byte_by_byte_give_the_same_answers(sent: list[Any]) -> None:
     assert len(whole) == len(sent) + 1, "every message has its answer"
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150)
 @given(st.binary(max_size=200), st.booleans(), st.sampled_from([None, 1]))
 def test_random_bytes_never_break_a_node(data: bytes, greet: bool, cut: int | None) -> None:
     cluster = Cluster(1, partitions=1)
@@ -289,7 +289,7 @@ def test_random_bytes_never_break_a_node(data: bytes, greet: bool, cut: int | No
     assert cluster.client(0).ask(Op.PING)[0] == Op.OK
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150)
 @given(messages, st.integers(0, 10_000), st.integers(1, 255), st.sampled_from(["client", "peer"]))
 def test_one_damaged_byte_never_breaks_a_node(message: Any, where: int, flip: int, role: str) -> None:
     cluster = Cluster(1, partitions=1)

@@ -48,7 +48,7 @@ def merge(receiver: Replica, page: bytes, limit: int = 100) -> PageMerger:
     return merger
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150)
 @given(contents, contents, st.integers(1, 9))
 def test_stream_equals_merges(theirs: dict, ours: dict, limit: int) -> None:
     (disk, receiver), (model_disk, model) = node(ours), node(ours)

@@ -436,7 +436,7 @@ class ReplicaMachine(RuleBasedStateMachine):
 
 
 TestReplica = ReplicaMachine.TestCase
-TestReplica.settings = settings(max_examples=150, stateful_step_count=50, deadline=None, report_multiple_bugs=False)
+TestReplica.settings = settings(max_examples=150, stateful_step_count=50, report_multiple_bugs=False)
 
 
 def replica(

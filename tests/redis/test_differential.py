@@ -181,7 +181,7 @@ def _fits(words: Words, *, equal_scores: bool) -> bool:
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("family", FILLING)
-@settings(max_examples=EXAMPLES or 40, derandomize=not EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=EXAMPLES or 40, derandomize=not EXAMPLES, suppress_health_check=list(HealthCheck))
 @given(seeds=st.lists(st.integers(0, 2**32), min_size=12, max_size=40, unique=True))
 def test_replies_equal_those_of_redis(server: Path, family: str, protocol: int, seeds: list[int]) -> None:
     compare(server, protocol, steps_of(family, seeds))

@@ -128,6 +128,6 @@ class RocksMachine(StoreMachine):
 
 
 TestMemory = MemoryMachine.TestCase
-TestMemory.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
+TestMemory.settings = settings(max_examples=60, stateful_step_count=40)
 TestRocks = RocksMachine.TestCase
-TestRocks.settings = settings(max_examples=8, stateful_step_count=40, deadline=None)
+TestRocks.settings = settings(max_examples=8, stateful_step_count=40)
