@@ -165,6 +165,7 @@ def run(
     depth: int = 1,
     processes: int = 1,
     seconds: float = 10.0,
+    requests: int | None = None,
     warmup: float = 1.0,
     paces: Sequence[Pace] = (),
     pids: Iterable[int] = (),
@@ -183,7 +184,8 @@ def run(
         depth: the largest number of requests under way on each connection.
         processes: the number of processes of the load generator.
         seconds: the length of the load after the warm-up. With *paces*, their sum counts instead.
-        warmup: seconds before that, which do not count.
+        requests: end earlier, after this many requests, including those of the warm-up.
+        warmup: seconds before the load, which do not count.
         paces: for an open loop: (seconds, requests per second), one after the other. The warm-up has the first pace.
             Empty: a closed loop.
         pids: the processes of the servers, to measure their processor time.
@@ -208,6 +210,7 @@ def run(
         timeout=timeout,
         tick=tick,
         seed=seed,
+        limit=-1 if requests is None else requests,
     )
     return _give(plan, pids=tuple(pids), on_tick=on_tick)
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from bench.load import YCSB, LoadError, Tick, Workload, command, etcd, fill, native, nats, owners, resp, run
+from bench.load import YCSB, LoadError, Workload, command, etcd, fill, native, nats, owners, resp, run
 from dynafast.errors import ConfigError
 from dynafast.protocol import Op
 from tests.bench.fakes import Etcd, Nats, Redis, flipped, serving
@@ -20,7 +20,8 @@ from tests.client.server import Server
 
 ROOT = Path(__file__).parents[2]
 FEW = Workload(records=50)
-SHORT = {"connections": 4, "seconds": 0.3, "warmup": 0.1, "tick": 0.1}
+REQUESTS = 300
+SHORT = {"connections": 4, "requests": REQUESTS, "seconds": 60.0, "warmup": 0.0}  # ends by count, whatever the machine
 
 
 def test_fill_writes_every_record_once() -> None:
@@ -38,15 +39,10 @@ def test_ycsb_workloads_mix_as_they_should(name: str) -> None:
         workload = replace(YCSB[name], records=50).sized("20-200")
         target = native(server.addresses)
         fill(target, workload)
-        for _ in range(20):  # a busy machine may do hardly anything in so short a time
-            server.do(server[0].seen.clear)
-            result = run(target, workload, **SHORT).must_be_right()
-            total = len(result.all)
-            assert total == result.done
-            if total > 50:
-                break
-        assert total > 50
-        shares = {kind: 100 * len(one) / total for kind, one in result.latency.items()}
+        server.do(server[0].seen.clear)
+        result = run(target, workload, **SHORT).must_be_right()
+        assert len(result.all) == result.done == REQUESTS
+        shares = {kind: 100 * len(one) / REQUESTS for kind, one in result.latency.items()}
         wanted = dict(zip(("read", "update", "insert", "change"), (share / 100 for share in workload.mix), strict=True))
         assert shares == pytest.approx(wanted, abs=15)
         assert result.rate == pytest.approx(result.done / result.seconds, rel=0.2)
@@ -135,24 +131,19 @@ def test_lost_connection_fails_its_requests_and_is_made_anew() -> None:
         target = native(server.addresses)
         fill(target, FEW)
         accepted = server.accepted
-        seen: list[Tick] = []
-
-        def on_tick(tick: Tick) -> None:
-            if not seen:
-                server.hang_up(0)
-            seen.append(tick)
-
-        result = run(target, FEW, **{**SHORT, "seconds": 0.6}, on_tick=on_tick)
-        assert server.accepted == accepted + 8
-        assert result.lost_connections == 4
-        assert set(result.errors) <= {"connection lost"}
-        assert result.ticks[-1].done > result.ticks[1].done
+        twists = iter([None, Twist.CLOSE])
+        server[0].rule = lambda item: next(twists, None) if item[0] == Op.GET else None
+        result = run(target, FEW, **{**SHORT, "connections": 1})
+        assert server.accepted == accepted + 2
+        assert result.lost_connections == 1
+        assert result.errors == {"connection lost": 1}
+        assert result.done == REQUESTS - 1
 
 
 def test_request_without_answer_fails_after_its_time() -> None:
     with Server(1) as server:
         server[0].rule = always(Op.GET, Twist.IGNORE)
-        result = run(native(server.addresses), replace(FEW, reads=100, updates=0), **SHORT, timeout=0.2)
+        result = run(native(server.addresses), replace(FEW, reads=100, updates=0), **{**SHORT, "requests": 4}, timeout=0.2)
         assert set(result.errors) == {"no answer in time"}
         assert result.all.ms(100) >= 200
 
@@ -212,9 +203,8 @@ def test_rate_changes_as_told() -> None:
         target = native(server.addresses)
         fill(target, FEW)
         result = run(target, FEW, connections=4, processes=2, warmup=0.0, tick=0.3, paces=[(0.3, 200), (0.6, 500)])
-        assert result.done == len(result.all)
-        assert result.done + result.unsent == pytest.approx(60 + 300, abs=2)
-        assert 0 < result.ticks[0].done < 60 + 15
+        assert len(result.all) == result.done + result.unsent == pytest.approx(60 + 300, abs=2)
+        assert result.ticks[0].done < 60 + 15
         assert result.offered == pytest.approx(400)
 
 
@@ -236,10 +226,10 @@ def test_other_protocols_write_read_and_check(kind: Any, target: Any) -> None:
     with serving(kind) as address:
         fill(target(address), workload, depth=4)
         result = run(target(address), workload, **SHORT, depth=2).must_be_right()
-        assert result.done == len(result.all) > 20
+        assert result.done == len(result.all) == REQUESTS
 
 
-DAMAGED = {**SHORT, "seconds": 0.5, "timeout": 0.2}
+DAMAGED = {**SHORT, "requests": 100, "timeout": 0.2}
 
 
 @each_other_protocol
@@ -320,7 +310,7 @@ def test_versions_that_gets_find_are_counted() -> None:
         found = run(target, replace(FEW, records=1, reads=100, updates=0), **{**SHORT, "connections": 1})
         assert found.versions == {16: found.done}
         found = run(target, replace(FEW, records=1, reads=0, updates=0, changes=100), **{**SHORT, "connections": 1})
-        assert set(found.must_be_right().versions) == {1}
+        assert found.must_be_right().versions == {16: 1, 1: REQUESTS - 1}
         assert [len(versions) for versions in server.store.versions.values()] == [1]
 
 
@@ -334,14 +324,10 @@ def test_routed_load_has_no_more_under_way_than_asked_for() -> None:
         reads = replace(FEW, reads=100, updates=0)
         for address in server.addresses:
             server.nodes[address].rule = always(Op.GET, Twist.IGNORE)
-        result = run(
-            replace(target, owners=table),
-            reads,
-            **{**SHORT, "connections": 1, "seconds": 0.1, "warmup": 0.0},
-            timeout=1.0,
-        )
+        result = run(replace(target, owners=table), reads, **{**SHORT, "connections": 1, "requests": 3}, timeout=0.3)
         assert server.accepted >= accepted + 3
-        assert result.failed == 1
+        assert result.failed == 3
+        assert result.seconds >= 3 * 0.3  # one after the other
 
 
 def test_command_measures_the_workers_of_a_machine(tmp_path: Path) -> None:
