@@ -143,7 +143,9 @@ def test_lost_connection_fails_its_requests_and_is_made_anew() -> None:
 def test_request_without_answer_fails_after_its_time() -> None:
     with Server(1) as server:
         server[0].rule = always(Op.GET, Twist.IGNORE)
-        result = run(native(server.addresses), replace(FEW, reads=100, updates=0), **{**SHORT, "requests": 4}, timeout=0.2)
+        result = run(
+            native(server.addresses), replace(FEW, reads=100, updates=0), **{**SHORT, "requests": 4}, timeout=0.2
+        )
         assert set(result.errors) == {"no answer in time"}
         assert result.all.ms(100) >= 200
 

@@ -383,7 +383,7 @@ def test_a_value_that_has_expired_since_the_export_is_not_written(
     one, two = clusters
     file = str(tmp_path / "short")
     with Client(one) as source, Client(two) as target:
-        source.put(b"short", b"s", ttl=0.5)
+        source.put(b"short", b"s", ttl=3)
         assert run("export", file, "--prefix", "short", "--json", "--at", one).object["keys"] == 1
         deadline = time.monotonic() + 10
         while source.get(b"short") and time.monotonic() < deadline:

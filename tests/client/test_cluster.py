@@ -67,8 +67,8 @@ def test_verbs(client: Client) -> None:
 
 
 def test_a_session_expires_unless_it_is_touched(client: Client) -> None:
-    client.put(b"session/idle", b"data", ttl=1)
-    client.put(b"session/busy", b"data", ttl=1)
+    client.put(b"session/idle", b"data", ttl=3)
+    client.put(b"session/busy", b"data", ttl=3)
     client.put_many([(b"session/many", b"data")], ttl=60)
     assert client.touch(b"session/busy", 60) is not None
     expires = client.get(b"session/busy").expires

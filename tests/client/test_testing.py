@@ -56,8 +56,14 @@ def test_node_that_is_never_ready_is_an_error(monkeypatch: pytest.MonkeyPatch, f
 
 def test_cluster_that_does_not_answer_is_an_error(monkeypatch: pytest.MonkeyPatch, folders: Path) -> None:
     pretend(monkeypatch, f"{IDLE}; import signal; signal.pause()")
+
+    class Impatient(Cluster):
+        def wait_until_up(self):
+            self.start_timeout_s = 0.3  # only now: the processes may take longer to start
+            super().wait_until_up()
+
     with pytest.raises(ClusterError, match=r"the cluster was not up within 0 s: n1: 127.0.0.1:1: Connection refused"):
-        Cluster(start_timeout_s=0.3).__enter__()
+        Impatient().__enter__()
 
 
 def test_folder_of_the_caller_is_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -63,10 +63,9 @@ def test_keys_are_listed_apart_from_the_others(client: Client) -> None:
 
 
 def test_values_expire(client: Client) -> None:
+    client.atomic.put(b"brief", b"value", ttl=60)
+    assert client.atomic.get(b"brief").expires == pytest.approx(time.time() + 60, abs=10)
     client.atomic.put(b"brief", b"value", ttl=0.3)
-    expires = client.atomic.get(b"brief").expires
-    assert expires is not None
-    assert abs(expires - time.time()) < 10
     deadline = time.monotonic() + 10
     while client.atomic.get(b"brief"):
         assert time.monotonic() < deadline
