@@ -27,6 +27,7 @@ from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
     READ_BYTES_MAX = 4 << 20        # of values, after which a call reads no more
+    BUILD_COST_SIZE = 4096          # so many bytes of values count as one more record in the budget of `build`
     EXCLUDE_MAX = 4096              # records that `exclude` reads
     CHECKPOINT_BYTES_MAX = 1 << 20  # after which a batch takes no more trees
 
@@ -39,6 +40,11 @@ cdef inline uint64_t _leaf_hash(bytes object_key, Record record) except? 0:
         record.leaf = hash_bytes(object_key, record.hash())
         record.leaf_key = object_key
     return record.leaf
+
+
+cdef inline int _cost(object found) except -1:
+    """Return how much of the budget of `Trees.build` it takes to read a record, or to find it corrupt."""
+    return 1 + <int>((<Record>found).value_bytes() // BUILD_COST_SIZE) if isinstance(found, Record) else 1
 
 
 @cython.final
@@ -335,7 +341,7 @@ cdef class Trees:
         return len(self.cursors) - self.cursors.count(None)
 
     def build(self, int budget):
-        """Build trees and delete leftovers, for about *budget* records; return whether more is to be done."""
+        """Build trees and delete leftovers, for about *budget* small records; return whether more is to be done."""
         cdef Py_ssize_t partition
         while budget > 0 and self.unbuilt:
             partition = self.unbuilt[0]
@@ -356,6 +362,7 @@ cdef class Trees:
         self.cleaned = b""
 
     cdef int _build(self, Py_ssize_t partition, int limit) except -1:
+        """Add the next records to the tree of a partition; return what they cost."""
         start, end = partition_range(partition, self.records.partitions)
         page = self.records.readable(partition, max(start, self.cursors[partition]), end, limit)
         if page:
@@ -367,7 +374,7 @@ cdef class Trees:
             self.journal.put_checkpoint(batch, partition, True)
             self.journal.write(batch, self.journal.pending.size)
             self.cursors[partition] = None
-        return <int>len(page)
+        return sum([_cost(value) for _, value in page])
 
     cdef int _add_page(self, MerkleTree tree, list page) except -1:
         for key, value in page:
@@ -387,17 +394,20 @@ cdef class Trees:
         return 0
 
     cdef int _clean(self, Py_ssize_t partition, int limit) except -1:
-        """Delete those of the next records that do not count in a partition of mode NONE."""
+        """Delete those of the next records that do not count in a partition of mode NONE; return what they cost."""
         cdef Local local
         cdef Record record
+        cdef int cost = 0
         start, end = partition_range(partition, self.records.partitions)
         page = self.disk.scan(_OBJECTS, max(start, self.cleaned), end, limit=limit)
         batch, hinted = Batch(), []
         for key, value in page:
             if isinstance(value, CorruptRecordError):
                 self.records.damage(key)
+                cost += _cost(value)
                 continue
             record = load_stored(value, &local)
+            cost += _cost(record)
             if local.hint_count:
                 hinted.append((key, record))
             else:
@@ -409,7 +419,7 @@ cdef class Trees:
             self.cleaned = page[len(page) - 1][0] + b"\0"
         else:
             self._next_unbuilt()
-        return <int>len(page)
+        return cost
 
     def rebuild(self, Py_ssize_t partition):
         """Build the tree of a partition again, from its beginning."""

@@ -281,3 +281,29 @@ def test_the_scrub_finds_bit_rot_a_wrong_leaf_and_what_the_index_lacks_beside_wr
     while replica.trees.build(100):
         pass
     assert roots(replica) == before
+
+
+@pytest.mark.parametrize("mode", [b"\0", b"\1"], ids=["leftovers", "tree"])
+def test_building_reads_few_large_records_at_a_time(mode, monkeypatch):
+    disk = Disk()
+    replica = started(disk)
+    for number in range(100):
+        replica.merge(key(number), Record([(3, 1, NOW)], [(3, 1, NOW, b"1" * 16, bytes(200_000))]))
+    before = roots(replica)
+    disk.drop_trees()
+    disk.reopen()
+    replica = Replica(disk, partitions=PARTITIONS)
+    replica.start(mode * PARTITIONS)
+    scan, counts = disk.scan, [0]
+
+    def counting(*arguments, **options):
+        page = scan(*arguments, **options)
+        counts[-1] += len(page)
+        return page
+
+    monkeypatch.setattr(disk, "scan", counting)
+    while replica.trees.build(512):
+        counts.append(0)
+    assert sum(counts) == 100
+    assert max(counts) * 200_000 < 3_000_000
+    assert roots(replica) == (before if mode == b"\1" else [None] * PARTITIONS)
