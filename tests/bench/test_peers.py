@@ -66,7 +66,7 @@ def test_tables_show_medians_losses_failures_and_clients_that_may_limit() -> Non
 
 def test_single_node_is_measured_with_redis_benchmark(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "peers.json"
-    assert run(["--quick", "--only", "N=1, interval", "--keys", "1200", "--json", str(file)]) == 0
+    assert run(["--quick", "--only", "N=1, interval", "--keys", "1200", "--seconds", "1", "--json", str(file)]) == 0
     [(label, measures)] = json.loads(file.read_text())["systems"].items()
     assert label == sized(ONE, 1200)
     assert set(measures) == set(SYSTEMS[ONE].measures)

@@ -10,7 +10,7 @@ from bench.scale import QUICK, STUDIES, run, show
 
 def test_study_of_two_points_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "scale.json"
-    assert run(["--study", "data", "--quick", "--json", str(file)]) == 0
+    assert run(["--study", "data", "--quick", "--seconds", "2", "--json", str(file)]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert [line.split("|")[1].strip() for line in lines if line] == ["data", "-------", "1 MB", "10 MB"]
     [(study, points)] = json.loads(file.read_text())["studies"].items()
