@@ -207,16 +207,19 @@ def test_crowd_of_calls_is_let_in_bit_by_bit_and_loses_no_time(backend: str, mon
 
 @both_backends
 def test_crowd_of_calls_fails_within_two_timeouts_when_nobody_answers(backend: str) -> None:
+    """Each full set of calls that begins takes one timeout. The others fail in the queue."""
+    begun = []
+
     async def fail(client: AsyncClient) -> None:
-        with pytest.raises((RequestTimeoutError, OverloadedError, NotReachedError)):
+        with pytest.raises((RequestTimeoutError, OverloadedError, NotReachedError)) as caught:
             await client.get(b"k")
+        begun.append("not begun" not in str(caught.value))
 
     async def main() -> None:
-        start = time.monotonic()
         async with AsyncClient(server.addresses, timeout=1.0) as client, anyio.create_task_group() as tasks:
             for _ in range(5 * limiter.CALLS_MAX_COUNT):
                 tasks.start_soon(fail, client)
-        assert time.monotonic() - start < 4.0
+        assert sum(begun) <= 3 * limiter.CALLS_MAX_COUNT  # one set more if a pause has delayed the last calls
 
     with Server() as server:
         server[0].rule = always(GET, Twist.MUTE)
