@@ -133,9 +133,10 @@ def test_members_start_at_once_and_keep_their_ports_and_a_new_one_waits_for_any(
     crew = supervisor({key: ["ready wait"] for key in ("w-0", "w-1")}, tmp_path, listen="127.0.0.1:0")
     run(crew, until=lambda: len(crew._roster.members) == 2)
     assert crew.error is None
-    turns = {"w-0": ["wait"], "w-1": ["ready wait"], "w-2": ["ready signal wait"]}
+    turns = {"w-0": ["wait"], "w-1": ["ready wait"], "w-2": ["ready wait"]}
     again = supervisor(turns, tmp_path, listen="127.0.0.1:0", name=None)
-    run(again)
+    kept = tmp_path / "0" / "1"  # worker 0 may be the last to get this far
+    run(again, until=lambda: len(again._roster.members) == 3 and kept.exists() and kept.stat().st_size > 0)
     assert again.error is None
     assert [item["listen"] for item in told(tmp_path, 1)] == ["127.0.0.1:0", "127.0.0.1:5001"]
     assert told(tmp_path, 0)[1]["join"] == []
