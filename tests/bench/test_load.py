@@ -177,14 +177,17 @@ def test_open_loop_counts_from_when_a_request_was_due() -> None:
     """The 100 requests that are due in the first half of a stall wait for its second half, and that counts."""
     result = run_with_stall(paces=[(2.0, 200)])
     assert slower_than(STALL_MS / 2, result) >= 95
+    assert result.all.ms(100) >= 0.8 * STALL_MS
+    assert result.all.ms(90) > STALL_MS / 4
     assert len(result.all) == result.done + result.unsent == pytest.approx(400, abs=1)
     assert result.offered == 200
 
 
 def test_closed_loop_has_one_late_request_for_a_stall() -> None:
     """The other way of counting, which the open loop is there to avoid: it is one request that waits."""
-    result = run_with_stall(seconds=2.0)
+    result = run_with_stall(seconds=60.0, requests=REQUESTS)
     assert 1 <= slower_than(STALL_MS / 2, result) <= 3  # a busy machine may hold up two more
+    assert result.all.ms(90) < 100
 
 
 def test_what_was_due_and_never_sent_counts_too() -> None:

@@ -151,7 +151,8 @@ def test_a_delete_takes_away_what_an_expired_newer_value_hides(cluster: Cluster)
     with cluster.client() as client, Client(cluster.addresses, resolver=lww) as last:
         for delete in (last.delete, lambda key: last.delete_many([key])):
             client.put(b"hidden", b"old")
-            client.put(b"hidden", b"new", ttl=0.2)
+            found = client.put(b"hidden", b"new", ttl=2)
+            assert found.live == 2
             deadline = time.monotonic() + 10
             while last.get(b"hidden").found:
                 assert time.monotonic() < deadline
