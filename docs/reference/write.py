@@ -201,9 +201,9 @@ def _signature(name: str, function: object) -> str:
 
 def _class(name: str, kind: type, *, methods: bool = True, signature: bool = True) -> str:
     text = f"## {name}\n\n" + (_signature(name, kind) if methods and signature else "") + _prose(kind)
-    own = [base for base in reversed(kind.__mro__) if base is kind or base.__name__ == "_Server"]
+    own = [base for base in reversed(kind.__mro__) if base is kind or base.__name__ in ("_Server", "Lifecycle")]
     for method, function in {name: item for base in own for name, item in vars(base).items()}.items():
-        if method.startswith("_") or not methods or getattr(function, "__isabstractmethod__", False):
+        if method.startswith("_") or not methods:
             continue
         if isinstance(function, property):
             text += f"### {name}.{method}\n\n{_prose(function)}"
@@ -221,10 +221,8 @@ def _python() -> str:
         + _class("SortedMap", dynafast.SortedMap, signature=False)
         + _class("AtomicSortedMap", dynafast.AtomicSortedMap, signature=False)
         + _class("BaseMap", BaseMap, signature=False)
-        + _class("AsyncClient", dynafast.AsyncClient, methods=False)
-        + "The methods are those of `Client`, with `await`.\n\n"
-        + _class("AsyncSortedMap", dynafast.AsyncSortedMap, methods=False)
-        + _class("AsyncAtomicSortedMap", dynafast.AsyncAtomicSortedMap, methods=False)
+        + "## AsyncClient\n\nIt has the arguments and methods of `Client`, with `await`, `async for` and `async with`, "
+        "but no `close`. Likewise, `AsyncSortedMap` and `AsyncAtomicSortedMap` match the blocking maps.\n\n"
     )
     names = [name for name in dynafast.__all__ if not name.endswith(("Client", "SortedMap", "Conflict"))]
     errors = [name for name in names if isinstance(getattr(dynafast, name), type(Exception))]

@@ -1,31 +1,33 @@
-"""The asynchronous client: its public methods. The module `streams` has its connections and tasks."""
+"""The client's public methods. `blocking` is generated from this module, so its docstrings describe both clients."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
 from dynafast._ext.client.arguments import check_value
 from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
-from dynafast.client.atomic import AsyncAtomic
+from dynafast.client.atomic.aio import AsyncAtomic
 from dynafast.client.calls import Call, batches
 from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
 from dynafast.client.maps.aio import AsyncSortedMap
 from dynafast.client.paging import async_entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
-from dynafast.client.secure import Token, read_addresses
-from dynafast.client.streams import Streams
+from dynafast.client.secure import SCHEME, Token, read_addresses
+from dynafast.client.streams import AsyncLifecycle, Streams
 from dynafast.errors import DynafastError
 
 
-class AsyncClient:
-    """An asynchronous client of a cluster, for trio and asyncio: ``async with AsyncClient(...) as client``.
+class AsyncClient(AsyncLifecycle):
+    """A client of a cluster. `Client` blocks; `AsyncClient` has the same methods for trio and asyncio.
 
-    Any number of tasks may use it at the same time. It belongs to the event loop in which ``async with`` enters it, and
-    can be entered once.
+    Any number of threads may use a `Client` at the same time, and a process that uses it may fork. It connects when it
+    is first used. Close it after use, or use it in a ``with`` statement.
+
+    Any number of tasks may use an `AsyncClient` at the same time. It belongs to the event loop in which ``async with``
+    enters it, and can be entered once. A call can be cancelled at any time. A cancelled write may have taken effect.
 
     Args:
         addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or a sequence of addresses. The client learns
@@ -44,8 +46,12 @@ class AsyncClient:
     Raises:
         ConfigError: an argument is bad.
 
-    The methods do what those of `Client` do, and raise the same errors. A call can be cancelled at any time. After a
-    cancelled write, nobody knows whether it took effect.
+    The methods raise these errors:
+
+    - `WriteUncertainError`: a write or a change of the members may have taken effect, or may still do so.
+    - `RequestTimeoutError`: a read was not answered in time.
+    - `NotReachedError`, `UnavailableError`, `OverloadedError`, `RefusedError`, `TooLargeError`, `BadContextError` and
+      `BadRequestError`: nothing was written or changed.
     """
 
     def __init__(
@@ -59,18 +65,22 @@ class AsyncClient:
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
         self._core = Core(plain, timeout_s=timeout, clock=monotonic_s, random=Entropy(), token=token, probe=True)
+        self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._streams = Streams(self._core, resolver, encrypt)
         self._run = self._streams.run
         self.atomic = AsyncAtomic(self._streams)
 
-    async def __aenter__(self) -> Self:
-        await self._streams.open()
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self._streams.close(kind, error, trace)
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle and copy the client as a new one with the same arguments."""
+        seeds = [f"{SCHEME}{seed}" if self._secure else seed for seed in self._core.seeds]
+        return partial(
+            type(self),
+            seeds,
+            timeout=self._core.timeout_s,
+            resolver=self._resolver,
+            ca=self._ca,
+            token=self._core.token,
+        ), ()
 
     # ---- keys
 

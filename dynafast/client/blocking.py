@@ -1,15 +1,15 @@
-"""The blocking client: its public methods. The module `sockets` lets threads share the connections."""
+# Generated from aio.py by `make client`. Do not edit.
+"""The blocking counterpart of the module `aio`."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
 from dynafast._ext.client.arguments import check_value
 from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
-from dynafast.client.atomic import Atomic
+from dynafast.client.atomic.blocking import Atomic
 from dynafast.client.calls import Call, batches
 from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
@@ -17,15 +17,18 @@ from dynafast.client.maps.blocking import SortedMap
 from dynafast.client.paging import entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import SCHEME, Token, read_addresses
-from dynafast.client.sockets import Sockets
+from dynafast.client.sockets import Lifecycle, Sockets
 from dynafast.errors import DynafastError
 
 
-class Client:
-    """A blocking client of a cluster.
+class Client(Lifecycle):
+    """A client of a cluster. `Client` blocks; `AsyncClient` has the same methods for trio and asyncio.
 
-    Any number of threads may use it at the same time, and a process that uses it may fork. It connects when it is first
-    used. Close it after use, or use it in a ``with`` statement.
+    Any number of threads may use a `Client` at the same time, and a process that uses it may fork. It connects when it
+    is first used. Close it after use, or use it in a ``with`` statement.
+
+    Any number of tasks may use an `AsyncClient` at the same time. It belongs to the event loop in which ``async with``
+    enters it, and can be entered once. A call can be cancelled at any time. A cancelled write may have taken effect.
 
     Args:
         addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or a sequence of addresses. The client learns
@@ -66,7 +69,7 @@ class Client:
         self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._sockets = Sockets(self._core, resolver, encrypt)
         self._run = self._sockets.run
-        self.atomic = Atomic(self._run)
+        self.atomic = Atomic(self._sockets)
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle and copy the client as a new one with the same arguments."""
@@ -79,18 +82,6 @@ class Client:
             ca=self._ca,
             token=self._core.token,
         ), ()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Close all connections. Calls in progress in other threads raise, and so do all later calls."""
-        self._sockets.close()
 
     # ---- keys
 

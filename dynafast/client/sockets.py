@@ -9,16 +9,19 @@ may hold the lock, and cannot continue until the handler returns. So such a call
 
 import os
 from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from types import TracebackType
+from typing import Self
 from weakref import WeakSet
 
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.driver import Driver
-from dynafast.client.calls import Call, Run
+from dynafast.client.calls import Call, CallSteps, Run
 from dynafast.client.health import log_changes
 from dynafast.client.results import Resolver
 from dynafast.client.schedulers import current_scheduler
 from dynafast.client.wires import Wires
-from dynafast.errors import NotReachedError
+from dynafast.errors import DynafastError, NotReachedError
 from dynafast.security.filter import Filter
 
 
@@ -57,6 +60,20 @@ class Sockets(Driver):
         if self._nested is not None:
             self._nested.close()
 
+    def needed(self) -> nullcontext[None]:
+        """Mark a block that ends with `run_last`. Unlike `Streams.close`, `close` does not wait for it."""
+        return nullcontext()
+
+    def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
+        """Run a call whose failure does not matter, and try once more if it is interrupted."""
+        try:
+            with suppress(DynafastError):
+                self.run(begin)
+        except BaseException:
+            with suppress(DynafastError):
+                self.run(begin)
+            raise
+
     def _spare(self) -> "Sockets":
         """Return the connections for a call that has interrupted another one."""
         if self._nested is None:
@@ -72,6 +89,24 @@ class _Spare(Sockets):
             "nothing was sent: this call has interrupted the call of another signal handler. "
             "Let the handler set a flag, and make the call outside of it"
         )
+
+
+class Lifecycle:
+    """How a `Client` is closed."""
+
+    _sockets: Sockets
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close all connections. Calls in progress in other threads raise, and so do all later calls."""
+        self._sockets.close()
 
 
 _everyone: WeakSet[Sockets] = WeakSet()

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import TypeVar
+from typing import Self, TypeVar
 
 import anyio
 from anyio.abc import ByteStream, TaskGroup
@@ -136,10 +136,11 @@ class Streams:
                 other.wake()
 
     async def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None:
-        """Run a call, also for a task that is being cancelled: then for `LAST_S` at most."""
+        """Run a call whose failure does not matter, also in a cancelled task: then for `LAST_S` at most."""
         cancelled = anyio.get_cancelled_exc_class()
         try:
-            await self.run(begin)
+            with suppress(DynafastError):
+                await self.run(begin)
         except cancelled:
             deadline = anyio.current_time() + LAST_S
             while anyio.current_time() < deadline:
@@ -245,6 +246,21 @@ class Streams:
                 self._core.lost(link, "the connection broke")
                 self._perform()
                 return
+
+
+class AsyncLifecycle:
+    """How an `AsyncClient` is opened and closed."""
+
+    _streams: Streams
+
+    async def __aenter__(self) -> Self:
+        await self._streams.open()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._streams.close(kind, error, trace)
 
 
 def _here() -> tuple[int, object]:

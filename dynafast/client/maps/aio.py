@@ -1,6 +1,4 @@
-"""Sorted maps of the asynchronous client. The module `blocking` documents the methods."""
-
-# ruff: noqa: D102
+"""The methods of sorted maps. `blocking` is generated from this module."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
@@ -10,6 +8,7 @@ from dynafast._ext.client.arguments import check_value
 from dynafast.client import changes
 from dynafast.client.calls import Call, batches
 from dynafast.client.calls.items import Items, RangeReader, pair_batches
+from dynafast.client.maps.operators import AsyncOperators
 from dynafast.client.maps.options import (
     AtomicPutOptions,
     ChangeOptions,
@@ -30,8 +29,13 @@ from dynafast.errors import DynafastError
 _Found = TypeVar("_Found", GetResult, AtomicValue)
 
 
-class AsyncBaseMap(Generic[_Found]):
-    """What the maps of ordinary and of atomic items have in common."""
+class AsyncBaseMap(AsyncOperators, Generic[_Found]):
+    """What the maps of ordinary and of atomic items have in common.
+
+    A map holds no data and no connection: each method asks the cluster. The maps of a `Client` support ``m[item]``,
+    ``m[item] = value``, ``del m[item]``, ``item in m``, ``bool(m)``, ``iter(m)`` and ``reversed(m)``, but not
+    ``len(m)``: see `count`. Those of an `AsyncClient` support only ``async for``.
+    """
 
     def __init__(self, items: Items, run: AsyncRuns) -> None:
         self._items, self._run = items, run
@@ -42,32 +46,56 @@ class AsyncBaseMap(Generic[_Found]):
     def __aiter__(self) -> AsyncIterator[bytes]:
         return self.keys()
 
-    def __bool__(self) -> bool:
-        raise TypeError("an asynchronous map has no truth value: use await map.count(limit=1)")
-
     def range(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[bytes, _Found]]:
+        """Yield the items in the order of their names, each name with what `get` returns for it.
+
+        Items are read page by page, so a range is not a snapshot. An item that exists throughout comes exactly once.
+
+        Args:
+            options: any of the following.
+            start: the lowest name, inclusive. To begin after a name, append a zero byte to it.
+            stop: the end of the range, exclusive. It is the high bound also with *reverse*.
+            prefix: only names that begin with it.
+            reverse: begin with the highest name.
+            limit: stop after this many items.
+            r, pr: for ordinary items, how many replicas must respond. Fallbacks never count.
+            timeout: seconds for each page.
+        """
         check_names("a range", options, RangeOptions)
         return async_entries(self._run, RangeReader(self._items, **options).page)
 
     async def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[bytes, _Found]]:
+        """Read one page of `range`, in one request. For the next one, pass its cursor with the same options.
+
+        A page has at most *limit* items, 1000 items and about 1 MiB. It can be short or empty and still have a cursor:
+        only a cursor of None means the end. Any client can resume from a cursor, at any later time.
+        """
         check_names("page()", options, RangeOptions)
         return await self._run(lambda call: call.range_page(self._items, cursor, **options))
 
     def keys(self, **options: Unpack[RangeOptions]) -> AsyncIterator[bytes]:
+        """Yield the names of the items of a `range`."""
         return (item async for item, _ in self.range(**options))
 
     def values(self, **options: Unpack[RangeOptions]) -> AsyncIterator[bytes]:
+        """Yield the values of the items of a `range`."""
         return (value async for _, value in self.items(**options))
 
     def items(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Yield the name and the value of each item of a `range`. Siblings go through the client's resolver."""
         return ((item, found.value or b"") async for item, found in self.range(**options))
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
+        """Return how many items a `range` has. This reads all of them."""
         return await _length(self.range(**options))
 
     async def put_many(
         self, pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes], **options: Unpack[PutOptions]
     ) -> dict[bytes, DynafastError]:
+        """Write pairs of name and value, or a dict, as `Client.put_many` does. Return the error of each that failed.
+
+        Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
+        """
         check_names("put_many()", options, PutOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(pairs):
@@ -76,6 +104,7 @@ class AsyncBaseMap(Generic[_Found]):
         return failed
 
     async def delete_many(self, names: Iterable[bytes], **options: Unpack[WriteOptions]) -> dict[bytes, DynafastError]:
+        """Delete many items, each as `delete` does. Return the error of each item that failed."""
         check_names("delete_many()", options, WriteOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, _ in batches(names):
@@ -83,6 +112,11 @@ class AsyncBaseMap(Generic[_Found]):
         return failed
 
     async def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
+        """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted.
+
+        The items are read and deleted page by page, so one that is added meanwhile may stay. After an error, some are
+        deleted already: call it again. The other options are those of `delete_many`.
+        """
         check_names("delete_range()", options, DeleteRangeOptions)
         return await _length(
             async_entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options))
@@ -90,67 +124,82 @@ class AsyncBaseMap(Generic[_Found]):
 
 
 class AsyncSortedMap(AsyncBaseMap[GetResult]):
-    """The ordinary items of one key, from `AsyncClient.sorted_map`.
+    """The ordinary items of one key, from `Client.sorted_map`. Each item has its own versions and its own TTL.
 
-    It has the methods of `SortedMap`, with ``await`` and ``async for``, but not its operators.
+    Writes of different items never conflict. ``m[item] = value`` is a `put` with *overwrite*. `BaseMap` has the
+    other operators, the ranges and the bulk writes.
     """
 
     def __init__(self, key: bytes, run: AsyncRuns) -> None:
         super().__init__(Items(key, atomic=False), run)
 
     async def get(self, item: bytes, **options: Unpack[ReadOptions]) -> GetResult:
+        """Read an item, as `Client.get` reads a key."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.get(key, **options))
 
     async def put(
         self, item: bytes, value: bytes, *, context: bytes | None = None, **options: Unpack[PutOptions]
     ) -> PutResult:
+        """Write an item, as `Client.put` writes a key. Without *context* or *overwrite*, it keeps its other values."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.put(key, value, context=context, **options), size=check_value(value))
 
     async def delete(
         self, item: bytes, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
     ) -> PutResult | None:
+        """Delete what *context* covers, or else what a read finds now. Return None if there was nothing to delete.
+
+        A concurrent write of the item survives. The options are those of `Client.delete`.
+        """
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.delete(key, context=context, overwrite=False, **options))
 
     async def update(
         self, item: bytes, function: Callable[[bytes | None], bytes], **options: Unpack[UpdateOptions]
     ) -> PutResult:
+        """Replace the value of an item by what *function* makes of it, as `Client.update` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.update(key, function, **options))
 
     async def touch(self, item: bytes, ttl: float | None, **options: Unpack[ChangeOptions]) -> PutResult | None:
+        """Let an item expire *ttl* seconds from now, as `Client.touch` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.touch(key, ttl, **options))
 
 
 class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
-    """The atomic items of one key, from `AsyncClient.atomic.sorted_map`.
+    """The atomic items of one key, from `Client.atomic.sorted_map`. They are separate from its ordinary items.
 
-    It has the methods of `AtomicSortedMap`, with ``await`` and ``async for``, but not its operators.
+    Each item is linearizable, also within a range, and has its own version and TTL. No call spans several atomically.
+    `BaseMap` has the operators, the ranges and the bulk writes.
     """
 
     def __init__(self, key: bytes, run: AsyncRuns) -> None:
         super().__init__(Items(key, atomic=True), run)
 
     async def get(self, item: bytes, **options: Unpack[Timeout]) -> AtomicValue:
+        """Read an item, as `Client.atomic.get` reads a key."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.read(call, key, **options))
 
     async def put(self, item: bytes, value: bytes, **options: Unpack[AtomicPutOptions]) -> int:
+        """Write an item and return its new version. The options are those of `Client.atomic.put`."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.put(call, key, value, **options), size=check_value(value))
 
     async def delete(self, item: bytes, **options: Unpack[Conditions]) -> bool:
+        """Delete an item; return whether it had a value. The options are those of `Client.atomic.delete`."""
         key = self._items.wire_key(item)
         return bool(await self._run(lambda call: changes.delete(call, key, **options)))
 
     async def increment(self, item: bytes, by: int = 1, *, ttl: float | None = None, **options: Unpack[Timeout]) -> int:
+        """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.increment(call, key, by, ttl=ttl, **options))
 
     async def expire(self, item: bytes, ttl: float | None, **options: Unpack[Timeout]) -> bool:
+        """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
         key = self._items.wire_key(item)
         return bool(await self._run(lambda call: changes.change(call, key, "expire", ttl=ttl, **options)))
 
@@ -162,12 +211,13 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
         ttl: float | None = None,
         **options: Unpack[Timeout],
     ) -> bytes:
+        """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.update(call, key, function, ttl=ttl, **options))
 
 
-async def _length(entries: AsyncIterator[object]) -> int:
+async def _length(iterator: AsyncIterator[object]) -> int:
     count = 0
-    async for _ in entries:
+    async for _ in iterator:
         count += 1
     return count

@@ -1,6 +1,6 @@
-"""Sorted maps of the blocking client."""
+# Generated from aio.py by `make client`. Do not edit.
+"""The blocking counterpart of the module `aio`."""
 
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Generic, TypeVar, Unpack
@@ -9,6 +9,7 @@ from dynafast._ext.client.arguments import check_value
 from dynafast.client import changes
 from dynafast.client.calls import Call, batches
 from dynafast.client.calls.items import Items, RangeReader, pair_batches
+from dynafast.client.maps.operators import Operators
 from dynafast.client.maps.options import (
     AtomicPutOptions,
     ChangeOptions,
@@ -29,11 +30,12 @@ from dynafast.errors import DynafastError
 _Found = TypeVar("_Found", GetResult, AtomicValue)
 
 
-class BaseMap(ABC, Generic[_Found]):
+class BaseMap(Operators, Generic[_Found]):
     """What the maps of ordinary and of atomic items have in common.
 
-    A map holds no data and no connection: each method asks the cluster. It supports ``m[item]``, ``m[item] = value``,
-    ``del m[item]``, ``item in m``, ``bool(m)``, ``iter(m)`` and ``reversed(m)``, but not ``len(m)``: see `count`.
+    A map holds no data and no connection: each method asks the cluster. The maps of a `Client` support ``m[item]``,
+    ``m[item] = value``, ``del m[item]``, ``item in m``, ``bool(m)``, ``iter(m)`` and ``reversed(m)``, but not
+    ``len(m)``: see `count`. Those of an `AsyncClient` support only ``async for``.
     """
 
     def __init__(self, items: Items, run: Runs) -> None:
@@ -44,12 +46,6 @@ class BaseMap(ABC, Generic[_Found]):
 
     def __iter__(self) -> Iterator[bytes]:
         return self.keys()
-
-    def __reversed__(self) -> Iterator[bytes]:
-        return self.keys(reverse=True)
-
-    def __bool__(self) -> bool:
-        return self.count(limit=1) > 0
 
     def range(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[bytes, _Found]]:
         """Yield the items in the order of their names, each name with what `get` returns for it.
@@ -92,7 +88,7 @@ class BaseMap(ABC, Generic[_Found]):
 
     def count(self, **options: Unpack[RangeOptions]) -> int:
         """Return how many items a `range` has. This reads all of them."""
-        return sum(1 for _ in self.range(**options))
+        return _length(self.range(**options))
 
     def put_many(
         self, pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes], **options: Unpack[PutOptions]
@@ -104,7 +100,8 @@ class BaseMap(ABC, Generic[_Found]):
         check_names("put_many()", options, PutOptions)
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(pairs):
-            self._run(partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options), size=size)
+            begin = partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options)
+            self._run(begin, size=size)
         return failed
 
     def delete_many(self, names: Iterable[bytes], **options: Unpack[WriteOptions]) -> dict[bytes, DynafastError]:
@@ -122,27 +119,7 @@ class BaseMap(ABC, Generic[_Found]):
         deleted already: call it again. The other options are those of `delete_many`.
         """
         check_names("delete_range()", options, DeleteRangeOptions)
-        return sum(1 for _ in entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
-
-    @abstractmethod
-    def get(self, item: bytes) -> _Found:
-        """Read an item."""
-
-    @abstractmethod
-    def delete(self, item: bytes) -> object:
-        """Delete an item. The result is false if there was none."""
-
-    def __contains__(self, item: bytes) -> bool:
-        return bool(self.get(item))
-
-    def __getitem__(self, item: bytes) -> bytes:
-        if (value := self.get(item).value) is None:
-            raise KeyError(item)
-        return value
-
-    def __delitem__(self, item: bytes) -> None:
-        if not self.delete(item):
-            raise KeyError(item)
+        return _length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
 
 
 class SortedMap(BaseMap[GetResult]):
@@ -154,9 +131,6 @@ class SortedMap(BaseMap[GetResult]):
 
     def __init__(self, key: bytes, run: Runs) -> None:
         super().__init__(Items(key, atomic=False), run)
-
-    def __setitem__(self, item: bytes, value: bytes) -> None:
-        self.put(item, value, overwrite=True)
 
     def get(self, item: bytes, **options: Unpack[ReadOptions]) -> GetResult:
         """Read an item, as `Client.get` reads a key."""
@@ -203,9 +177,6 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     def __init__(self, key: bytes, run: Runs) -> None:
         super().__init__(Items(key, atomic=True), run)
 
-    def __setitem__(self, item: bytes, value: bytes) -> None:
-        self.put(item, value)
-
     def get(self, item: bytes, **options: Unpack[Timeout]) -> AtomicValue:
         """Read an item, as `Client.atomic.get` reads a key."""
         key = self._items.wire_key(item)
@@ -242,3 +213,10 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
         return self._run(lambda call: changes.update(call, key, function, ttl=ttl, **options))
+
+
+def _length(iterator: Iterator[object]) -> int:
+    count = 0
+    for _ in iterator:
+        count += 1
+    return count

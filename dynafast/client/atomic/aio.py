@@ -1,0 +1,168 @@
+"""The methods of atomic keys. `blocking` is generated from this module."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager, asynccontextmanager
+from functools import partial
+from os import urandom
+from typing import Protocol, TypeVar
+
+from dynafast._ext.client.arguments import check_value
+from dynafast.client.calls import Call, CallSteps
+from dynafast.client.changes import acquire, change, delete, increment, put, read, release, update
+from dynafast.client.maps.aio import AsyncAtomicSortedMap
+from dynafast.client.paging import async_entries
+from dynafast.client.results import AtomicValue
+from dynafast.errors import DynafastError, WriteUncertainError
+
+LOCK_ID_SIZE = 16
+
+_T = TypeVar("_T")
+
+
+class _Transport(Protocol):
+    async def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
+    async def run_last(self, begin: Callable[[Call], CallSteps[object]]) -> None: ...
+    def needed(self) -> AbstractContextManager[None]: ...
+
+
+class AsyncAtomic:
+    """The atomic keys of a cluster, as a client has them in its attribute ``atomic``.
+
+    Each call takes effect once, and sees all that was done before it began. The methods raise these errors:
+
+    - `RefusedError` with the code ``conflict``: the key has another version than `if_version`, or it has a value and
+      `if_absent` was given. With the code ``fenced``: somebody has used a higher fencing token. With the code
+      ``not-a-number``: the value cannot be incremented.
+    - `WriteUncertainError`: the change may have been done, or may still be.
+    - `UnavailableError`, and those that `Client` lists: nothing was changed.
+
+    *timeout* is the number of seconds for the call; None: the timeout of the client.
+    """
+
+    def __init__(self, transport: _Transport) -> None:
+        self._transport = transport
+        self._run = transport.run
+
+    async def get(self, key: bytes, *, timeout: float | None = None) -> AtomicValue:
+        """Read a key."""
+        return await self._run(lambda call: read(call, key, timeout))
+
+    async def put(
+        self,
+        key: bytes,
+        value: bytes,
+        *,
+        if_version: int | None = None,
+        if_absent: bool = False,
+        fence: int | None = None,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Write a value, and return the new version of the key.
+
+        Args:
+            key: 1 to 4088 bytes.
+            value: at most 8 MiB.
+            if_version: write only if the key has this version.
+            if_absent: write only if the key has no value.
+            fence: the number that `lock` gave. If a higher one has come with an earlier change, this one is refused. A
+                key that was deleted or has expired forgets the number after a minute or more.
+            ttl: seconds after which the value expires; None: never.
+            timeout: seconds for this call; None: the timeout of the client.
+        """
+        return await self._run(
+            lambda call: put(
+                call, key, value, if_version=if_version, if_absent=if_absent, fence=fence, ttl=ttl, timeout=timeout
+            ),
+            size=check_value(value),
+        )
+
+    async def delete(
+        self, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
+    ) -> bool:
+        """Delete a key; return whether it had a value. The options are those of `put`."""
+        return bool(
+            await self._run(lambda call: delete(call, key, if_version=if_version, fence=fence, timeout=timeout))
+        )
+
+    async def increment(
+        self, key: bytes, by: int = 1, *, ttl: float | None = None, timeout: float | None = None
+    ) -> int:
+        """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
+
+        Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
+        """
+        return await self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
+
+    async def expire(self, key: bytes, ttl: float | None, *, timeout: float | None = None) -> bool:
+        """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
+        return bool(await self._run(lambda call: change(call, key, "expire", ttl=ttl, timeout=timeout)))
+
+    async def update(
+        self,
+        key: bytes,
+        function: Callable[[bytes | None], bytes],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> bytes:
+        """Call *function* with the value of a key, and write what it returns. Return that.
+
+        The function gets None if the key has no value. If somebody else changes the key meanwhile, it is called again
+        with the new value. *ttl*: seconds after which the new value expires; None: never.
+        """
+        return await self._run(lambda call: update(call, key, function, ttl=ttl, timeout=timeout))
+
+    async def items(
+        self, prefix: bytes = b"", *, timeout: float | None = None
+    ) -> AsyncIterator[tuple[bytes, AtomicValue]]:
+        """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it.
+
+        A key that has a value from beginning to end comes exactly once. *timeout*: seconds for each page of keys.
+        """
+        async for entry in async_entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout)):
+            yield entry
+
+    def sorted_map(self, key: bytes) -> AsyncAtomicSortedMap:
+        """Return the atomic items of *key* as a sorted map. This sends no request."""
+        return AsyncAtomicSortedMap(key, self._run)
+
+    def scan(self, prefix: bytes = b"", *, timeout: float | None = None) -> AsyncIterator[bytes]:
+        """Yield the keys that `items` yields, and also those that hold a Redis collection."""
+        return async_entries(self._run, partial(Call.atomic_keys, prefix=prefix, timeout=timeout))
+
+    def scan_items(
+        self, prefix: bytes = b"", *, timeout: float | None = None
+    ) -> AsyncIterator[tuple[bytes, bytes, AtomicValue]]:
+        """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
+        return async_entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
+
+    @asynccontextmanager
+    async def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> AsyncIterator[int]:
+        """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
+
+        The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So
+        pass the number as *fence* to each `put` that the lock protects: then a late holder changes nothing.
+
+        Args:
+            name: the key.
+            ttl: seconds for which the lock is held at most.
+            timeout: seconds to wait for the lock; None: the timeout of the client.
+
+        Raises:
+            RefusedError: somebody else held the lock all the time; the code is ``conflict``.
+        """
+        id = urandom(LOCK_ID_SIZE)
+        begin_release: Callable[[Call], CallSteps[object]] | None = partial(release, name=name, id=id)
+        with self._transport.needed():
+            try:
+                try:
+                    version = await self._run(lambda call: acquire(call, name, id, ttl, timeout))
+                except DynafastError as error:
+                    begin_release = begin_release if isinstance(error, WriteUncertainError) else None
+                    raise
+                begin_release = partial(change, key=name, action="delete", version=version)
+                yield version
+            finally:
+                if begin_release is not None:
+                    await self._transport.run_last(begin_release)  # if that fails, the lock expires by itself
