@@ -10,13 +10,14 @@ from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
+from dynafast.dynamodb import integrity, layout
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import unknown_format
 from dynafast.dynamodb.errors import LimitExceeded, ResourceInUse
 from dynafast.dynamodb.schema import Definition, Space, Table
 from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, ReadRange, Write
 
-KEY = b""
+KEY = layout.CATALOG_KEY
 FORMAT = b"DT1"
 LEASE_S = 0.25
 CACHED_MAX_COUNT = 4096
@@ -74,7 +75,7 @@ def load(context: Context, name: str) -> Operation[Table | None]:
     if value is None:
         context.tables.pop(name, None)
         return None
-    table = cached.table if cached is not None and cached.version == version else _table(decode(value))
+    table = cached.table if cached is not None and cached.version == version else _table(checked(name, value))
     _cache(context, name, _Cached(table, version, began + LEASE_S))
     return table
 
@@ -105,10 +106,22 @@ def decode(value: bytes | None) -> Record:
     return Record(*orjson.loads(value[len(FORMAT) :]))
 
 
+def checked(name: str, value: bytes | None) -> Record:
+    """Return the record that is stored under a name. Its author may have had fewer rights than its reader."""
+    if value is None:
+        return Record()
+    try:
+        record = decode(value)
+        integrity.check_record(name, record.table, record.dropped)
+    except integrity.MALFORMED as error:
+        raise integrity.Malformed(f"The catalog's record of {name[:255]!r}", error) from error
+    return record
+
+
 def read(name: str) -> Operation[Record]:
     """Return the record of a name from the cluster."""
     value, _ = yield Read(Address(KEY, name.encode()))
-    return decode(value)
+    return checked(name, value)
 
 
 def update(context: Context, name: str, edit: Callable[[Record], _T]) -> Operation[_T]:
@@ -116,7 +129,7 @@ def update(context: Context, name: str, edit: Callable[[Record], _T]) -> Operati
     address, backoff = Address(KEY, name.encode()), Backoff(context)
     while True:
         value, version = yield Read(address)
-        record = decode(value)
+        record = checked(name, value)
         just_deleted = record.table is None and any(one["purged"] is None for one in record.dropped)
         result = edit(record)
         new = FORMAT + orjson.dumps([record.table, record.dropped]) if record.table or record.dropped else None
@@ -131,17 +144,29 @@ def update(context: Context, name: str, edit: Callable[[Record], _T]) -> Operati
         yield from backoff.pause(ResourceInUse(f"Table is being updated by other requests: {name}"))
 
 
-def records(start: bytes = b"", *, tables_max: int | None = None) -> Operation[dict[str, Record]]:
-    """Return the records in the order of their names from *start* on, until *tables_max* of them have a table."""
+def records(
+    start: bytes = b"", *, tables_max: int | None = None, malformed: list[integrity.Malformed] | None = None
+) -> Operation[dict[str, Record]]:
+    """Return the records in the order of their names from *start* on, until *tables_max* of them have a table.
+
+    Malformed records are left out, and their errors are added to *malformed*.
+    """
     found: dict[str, Record] = {}
     step, tables = ReadRange(KEY, start, None, PAGE_COUNT), 0
     while True:
         rows, step.cursor = yield step
-        for name, value, _ in rows:
-            if value.startswith(FORMAT):  # other programs may use the empty key too
-                found[name.decode()] = record = decode(value)
-                tables += record.table is not None
-                if tables == tables_max:
-                    return found
+        for stored, value, _ in rows:
+            if not value.startswith(FORMAT):  # other programs may use the empty key too
+                continue
+            name = stored.decode(errors="replace")
+            try:
+                found[name] = record = checked(name, value)
+            except integrity.Malformed as error:
+                if malformed is not None:
+                    malformed.append(error)
+                continue
+            tables += record.table is not None
+            if tables == tables_max:
+                return found
         if step.cursor is None:
             return found

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 import orjson
 
-from dynafast.dynamodb import envelope
+from dynafast.dynamodb import envelope, integrity, layout
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import Lock, State
 from dynafast.dynamodb.errors import TransactionConflict
@@ -16,6 +16,7 @@ from dynafast.dynamodb.steps import Address, Context, Operation, Read, Write, to
 
 FORMAT = b"DR1"
 OVERDUE_S = 2.0  # others may abort an attempt that has been pending for so long
+LOCKED_MAX_COUNT = 100  # the items of one transaction
 TOKEN_S = 600.0  # how long a ClientRequestToken is remembered
 
 
@@ -41,9 +42,15 @@ class Register:
         """Return the register in a stored value."""
         if not value.startswith(FORMAT):
             raise envelope.unknown_format("A transaction")
-        attempt, fingerprint, began, committed, locked = orjson.loads(value[len(FORMAT) :])
-        addresses = tuple(Address(key.encode(), bytes.fromhex(name)) for key, name in locked)
-        return cls(attempt, fingerprint, began, committed, addresses)
+        try:
+            attempt, fingerprint, began, committed, locked = orjson.loads(value[len(FORMAT) :])
+            addresses = tuple(Address(key.encode(), bytes.fromhex(name)) for key, name in locked)
+            register = cls(attempt, fingerprint, float(began), committed, addresses)
+        except integrity.MALFORMED as error:
+            raise integrity.Malformed("A transaction", error) from error
+        if len(addresses) > LOCKED_MAX_COUNT or not all(layout.is_shard(key, layout.ITEMS) for key, _ in addresses):
+            raise integrity.Malformed("A transaction", "it lists what no transaction locks")
+        return register
 
     def store(self, address: Address, version: int) -> Write:
         """Return the step that stores the register if it still has *version*. It does not expire while it has locks."""
@@ -53,6 +60,8 @@ class Register:
 
 
 def _register_of(lock: Lock) -> Operation[tuple[Register | None, int]]:
+    if not layout.is_shard(lock.register.key, layout.REGISTERS):
+        raise integrity.Malformed("The lock of an item", "it points to no transaction")
     value, version = yield Read(lock.register)
     register = None if value is None else Register.decode(value)
     return register if register is not None and register.attempt == lock.attempt else None, version
@@ -95,15 +104,20 @@ def is_overdue(context: Context, register: Register, backoff: Backoff) -> bool:
 def finish(context: Context, address: Address, register: Register, version: int) -> Operation[None]:
     """Remove the locks that a committed attempt has left, then let its register expire."""
     if register.locked:
-        yield from together(_unlock(context, item, register.attempt) for item in register.locked)
+        yield from together(_unlock(context, item, address, register.attempt) for item in register.locked)
         yield finished(address, register, version)
 
 
-def _unlock(context: Context, address: Address, attempt: str) -> Operation[None]:
+def _unlock(context: Context, address: Address, register: Address, attempt: str) -> Operation[None]:
     value, version = yield Read(address)
     held = envelope.decode(value)
-    if isinstance(held, Lock) and held.attempt == attempt:
+    if isinstance(held, Lock) and decides(register, attempt, held):
         yield envelope.store(address, held.new, version, context.time())  # any other write removes the lock too
+
+
+def decides(register: Address, attempt: str, lock: Lock) -> bool:
+    """Whether a lock is that of an attempt. The id alone proves nothing: a register of another table may copy it."""
+    return lock.register == register and lock.attempt == attempt
 
 
 def finished(address: Address, register: Register, version: int) -> Write:

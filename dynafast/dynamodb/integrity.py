@@ -1,0 +1,60 @@
+"""Checks of catalog records, so that whoever follows one stays within the keys of the table that it is named after."""
+
+from typing import Any
+
+from dynafast.dynamodb import layout
+from dynafast.dynamodb.errors import InternalServerError
+from dynafast.dynamodb.schema import Definition, Space, Table
+
+SPACES_MAX_COUNT = 64  # of one deleted table
+
+# What parsing stored JSON of the wrong shape raises.
+MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
+
+
+class Malformed(InternalServerError):
+    """Stored data is not what a gateway writes."""
+
+    def __init__(self, what: str, cause: object) -> None:
+        super().__init__(f"{what} is malformed ({str(cause)[:200]}): it was not written by a gateway")
+
+
+def check_record(name: str, definition: Definition | None, dropped: list[dict[str, Any]]) -> None:
+    """Raise one of `MALFORMED` unless the parts of a record are well-formed, and lead only to keys of its name."""
+    if not layout.is_table_name(name):
+        raise ValueError("no table can have this name")
+    if definition is not None:
+        _check_definition(name, definition)
+    if not isinstance(dropped, list):
+        raise TypeError("its deleted tables are no list")
+    for one in dropped:
+        if len(one["spaces"]) > SPACES_MAX_COUNT or not isinstance(one["purged"], int | float | None):
+            raise ValueError("invalid entry for a deleted table")
+        for space in one["spaces"] + ([] if one["registers"] is None else [one["registers"]]):
+            check_space(name, Space(*space))
+
+
+def _check_definition(name: str, definition: Definition) -> None:
+    table = Table(definition)
+    if table.name != name:
+        raise ValueError("it describes another table")
+    for space in (table.space, *(index.space for index in table.indexes.values())):
+        check_space(name, space)
+    for keyed in (table, *table.indexes.values()):
+        if not all(table.types[attribute] in ("S", "N", "B") for attribute in keyed.key.names):
+            raise ValueError("a key attribute has no valid type")
+    if not all(layout.is_id(index.id) for index in table.indexes.values()):
+        raise ValueError("invalid index id")
+    types = {"epoch": int, "applied": int, "ttl_epoch": int, "ttl": str | None, "tags": dict, "counts": dict}
+    for field, kind in types.items():
+        if not isinstance(definition[field], kind):  # type: ignore[arg-type]
+            raise TypeError(f"invalid {field}")
+
+
+def check_space(name: str, space: Space) -> None:
+    """Raise ValueError unless a space belongs to a table with this name."""
+    shard = layout.shard_of(space.key(0))
+    if shard is None or shard.table != name or not space.prefix.endswith("/"):
+        raise ValueError("it points to keys outside its table")
+    if type(space.shards) is not int or not 0 < space.shards <= layout.SHARDS_MAX:
+        raise ValueError("invalid number of shards")
