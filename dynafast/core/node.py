@@ -24,7 +24,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
 May not: touch a socket, a clock, a file or a random source.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -37,7 +37,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.admission import Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.core.cluster.identity import Identity, kept_boot, load_clock, save_clock
+from dynafast.core.cluster.identity import Identity, load_clock, save_clock
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
@@ -79,7 +79,6 @@ class Node:
         script_runner: runs the scripts of redis clients; None: the node refuses them.
         keys: checks tokens and certificates; None: every caller has all rights.
         seeds: addresses at which to look for members while no member answers at its own address.
-        broken_rules: names of safeguards to leave out, for the simulator.
 
     Attributes:
         cluster: who is a member, and who serves what.
@@ -108,22 +107,15 @@ class Node:
         script_runner: ScriptRunner | None = None,
         keys: Keys | None = None,
         seeds: Sequence[str] = (),
-        broken_rules: Collection[str] = frozenset(),
     ) -> None:
-        facts, broken_rules = identity.facts, frozenset(broken_rules)
+        facts = identity.facts
         saved, steady_ms = load_clock(store)
-        clock = Clock(saved=saved, steady_ms=steady_ms, store=partial(save_clock, store), broken_rules=broken_rules)
+        clock = Clock(saved=saved, steady_ms=steady_ms, store=partial(save_clock, store))
         self.cluster = ClusterState(
             facts=facts,
             own=own,
             store=store,
-            replica=Replica(
-                store,
-                partitions=facts.partitions,
-                cache_bytes=cache_bytes,
-                piece_keys=piece_keys,
-                broken_rules=broken_rules,
-            ),
+            replica=Replica(store, partitions=facts.partitions, cache_bytes=cache_bytes, piece_keys=piece_keys),
             clock=clock,
             placing=placing,
             after_flush=lambda done: self.coordinator.after_flush(done),
@@ -137,7 +129,7 @@ class Node:
             view=self.cluster.view,
             me=self.cluster.me,
             cluster=facts.cluster,
-            boot=kept_boot(store, random64()) if "clean-copy" in broken_rules else random64(),
+            boot=random64(),
             random64=random64,
             read_quorum=facts.read_quorum,
             write_quorum=facts.write_quorum,
@@ -146,7 +138,6 @@ class Node:
             commands=lambda held, now, commands: run(
                 held, now, self.cluster.replica.round, commands, upgraded=self.coordinator.new_format
             ),
-            broken_rules=broken_rules,
         )
         self.runner = BackgroundRunner(
             self.cluster,
@@ -159,7 +150,6 @@ class Node:
             rest_ms=rest_ms,
             stopwatch=stopwatch,
             background_limit=background_limit,
-            broken_rules=broken_rules,
         )
         self.cluster.start()
         self.runner.start(TASKS)

@@ -1,8 +1,7 @@
-"""Broken rules: safeguards that are left out on purpose, to show that the simulator notices when one is missing.
+"""The injected bugs: safeguards that are disabled on purpose, to show that the simulator notices when one is missing.
 
-``dynafast sim --break NAME`` leaves a safeguard out: the core asks for its name where the safeguard is
-(``runner.broken_rules``). ``unmarked-repeat``, ``forget-origin``, ``overlap-segments`` and ``client-follows-far``
-concern the client library; the simulator breaks these rules around it.
+``dynafast sim --break NAME`` injects one; `dynafast.sim.bugs` says how. ``unmarked-repeat``, ``forget-origin``,
+``overlap-segments`` and ``client-follows-far`` concern the client library, and are in `dynafast.sim.clients`.
 
 A missing safeguard also changes the course of a run, which may then meet another bug. So each rule lists the violations
 that can follow from it, and no other violation counts.

@@ -23,6 +23,7 @@ from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.atomic import AtomicHistory, Operation
+from dynafast.sim.bugs import ACTIVE
 from dynafast.sim.clocks import ClockWatch, offset_of
 from dynafast.sim.collections import MEMBERS, members_of, transaction
 from dynafast.sim.history import NOTHING, KeyHistory, Kind, Shown
@@ -126,19 +127,18 @@ class _Luck(Random):
 class _WatchedCore(Core):
     """The core of the client library. It reports each request, so that the simulator sees whether it is answered."""
 
-    broken_rules: frozenset[str] = frozenset()
     asked: Callable[[Ticket], None]
     sending: Callable[[], None]
 
     def hear(self, time: int, address: str) -> int:
         """See `Core`."""
-        if "client-follows-far" in self.broken_rules and time > self.time:
+        if "client-follows-far" in ACTIVE and time > self.time:
             return self.set_time(time)
         return super().hear(time, address)
 
     def send(self, address: str, request: Request, deadline: float, owner: Any) -> Ticket:
         """See `Core`."""
-        if "unmarked-repeat" in self.broken_rules:
+        if "unmarked-repeat" in ACTIVE:
             request.repeat = False
         self.sending()
         ticket = super().send(address, request, deadline, owner)
@@ -276,7 +276,6 @@ class Client:
         keys: list[KeyHistory],
         habits: Habits,
         *,
-        broken_rules: frozenset[str] = frozenset(),
         replicas: int,
         tour: int = 0,
     ) -> None:
@@ -294,7 +293,6 @@ class Client:
         self._replicas = replicas
         self._tour = tour
         self._library = Library(cluster, name, timeout_ms=habits.timeout_ms, made=self._begin_write, wake=self._woken)
-        self._library.core.broken_rules = broken_rules
         self._library.core.sending = self._note_clock
         self._expiring: Written | Operation | None = None  # the write in flight, if it has a TTL
         self._step: Wait | None = None
@@ -475,7 +473,7 @@ class Client:
     def _segment_keys(
         self, call: Call, prefix: bytes, segments: list[Segment], **options: Any
     ) -> Generator[Step, Any, tuple[list[bytes], list[Segment], int]]:
-        if "overlap-segments" in self._library.core.broken_rules:
+        if "overlap-segments" in ACTIVE:
             segments = [segment._replace(end=segment.end + 1) for segment in segments]
         return call.segment_keys(prefix, segments, **options)
 
@@ -519,7 +517,7 @@ class Client:
         """Import an older export into the cluster that it comes from, which must change nothing; then export again."""
         if self._export:
             core = self._library.core
-            origin = None if "forget-origin" in core.broken_rules else core.cluster
+            origin = None if "forget-origin" in ACTIVE else core.cluster
             call = Call(core, self, _union)
             outcomes = yield from self._try("import", call.restore_many(self._export, origin=origin, replace=False))
             told = dict(outcomes or ())

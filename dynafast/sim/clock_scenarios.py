@@ -24,7 +24,7 @@ class _User(Client):
 
     def __init__(self, stage: Stage) -> None:
         sim = stage.sim
-        super().__init__(sim, "user", [], sim.options.habits, broken_rules=sim.broken_rules, replicas=3)
+        super().__init__(sim, "user", [], sim.options.habits, replicas=3)
         self.core = self._library.core
         self._stage = stage
 

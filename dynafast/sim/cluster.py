@@ -29,11 +29,10 @@ class SimulatedCluster:
         histories: what the clients of each key asked and were told.
     """
 
-    def __init__(self, options: Options, world: World, *, broken_rules: frozenset[str]) -> None:
+    def __init__(self, options: Options, world: World) -> None:
         self.options = options
         self.world = world
         self.network = Network(world, latency_us=options.latency_us, jitter_us=options.jitter_us, pieces=options.pieces)
-        self.broken_rules = broken_rules
         self.clocks = ClockWatch(world)
         self.plan = HostOptions(
             clocks=self.clocks,
@@ -44,7 +43,6 @@ class SimulatedCluster:
             cache_bytes=options.cache_bytes,
             cold=options.cold,
             read_ns=options.read_us * US,
-            broken_rules=broken_rules,
         )
         self.directory: dict[str, Host] = {}
         self.hosts: list[Host] = []

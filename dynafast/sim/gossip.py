@@ -59,7 +59,6 @@ class _Speaker:
         self.peers: list[_Peer] = []
         self.sent = 0
         self.rounds = 0
-        self.broken_rules: frozenset[str] = frozenset()
         rng = world.random(f"gossip/{entry.name}")
         self.random64 = lambda: rng.getrandbits(64)
         self.gossip = Gossip(cast(ClusterState, self), cast(BackgroundRunner, self))

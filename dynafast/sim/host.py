@@ -51,7 +51,6 @@ class HostOptions:
     cache_bytes: int = DEFAULT_CACHE_BYTES
     cold: float = 0.0  # share of the records outside a node's own memory that only a read of the disk finds
     read_ns: int = 0  # how long a half of a read of the disk takes, about
-    broken_rules: frozenset[str] = frozenset()
     # All nodes that know the same members compute the same placement, so they share the results.
     placing: Callable[..., Placement] = field(default_factory=lambda: lru_cache(maxsize=64)(place))
 
@@ -293,7 +292,6 @@ class Process:
             placing=host.plan.placing,
             cache_bytes=host.plan.cache_bytes,
             seeds=host.seeds,
-            broken_rules=host.plan.broken_rules,
         )
         self.id = own.id
         self._duties = Duties(

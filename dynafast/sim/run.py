@@ -5,7 +5,7 @@ import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
+from functools import partial, wraps
 from random import Random
 from typing import Any
 
@@ -15,6 +15,7 @@ from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
 from dynafast.sim import clock_faults, derived, invariants
 from dynafast.sim.atomic import OPERATIONS_MAX, AtomicHistory
+from dynafast.sim.bugs import injected
 from dynafast.sim.clients import Client
 from dynafast.sim.cluster import SimulatedCluster
 from dynafast.sim.collections import COMMANDS
@@ -55,13 +56,23 @@ class Result:
     flags: str = ""  # further arguments of the command that repeats the run
 
 
+def _with_bugs(phase: Callable[["Simulation"], None]) -> Callable[["Simulation"], None]:
+    @wraps(phase)
+    def run(sim: "Simulation") -> None:
+        with injected(sim.broken_rules):
+            phase(sim)
+
+    return run
+
+
 class Simulation(SimulatedCluster):
-    """A cluster with its clients, and the phases of a run."""
+    """A cluster with its clients, and the phases of a run. The bugs *broken_rules* are injected during each phase."""
 
     def __init__(
         self, seed: int, options: Options, world: World, *, broken_rules: frozenset[str] = frozenset()
     ) -> None:
-        super().__init__(options, world, broken_rules=broken_rules)
+        super().__init__(options, world)
+        self.broken_rules = broken_rules
         self.seed = seed
         self.ops = 0
         self.outcomes: dict[str, int] = {}
@@ -149,6 +160,7 @@ class Simulation(SimulatedCluster):
             self.forget(host)
             self.end_change(host)
 
+    @_with_bugs
     def set_up(self) -> None:
         """Create the cluster and let the first nodes join."""
         first = self.make_host()
@@ -197,6 +209,7 @@ class Simulation(SimulatedCluster):
             return str(error)
         return None
 
+    @_with_bugs
     def safety(self) -> None:
         """Let clients work while faults strike."""
         for number in range(self.options.clients):
@@ -205,7 +218,6 @@ class Simulation(SimulatedCluster):
                 f"c{number}",
                 self.histories,
                 self.options.habits,
-                broken_rules=self.broken_rules,
                 replicas=self.options.replicas,
                 tour=self.options.tour,
             )
@@ -284,6 +296,7 @@ class Simulation(SimulatedCluster):
         self.network.watch = before
         return " ".join(f"{name}:{count}" for name, count in seen.items()) or None
 
+    @_with_bugs
     def liveness(self) -> None:
         """End the faults; check that the cluster comes to rest and has everything that was acknowledged."""
         self.end_faults()
@@ -347,7 +360,7 @@ def simulate(
         nodes: the number of nodes at the start.
         ops: the number of operations after which clients stop.
         faults: the names of the faults that may strike; None: the seed draws them.
-        broken_rules: names of safeguards to leave out.
+        broken_rules: the bugs to inject.
         file: receives the trace.
         film: records the run, and receives the trace in place of *file*.
     """

@@ -18,6 +18,7 @@ from dynafast.sim import (
     recovery,
     streams,
 )
+from dynafast.sim.bugs import injected
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.host import Host
@@ -41,12 +42,13 @@ def play(
     name: str, *, seed: int = 1, broken_rules: frozenset[str] = frozenset(), film: Film | None = None
 ) -> tuple[ViolationError | None, str]:
     """Play a story; return the violation that ended it, or None, and the digest of the run. *film* records it."""
-    stage = Stage(seed=seed, broken_rules=broken_rules, film=film)
+    stage = Stage(seed=seed, film=film)
     try:
-        if name not in FROM_NOTHING:
-            stage.sim.set_up()
-        SCENARIOS[name](stage)
-        stage.finish()
+        with injected(broken_rules):
+            if name not in FROM_NOTHING:
+                stage.sim.set_up()
+            SCENARIOS[name](stage)
+            stage.finish()
     except ViolationError as violation:
         return violation, stage.world.digest()
     return None, stage.world.digest()

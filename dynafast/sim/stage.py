@@ -29,7 +29,6 @@ class Stage:
         nodes: int = 5,
         seed: int = 1,
         partitions: int = 8,
-        broken_rules: frozenset[str] = frozenset(),
         film: Film | None = None,
     ) -> None:
         world = World(seed, file=film)
@@ -47,7 +46,7 @@ class Stage:
             flush_us=500,
         )
         self.world = world
-        self.sim = Simulation(seed, options, world, broken_rules=broken_rules)
+        self.sim = Simulation(seed, options, world)
         if film is not None:
             film.watch(self.sim)
         self._histories: dict[bytes, KeyHistory] = {}

@@ -129,7 +129,6 @@ class Cluster:
         w: int = 2,
         seed: int = 1,
         group: bool = True,
-        broken_rules: frozenset[str] = frozenset(),
         cache_bytes: int = DEFAULT_CACHE_BYTES,
         keys: Keys | None = None,
         stage: Stage = Stage.OLD,
@@ -138,7 +137,6 @@ class Cluster:
         self.script_runner = script_runner
         self.stage = stage
         self.keys = keys
-        self.broken_rules = broken_rules
         self.cache_bytes = cache_bytes
         self.delays: dict[tuple[str, str], int] = {}  # (near, far) -> how long frames take, in ns
         self.late: list[tuple[int, Member, Connection, bytes]] = []
@@ -209,7 +207,6 @@ class Cluster:
             cache_bytes=self.cache_bytes,
             keys=self.keys,
             script_runner=self.script_runner,
-            broken_rules=self.broken_rules,
         )
         member.store.sync()
         member.up = True

@@ -8,6 +8,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair import answers, pieces
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.protocol import Op
+from dynafast.sim.bugs import injected
 from tests.core.harness import Cluster, Member
 from tests.core.stories import alike, contents, count_calls, held, holders, keys_of, okey, put, record, run_ms
 
@@ -127,8 +128,9 @@ def test_a_tree_that_is_being_built_is_compared_with_nothing(monkeypatch: pytest
     assert counted[Op.TREE] == counted[Op.KEYS] == counted[Op.READ] == counted[Op.MERGE] == 0
 
 
+@injected(["skip-repair"])
 def test_differ_names_the_partitions_until_they_are_alike() -> None:
-    cluster = Cluster(3, broken_rules=frozenset({"skip-repair"}))
+    cluster = Cluster(3)
     key = b"key"
     holders(cluster, key)[0].node.cluster.replica.merge(okey(key), record(1))
     run_ms(cluster, 10_000)

@@ -3,6 +3,7 @@
 from typing import Any
 
 from dynafast.protocol import Op
+from dynafast.sim.bugs import injected
 from tests.core.harness import Cluster
 from tests.core.stories import hints, holders, keys_of, okey, partition_of, pause, put, record, run_ms
 
@@ -25,8 +26,9 @@ def test_a_lone_node_is_clean() -> None:
     assert check(Cluster(1)) == {"partitions": 16, "divergent": [], "unreachable": [], "hints": 0}
 
 
+@injected(["skip-repair"])
 def test_a_node_that_is_down_is_unreachable_and_the_other_replicas_are_compared_without_it() -> None:
-    cluster = Cluster(5, broken_rules=frozenset({"skip-repair"}))
+    cluster = Cluster(5)
     down = cluster.members[4]
     cluster.kill(down)
     found = check(cluster)
@@ -46,8 +48,9 @@ def test_a_node_that_hangs_is_unreachable_in_time() -> None:
     assert cluster.now_ns - start_ns < 10_000_000_000
 
 
+@injected(["skip-repair"])
 def test_replicas_that_differ_are_divergent() -> None:
-    cluster = Cluster(3, broken_rules=frozenset({"skip-repair"}))
+    cluster = Cluster(3)
     holders(cluster, b"key")[0].node.cluster.replica.merge(okey(b"key"), record(1))
     assert check(cluster, 2)["divergent"] == [partition_of(cluster, b"key")]
 

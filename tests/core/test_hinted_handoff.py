@@ -1,5 +1,6 @@
 """Hints are delivered, each of them, and end by nothing but the answer of who was meant."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -8,6 +9,7 @@ import pytest
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.errors import StoreBusyError
 from dynafast.protocol import Status
+from dynafast.sim.bugs import injected
 from tests.core.harness import Cluster, Member
 from tests.core.stories import (
     alike,
@@ -80,9 +82,15 @@ def test_a_hint_whose_record_changed_meanwhile_stays_until_the_new_state_is_deli
     assert held(target, key) == record(1).merge(record(2)).digest()
 
 
+@pytest.fixture
+def bug(rule: str | None) -> Iterator[None]:
+    with injected([] if rule is None else [rule, "skip-repair"]):
+        yield
+
+
 @pytest.mark.parametrize(("rule", "kept"), [(None, True), ("blind-hint-ack", False)])
-def test_broken_rule_an_answer_for_an_older_state_ends_the_hint(rule: str | None, *, kept: bool) -> None:
-    cluster, key, keeper, target = one_hint(rule)
+def test_broken_rule_an_answer_for_an_older_state_ends_the_hint(bug: None, *, kept: bool) -> None:
+    cluster, key, keeper, target = one_hint()
     cluster.hold(target, keeper)
     run_ms(cluster, 1_000)
     hint(keeper, key, target, 2)
@@ -92,8 +100,8 @@ def test_broken_rule_an_answer_for_an_older_state_ends_the_hint(rule: str | None
 
 
 @pytest.mark.parametrize(("rule", "kept"), [(None, True), ("confirm-before-flush", False)])
-def test_broken_rule_a_target_that_answers_before_its_flush_and_crashes(rule: str | None, *, kept: bool) -> None:
-    cluster, key, _, target = one_hint(rule)
+def test_broken_rule_a_target_that_answers_before_its_flush_and_crashes(bug: None, *, kept: bool) -> None:
+    cluster, key, _, target = one_hint()
     target.flushing = False
     run_ms(cluster, 1_500)
     cluster.crash(target)
@@ -104,9 +112,9 @@ def test_broken_rule_a_target_that_answers_before_its_flush_and_crashes(rule: st
     assert hints(cluster) == 0
 
 
-def one_hint(rule: str | None = None) -> tuple[Cluster, bytes, Member, Member]:
+def one_hint() -> tuple[Cluster, bytes, Member, Member]:
     """A cluster with one hint, on its way from now on."""
-    cluster = Cluster(5, broken_rules=frozenset() if rule is None else frozenset({rule, "skip-repair"}))
+    cluster = Cluster(5)
     key = b"key"
     keeper, target = outsider(cluster, key), holders(cluster, key)[0]
     hint(keeper, key, target)

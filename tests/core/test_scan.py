@@ -9,6 +9,7 @@ import pytest
 
 from dynafast._ext.data.record import Record
 from dynafast.protocol import Op
+from dynafast.sim.bugs import injected
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster, Pipe
 from tests.core.stories import damage, put
@@ -84,9 +85,10 @@ def test_values_come_with_the_context_that_replaces_them() -> None:
     assert [version[4] for version in client.ask(Op.GET, b"key", None)[2]] == [b"three"]
 
 
+@injected(["skip-repair"])
 def test_a_key_that_one_replica_alone_lacks_or_has_is_merged_as_a_get_merges_it() -> None:
     """What a write quorum has acknowledged is found, and what it has deleted is not, whoever is asked."""
-    cluster = Cluster(3, broken_rules=frozenset({"skip-repair"}))
+    cluster = Cluster(3)
     first, second, third = cluster.members
     context = put(cluster.client(0), b"old", b"value", w=3)[PUT_CONTEXT]
     for other in (first, second):
@@ -100,9 +102,10 @@ def test_a_key_that_one_replica_alone_lacks_or_has_is_merged_as_a_get_merges_it(
     assert scanned(cluster.client(0)) == scanned(cluster.client(1)) == [b"new"]
 
 
+@injected(["skip-repair"])
 def test_replicas_that_have_the_same_read_nothing_for_a_scan(monkeypatch: pytest.MonkeyPatch) -> None:
     """One that differs in a single key of a partition lists what it has."""
-    cluster = Cluster(3, broken_rules=frozenset({"skip-repair"}))
+    cluster = Cluster(3)
     keys = [b"key-%d" % number for number in range(100)]
     for key in keys:
         put(cluster.client(0), key, b"value", w=3)

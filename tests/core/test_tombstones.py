@@ -15,6 +15,7 @@ from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.tombstones import TombstoneCollection, plan
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
+from dynafast.sim.bugs import injected
 from dynafast.storage.interface import Batch, object_key
 from dynafast.storage.memory import MemoryStore
 from tests.core.harness import MS, Cluster, Link, Member
@@ -546,6 +547,7 @@ def test_an_agreement_leaves_only_after_the_flush() -> None:
 
 
 @pytest.mark.usefixtures("no_repair")
+@injected(["reap-targets-only"])
 def test_broken_rule_reap_targets_only_leaves_the_old_value_behind() -> None:
     cluster = Cluster(5)
     put_and_delete(cluster)
@@ -553,16 +555,15 @@ def test_broken_rule_reap_targets_only_leaves_the_old_value_behind() -> None:
     cluster.run_until(lambda: other.node.cluster.replica.mode(_partition(cluster)) == MODE_NONE)
     old = Record().put(actor=7, counter=1, time=5, write_id=W1, value=b"old")
     other.node.cluster.replica.merge(KEY, old, holders(cluster, b"k")[1].node.cluster.own.id)
-    holders(cluster, b"k")[0].node.runner.broken_rules = frozenset({"reap-targets-only"})
     cluster.run_until(lambda: all(stored(member, b"k") is None for member in holders(cluster, b"k")), limit_ms=3000)
     assert values_of(other) == {b"old"}
 
 
+@injected(["confirm-before-flush"])
 def test_broken_rule_confirm_before_flush_answers_at_once() -> None:
     cluster = Cluster(3)
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
-    second.node.runner.broken_rules = frozenset({"confirm-before-flush"})
     second.flushing = False
     cluster.run_until(lambda: stored(first, b"k") is None, limit_ms=3000)
 

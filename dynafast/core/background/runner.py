@@ -5,7 +5,7 @@ acts through the `ClusterState` and the `BackgroundRunner` that it was made with
 files. To add a task, write a subclass of `BackgroundTask` and list it in `dynafast.core.tasks`.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar, cast
 
@@ -42,7 +42,6 @@ class BackgroundRunner:
         build_count: how many records background work reads in one piece.
         scan_partitions: how many partitions one page of a scan looks into.
         stopwatch, background_limit: see `Admission`.
-        broken_rules: names of safeguards to leave out, for the simulator.
 
     Attributes:
         admission: decides when background work may start.
@@ -63,7 +62,6 @@ class BackgroundRunner:
         rest_ms: int,
         stopwatch: Stopwatch | None,
         background_limit: int,
-        broken_rules: Collection[str],
     ) -> None:
         self._cluster = cluster
         self.requests = requests
@@ -73,7 +71,6 @@ class BackgroundRunner:
         self.build_count = build_count
         self.scan_partitions = scan_partitions
         self.rest_ms = rest_ms
-        self.broken_rules = broken_rules
         self.admission = Admission(requests, stopwatch=stopwatch, limit_percent=background_limit, refused=self._refused)
         self.streamed = Meter()
         self.computations = Computations()

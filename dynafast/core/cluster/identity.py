@@ -23,7 +23,6 @@ _ROUND = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
 _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
-_BOOT = b"boot"  # only for a broken rule
 _LEAD_MS = 2_000  # timestamps are saved a second ahead
 
 Given = dict[int, dict[int, tuple[bytes, int]]]  # partition -> seat -> (node that it was given to, k)
@@ -228,20 +227,6 @@ def reset_clock(store: Store, now_ms: int) -> int:
     save_clock(store, from_ms(now_ms), now_ms)
     store.sync()
     return lead_ms
-
-
-def kept_boot(store: Store, fresh: int) -> int:
-    """For the broken rule ``clean-copy``: return the boot id of the previous start if that ended cleanly, else *fresh*.
-
-    The boot id that is returned is stored for the next start.
-    """
-    data = store.read(Family.META, _BOOT) if store.was_clean else None
-    if data is not None:
-        return int.from_bytes(data, "big")
-    batch = Batch()
-    batch.put(Family.META, _BOOT, fresh.to_bytes(8, "big"))
-    store.write(batch)
-    return fresh
 
 
 def _under(store: Store, prefix: bytes) -> list[tuple[bytes, bytes]]:

@@ -98,7 +98,7 @@ class Gossip(BackgroundTask):
         """
         heard = _node_ids(removals)
         lacking = [self.cluster.membership.entries[id] for id in self.cluster.membership.removals() if id not in heard]
-        if not lacking or "give-to-unaware" in self.runner.broken_rules:
+        if not lacking:
             return
         peer = self.cluster.peers.get(asker)
         if peer is not None:

@@ -106,8 +106,7 @@ class Links:
         except AccessDeniedError:
             self._denied[peer.id] = runner.now_ns + DENIED_NS
             raise
-        right = fields.get("node") == peer.id or "wrong-id" in runner.broken_rules
-        if not right or fields.get("cluster") != cluster.facts.cluster:
+        if fields.get("node") != peer.id or fields.get("cluster") != cluster.facts.cluster:
             raise RefusedError("the node at this address is another one", code="wrong-node")
         self._upgrade.check_peer(fields)
         if peer.me:  # the last address of this node leads here too
@@ -177,7 +176,7 @@ class Links:
             if fields["role"] == "peer":
                 self._runner.task(Alarms).called_by_stranger(cluster, fields.get("name"))
             raise RefusedError(f"this node belongs to cluster {facts.cluster.hex()}", code="wrong-cluster")
-        if to is not None and to != own.id and "wrong-id" not in self._runner.broken_rules:
+        if to is not None and to != own.id:
             raise RefusedError(
                 f"this is node {own.id.hex()}, not the one the caller means",
                 # If many nodes have new addresses, this may be the first that the caller hears of any of them.

@@ -211,10 +211,6 @@ class Starts(BackgroundTask):
 
     def _is_old(self, start: Start, known: Start) -> bool:
         """Return whether a start runs on an old copy of its folder, given that its node has told others *known*."""
-        if "count-starts" in self.runner.broken_rules:
-            return start.generation < known.generation
-        if "wrong-id" in self.runner.broken_rules:  # else this check would notice the wrong node too
-            return False
         return not start.may_speak(known)
 
     def _check_over(self, known: Entry, start: Start) -> None:

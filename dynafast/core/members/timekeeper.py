@@ -138,7 +138,7 @@ class Timekeeper(BackgroundTask):
         now_ns = self.runner.now_ns
         if self._counted_ns and now_ns - self._counted_ns > MAX_OFFSET_MS * MS:
             self._counted_ns = self._started_ns = now_ns
-            self._clock.verified = self._clock.alone or "trust-suspend" in self.runner.broken_rules
+            self._clock.verified = self._clock.alone
 
     def _count(self) -> None:
         clock, now_ns = self._clock, self.runner.now_ns
@@ -146,7 +146,7 @@ class Timekeeper(BackgroundTask):
         agreed = self._majority(0)
         if not clock.verified:
             self._verify(agreed)
-        elif agreed is None or agreed.low_ms <= clock.steady_ms + LARGE_MS or "hasty-step" in self.runner.broken_rules:
+        elif agreed is None or agreed.low_ms <= clock.steady_ms + LARGE_MS:
             self._proposed_ns = None
             clock.step(0 if agreed is None else agreed.low_ms)
         elif self._proposed_ns is None:
@@ -176,7 +176,7 @@ class Timekeeper(BackgroundTask):
             trusted = [agreed.low_ms]
         if trusted:
             self._lead_ms = clock.steady_ms - max(trusted)
-            clock.ahead = self._lead_ms > MAX_OFFSET_MS and "trust-saved-time" not in self.runner.broken_rules
+            clock.ahead = self._lead_ms > MAX_OFFSET_MS
             clock.verified = not clock.ahead
             clock.step(max(trusted))
         elif agreed is not None:
@@ -197,7 +197,7 @@ class Timekeeper(BackgroundTask):
         offset_ms = clock.steady_ms - now_ns // MS
         if self._settled_ms is None or clock.alone or now_ns - clock.stepped_ns >= margin_ms * MS:
             self._settled_ms = offset_ms
-        if not clock.verified and "sweep-unverified" not in self.runner.broken_rules:
+        if not clock.verified:
             return None
         return max(0, clock.now() - from_ms(margin_ms + offset_ms - self._settled_ms))
 

@@ -91,8 +91,6 @@ class AntiEntropy(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Start the comparisons that are due, and continue the repairs under way."""
-        if "skip-repair" in self.runner.broken_rules:
-            return
         self._conversations.tick()
         while self._queue and not self._conversations.full:
             self._mend(*self._queue.pop())

@@ -113,7 +113,7 @@ class CorruptionRepair(BackgroundTask):
         if not replica.mode(partition) and not self._is_hinted(object_key):
             replica.forget(object_key)  # a leftover, which counts for nothing
             return
-        if is_atomic_key(object_key) and "heal-in-round" not in self.runner.broken_rules:
+        if is_atomic_key(object_key):
             self.begin_round()
         found, intact, answered = Record(), 0, False
         unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]

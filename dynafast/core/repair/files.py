@@ -93,7 +93,7 @@ class FileRepair(BackgroundTask):
             self.runner.trace("file.discarded", file=file.name)
         for file in files:
             if file not in self._left:
-                self._left[file] = set() if "discard-early" in self.runner.broken_rules else set(self._span(file))
+                self._left[file] = set(self._span(file))
                 self.runner.trace("file.corrupt", file=file.name, partitions=len(self._left[file]))
 
     def _span(self, file: CorruptFile) -> range:
@@ -135,7 +135,7 @@ class FileRepair(BackgroundTask):
         cluster = self.cluster
         ready = [partition for partition in partitions if cluster.view.own[partition] and not self._obstacle(partition)]
         peers = {peer.id: peer for partition in ready for peer in self._others(partition)}
-        for partition in () if "give-up-unshared" in self.runner.broken_rules else ready:
+        for partition in ready:
             for peer in self._others(partition):
                 yield from self._share(peer, partition)
         self._giving_up = True
@@ -145,7 +145,7 @@ class FileRepair(BackgroundTask):
             roots = roots_of((yield Ask(peer, Op.ROOTS, [ready])), len(ready))  # after STATUS, which may be stale
             for partition, (_, seats) in zip(ready, roots, strict=True):
                 served[partition] |= seats
-                if seats and (partition not in corrupt or "give-up-last-copy" in self.runner.broken_rules):
+                if seats and partition not in corrupt:
                     intact.add(partition)
         every_seat = (1 << cluster.facts.replicas) - 1
         safe = [

@@ -119,8 +119,6 @@ class HintedHandoff(BackgroundTask):
         peer = self.cluster.peers[delivery.target]
         if peer.link is None or not peer.usable:
             delivery.reason = "does not answer" if peer.link is not None else "not connected"
-            if "drop-hint" in self.runner.broken_rules:
-                self._drop(delivery)
             return
         if delivery.link is not peer.link:
             delivery.link, delivery.after, delivery.all_sent = peer.link, b"", False
@@ -213,13 +211,6 @@ class HintedHandoff(BackgroundTask):
                 passed += 1
         if passed:
             self.runner.trace("hint.passed-on", target=delivery.target, count=passed)
-
-    def _drop(self, delivery: Delivery) -> None:
-        """Forget hints that cannot be delivered: the broken rule ``drop-hint``."""
-        for key in self.cluster.replica.hints.keys(delivery.target, b"", MESSAGE_RECORDS_MAX):
-            record = self.cluster.replica.read(key)
-            if record is not None:
-                self.cluster.replica.hints.end(delivery.target, key, record.digest())
 
     def _has_seat(self, target: bytes, partition: int) -> bool:
         return any(peer.id == target for peer in self.cluster.view.holders[partition])

@@ -182,10 +182,7 @@ class SyncServer(BackgroundTask):
                 merged.append(record.digest() if self.runner.task(CorruptionRepair).offer(key, record) else None)
             else:
                 merged.append(digest if mode == MODE_SEATED else None)
-        if "confirm-before-flush" in self.runner.broken_rules:
-            connection.reply(id, merged)
-        else:
-            self._after_flush(lambda: connection.reply(id, merged))
+        self._after_flush(lambda: connection.reply(id, merged))
 
     def _hint(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """HINT [round, [[target, object key, record], ...]] -> [digest of the result or null, ...].
@@ -245,7 +242,7 @@ class SyncServer(BackgroundTask):
 
     def _check_round(self, number: int) -> None:
         ours = self.cluster.replica.round
-        if number < ours and "late-frame" not in self.runner.broken_rules:
+        if number < ours:
             raise RefusedError(
                 f"records of round {number}: this node is in round {ours}", {"round": ours}, code="stale-round"
             )

@@ -196,8 +196,6 @@ class TombstoneCollection(BackgroundTask):
         Return the timestamp at which to offer it again; 0: now and then, until it is gone.
         """
         led, over = self._led[self.cluster.partition_of(key)], self.cluster.replica.gc.over
-        if not led and "index-leader-only" in self.runner.broken_rules:
-            return NEVER
         if led and is_atomic_key(key) and holds_value(record):
             self.runner.requests.end_value(key)  # the nodes must agree that it has expired, or it could be seen again
             return self.runner.requests.time + (REST_NS >> 4)
@@ -252,9 +250,7 @@ class TombstoneCollection(BackgroundTask):
         items = [item for item, holds in zip(items, own, strict=True) if holds == HOLDS_SAME]
         if not items:
             return
-        number = (
-            cluster.replica.round + 1 if "late-put" in runner.broken_rules else max(cluster.replica.round + 1, newest)
-        )
+        number = max(cluster.replica.round + 1, newest)
         cluster.replica.raise_round(number)
         others = [entry.id for entry in cluster.membership.members() if entry.id != cluster.own.id]
         this = _Round(number=number, view=self._view(), items=items, members=[cluster.own.id, *others])
@@ -267,7 +263,7 @@ class TombstoneCollection(BackgroundTask):
         cluster = self.cluster
         if self.runner.requests.draining:
             return "this node is stopping"
-        if not cluster.clock.verified and "lead-unverified" not in self.runner.broken_rules:
+        if not cluster.clock.verified:
             return "the clock of this node is not verified"
         for entry in cluster.membership.members():
             if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
@@ -381,8 +377,7 @@ class TombstoneCollection(BackgroundTask):
             holds = this.answers[id][index]
             if holds == HOLDS_SAME or (holds == HOLDS_NOTHING and id not in targets):
                 continue
-            if id in targets or "reap-targets-only" not in self.runner.broken_rules:
-                return f"{self.cluster.peers[id].name} {_WHY.get(holds, 'does not agree')}"
+            return f"{self.cluster.peers[id].name} {_WHY.get(holds, 'does not agree')}"
         return None
 
     def _put_off(self, key: bytes, reason: str) -> None:
@@ -461,10 +456,7 @@ class TombstoneCollection(BackgroundTask):
         busy = runner.requests.busy_keys()
         answer = bytes(self._judge(key, digest, busy) for key, digest in keys)
         self._pause(PAUSE_NS)  # another node leads now
-        if "confirm-before-flush" in runner.broken_rules:
-            connection.reply(id, answer)
-        else:
-            runner.after_flush(lambda: connection.reply(id, answer))
+        runner.after_flush(lambda: connection.reply(id, answer))
 
     def _answer_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:
         self._take_away(_read_reap(fields[0]))

@@ -72,10 +72,7 @@ class Checkpoints(BackgroundTask):
         if self._next is not None:
             return
         covers = self._covers
-        if "trim-before-sync" in self.runner.broken_rules:
-            self._trim(covers)
-        else:
-            self.runner.after_flush(lambda: self._trim(covers))
+        self.runner.after_flush(lambda: self._trim(covers))
 
     def _trim(self, last: int) -> None:
         with suppress(StoreError):  # the next checkpoint trims these entries too

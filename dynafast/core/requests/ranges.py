@@ -67,7 +67,7 @@ class Ranges(BackgroundTask):
             if reverse:
                 stop = _lower(stop, name)
             else:
-                start = max(start, name if "range-repeats-cursor" in self.runner.broken_rules else name + b"\0")
+                start = max(start, _successor(name))
         return Span(
             stored, start, stop, reverse, options.get("limit", RANGE_MAX_COUNT), options.get("bytes", PAGE_SIZE)
         )
@@ -115,6 +115,11 @@ def _permitted(key: bytes, options: dict[str, Any], prefix: bytes) -> dict[str, 
     if not key and prefix.startswith(wanted):
         return {**options, "prefix": prefix}
     raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
+
+
+def _successor(name: bytes) -> bytes:
+    """Return the lowest name above *name*."""
+    return name + b"\0"
 
 
 def _above(prefix: bytes) -> bytes | None:

@@ -166,7 +166,7 @@ class Scans(BackgroundTask):
     def _page(self, answer: dict[str, object], wanted: Selection) -> Conversation:
         """Fill *answer* with the next keys."""
         cluster = self.cluster
-        need = 1 if "list-one-replica" in self.runner.broken_rules else min(wanted.need, cluster.view.most)
+        need = min(wanted.need, cluster.view.most)
         found: list[object] = []
         examined = size = 0
         agreed = False  # whether this node alone can answer for the rest of the partition

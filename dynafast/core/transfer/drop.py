@@ -125,8 +125,6 @@ class Drop(BackgroundTask):
     def _round(self, holders: list[Peer], partitions: list[int]) -> Conversation:
         replica = self.cluster.replica
         roots = {partition: replica.trees.root(partition) for partition in partitions}
-        stale = partitions if "stale-drop" in self.runner.broken_rules else []
-        early = {partition: self._clearance(partition) for partition in stale}
         seats = dict.fromkeys(partitions, 0)
         for peer in holders:
             stated = yield from self._stated(peer, partitions)
@@ -149,7 +147,7 @@ class Drop(BackgroundTask):
                 for partition in pushed:
                     seats[partition] |= stated[partition][1]
         whole = (1 << self.cluster.facts.replicas) - 1
-        self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots, early)
+        self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots)
 
     def _stated(self, peer: Peer, partitions: list[int]):  # type: ignore[no-untyped-def]  # a part of a conversation
         answer = yield Ask(peer, Op.ROOTS, [partitions])
@@ -160,19 +158,18 @@ class Drop(BackgroundTask):
         self.cluster.replica.put_clearance(batch, partition)
         return batch
 
-    def _drop(self, partitions: list[int], roots: dict[int, int | None], early: dict[int, Batch]) -> None:
+    def _drop(self, partitions: list[int], roots: dict[int, int | None]) -> None:
         cluster, runner = self.cluster, self.runner
         left = [p for p in partitions if self._is_unwanted(p) and cluster.replica.mode(p) != MODE_NONE]
         left = [p for p in left if not runner.task(Take).busy(p)]  # this node was given a seat since
-        if not early:
-            left = [p for p in left if cluster.replica.trees.root(p) == roots[p]]  # not written to since
+        left = [p for p in left if cluster.replica.trees.root(p) == roots[p]]  # not written to since
         while left:
             batch = Batch()
             modes: dict[int, tuple[int, bytes]] = {}
             while left and len(batch.ops) < BATCH_OPS_MAX:
                 partition = left.pop()
                 try:
-                    batch.ops.extend((early.get(partition) or self._clearance(partition)).ops)
+                    batch.ops.extend(self._clearance(partition).ops)
                 except StoreError as error:  # the hints, whose records must survive, cannot be read
                     runner.trace("drop.failed", partition=partition, error=str(error))
                     continue

@@ -127,7 +127,7 @@ class Give(BackgroundTask):
                 raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
-        gives = runner.task(Changes).is_surely_member() or "give-while-cut-off" in runner.broken_rules
+        gives = runner.task(Changes).is_surely_member()
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
         batch = Batch()
         answer: list[Seat] = []
@@ -147,7 +147,7 @@ class Give(BackgroundTask):
                 if len(cluster.seats.seats_of(cluster.own.id, partition)) == 1:
                     modes[partition] = (MODE_GIVEN, b"")
             answer += promised
-        if gone and "serve-after-give" not in runner.broken_rules:
+        if gone:
             cluster.change_own(
                 batch, seats=[seat for seat in cluster.own_seats() if seat not in gone], given=given, modes=modes
             )

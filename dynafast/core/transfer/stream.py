@@ -105,7 +105,7 @@ def stream(
                 raise NotReachedError(f"the connection to {peer.name} has ended")
             if replica.mode(partition) == MODE_NONE:
                 raise RefusedError("the partition is not wanted any more", code="no-seat")
-            if epoch < replica.round and "stream-late-page" not in runner.broken_rules:
+            if epoch < replica.round:
                 break
             merger.merge(max(1, runner.build_count // MERGE_COST))
         for key in (*corrupt, *merger.corrupt):  # comparing replicas repairs them
