@@ -8,7 +8,7 @@ from enum import IntEnum
 
 
 class Level(IntEnum):
-    """What a caller may do. Each level includes those before it. ``_ext/wire/connection.pyx`` has the same numbers."""
+    """What a caller may do. Each level includes those before it. ``_ext/wire/connection.pxd`` has the same numbers."""
 
     NONE = 0
     READ = 1  # read and list keys, and look at the cluster

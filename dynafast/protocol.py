@@ -1,9 +1,10 @@
 """The wire protocol (docs/reference/protocol.md): operations, statuses, error codes, and the ring of keys."""
 
 import re
-from enum import Enum, IntEnum, StrEnum, auto
-from typing import NamedTuple, TypeGuard
+from enum import Enum, Flag, IntEnum, StrEnum, auto
+from typing import NamedTuple, Self, TypeGuard
 
+from dynafast.access import Level
 from dynafast.errors import error_for as error_for
 
 HASH_NAME = "xxh3-64"
@@ -51,61 +52,115 @@ def cursor_parts(cursor: bytes) -> tuple[int, bytes]:
     return int.from_bytes(cursor[8:12], "big"), cursor[12:]
 
 
-class Op(IntEnum):
-    """Operations: the first field of every message.
+class Role(Flag):
+    """Who is at the other end of a connection that a node has accepted, according to its HELLO."""
 
-    ``_ext/wire/connection.pyx`` parses the frequent ones, and has the same numbers.
+    NOBODY = 0
+    CLIENT = auto()
+    PEER = auto()
+    JOINER = auto()  # a node that is not a member yet
+
+
+class Scope(Enum):
+    """Which keys a request reaches, and so whether a token with a key prefix may send it."""
+
+    ALL_KEYS = auto()  # it may not
+    NO_KEYS = auto()
+    KEY = auto()  # the field named `key` must have the prefix
+    KEY_OR_NULL = auto()  # likewise, unless that field is null
+    HANDLER = auto()  # the request's handler must limit it to `Connection.prefix`
+
+
+class Op(IntEnum):
+    """The table of operations. A message is ``[number, id, *fields]``, and its row has the attributes below, in order.
+
+    A connection checks every request against its row before any handler sees it (``_ext/wire/connection_rights.pxi``).
+    What a row leaves out is refused: by default nobody may send it, it needs an admin, and no prefix token will do.
+
+    Attributes:
+        fields: the names of the fields after the id, which give their number and the position of the key.
+        roles: who may send it as a request.
+        right: the lowest level that may. As the one exception, a reader may send CHANGE with the action ``get``.
+        scope: which keys it reaches.
+        response: the name of the operation that responds to it, unless that is ERROR.
     """
 
-    HELLO = 0
-    PING = 1
-    GET = 2
-    PUT = 3
-    RING = 4
-    STATUS = 5
-    SCAN = 6
-    CHANGE = 7
-    OK = 8
-    FOUND = 9
-    WRITTEN = 10
-    ERROR = 11
-    PART = 12
-    FETCHED = 14
-    STORED = 15
-    FETCH = 16
-    STORE = 17
-    GOSSIP = 18
-    JOIN = 19
-    CLAIM = 20
-    ROOTS = 21
-    KEYS = 22
-    READ = 23
-    MERGE = 24
-    TREE = 25
-    ROUND = 26
-    REAP = 27
-    GIVE = 28
-    HINT = 29
-    LEAVE = 30
-    REMOVE = 31
-    WEIGHT = 32
-    PLAN = 33
-    CHECK = 34
-    PERMIT = 35
-    REMIND = 36
-    UNCLAIM = 37
-    UNPERMIT = 38
-    LIST = 39
-    PREPARE = 40
-    ACCEPT = 41
-    PUBLISH = 42
-    SAME = 43
-    PIECES = 44
-    RANGE = 45
-    SLICE = 46
-    STREAM = 47
-    UPGRADE = 50
-    COMPACT = 52
+    _value_: int
+    fields: list[str]
+    roles: Role
+    right: Level
+    scope: Scope
+    response: str
+
+    def __new__(
+        cls,
+        number: int,
+        fields: str = "",
+        roles: Role = Role.NOBODY,
+        right: Level = Level.ADMIN,
+        scope: Scope = Scope.ALL_KEYS,
+        response: str = "OK",
+    ) -> Self:
+        """Make a member from its row."""
+        op = int.__new__(cls, number)
+        op._value_ = number
+        op.fields, op.roles, op.right, op.scope, op.response = fields.split(), roles, right, scope, response
+        return op
+
+    @property
+    def form(self) -> str:
+        """The message as the protocol's reference and errors show it: ``[2, id, key, options]``."""
+        return f"[{', '.join([str(self.value), 'id', *self.fields])}]"
+
+    HELLO = 0, "fields"
+    PING = 1, "", Role.CLIENT | Role.PEER, Level.READ, Scope.NO_KEYS
+    GET = 2, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.KEY, "FOUND"
+    PUT = 3, "key value context write_id options", Role.CLIENT | Role.PEER, Level.WRITE, Scope.KEY, "WRITTEN"
+    RING = 4, "key", Role.CLIENT | Role.PEER, Level.READ, Scope.KEY_OR_NULL
+    STATUS = 5, "options", Role.CLIENT | Role.PEER, Level.READ, Scope.NO_KEYS
+    SCAN = 6, "options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    CHANGE = 7, "key action argument write_id options", Role.CLIENT | Role.PEER, Level.WRITE, Scope.KEY
+    OK = 8, "result"
+    FOUND = 9, "versions context receipt time"
+    WRITTEN = 10, "dot live context receipt time versions"
+    ERROR = 11, "code message details"
+    PART = 12, "last chunk"
+    FETCHED = 14, "seats round record"
+    STORED = 15, "seats flags owners record"
+    FETCH = 16, "key digest", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "FETCHED"
+    STORE = 17, "key target flags round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
+    GOSSIP = 18, "message", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    JOIN = 19, "request", Role.JOINER, Level.ADMIN, Scope.ALL_KEYS
+    CLAIM = 20, "claims removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    ROOTS = 21, "partitions", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    KEYS = 22, "partition leaf after limit", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    READ = 23, "partition keys round", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    MERGE = 24, "partition round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    TREE = 25, "partition depth first count", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    ROUND = 26, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    REAP = 27, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GIVE = 28, "partitions removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    HINT = 29, "round hints", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    REMOVE = 31, "name accept_loss", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    WEIGHT = 32, "name weight", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    PLAN = 33, "change", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    CHECK = 34, "", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    PERMIT = 35, "kind node", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    REMIND = 36, "gifts removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    UNCLAIM = 37, "places", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    UNPERMIT = 38, "node", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    LIST = 39, "partition after prefix", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    PREPARE = 40, "key round ballot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "FETCHED"
+    ACCEPT = 41, "key round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
+    PUBLISH = 42, "channel message", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SAME = 43, "partition root", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    PIECES = 44, "partition leaf after last kept", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    RANGE = 45, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    SLICE = 46, "key start stop reverse limit bytes digest", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    STREAM = 47, "partition after round", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    UPGRADE = 50, "step for_all", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    COMPACT = 52, "start", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
 class Status(StrEnum):

@@ -1,6 +1,7 @@
 """The rooms of the code and who may enter which, read from the syntax trees, of ``.pyx`` files too."""
 
 import ast
+import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -81,7 +82,8 @@ class _CythonNames(TreeVisitor):  # type: ignore[misc]
 
 @cache
 def cython_tree(path: Path) -> Nodes.Node:
-    return parse_from_strings(path.stem, path.read_text(), level="module_pxd" if path.suffix == ".pxd" else None)
+    text = re.sub(r'(?m)^include "(.+)".*', lambda found: path.with_name(found[1]).read_text(), path.read_text())
+    return parse_from_strings(path.stem, text, level="module_pxd" if path.suffix == ".pxd" else None)
 
 
 @cache
@@ -260,7 +262,7 @@ ROOMS = {
 
 def room(module: str) -> str:
     parts = module.split(".")[1:]
-    if not parts or parts[0] in (*PURE, "monotonic") or parts[:2] in (["_ext", "clock"], ["_ext", "keys"]):
+    if not parts or parts[0] in (*PURE, "children", "monotonic") or parts[:2] in (["_ext", "clock"], ["_ext", "keys"]):
         return "base"
     if parts[0] == "_ext":
         return "native.sim" if parts[1:2] == ["sim"] else "native"

@@ -13,14 +13,10 @@ cdef enum:
     DEFAULT_TIMEOUT_MS = 5000       # of a request without the option timeout
 
 
-cdef enum Op:
+cdef enum Op:                       # the rows of `dynafast.protocol.Op` that compiled code names; a test compares them
     HELLO = 0
-    PING = 1
     GET = 2
     PUT = 3
-    RING = 4
-    STATUS = 5
-    SCAN = 6
     CHANGE = 7
     OK = 8
     FOUND = 9
@@ -31,41 +27,17 @@ cdef enum Op:
     STORED = 15
     FETCH = 16
     STORE = 17
-    GOSSIP = 18
-    JOIN = 19
-    CLAIM = 20
-    ROOTS = 21
-    KEYS = 22
-    READ = 23
-    MERGE = 24
-    TREE = 25
-    ROUND = 26
-    REAP = 27
-    GIVE = 28
-    HINT = 29
-    LEAVE = 30
-    REMOVE = 31
-    WEIGHT = 32
-    PLAN = 33
-    CHECK = 34
-    PERMIT = 35
-    REMIND = 36
-    UNCLAIM = 37
-    UNPERMIT = 38
-    LIST = 39
     PREPARE = 40
     ACCEPT = 41
-    PUBLISH = 42
-    SAME = 43
 
 
 cdef enum Role:
     NEW = 0                         # accepted, no HELLO yet
     CLIENT = 1                      # accepted from a client
-    PEER = 2                        # accepted from another node: brings its requests, and takes this node's answers
+    PEER = 2                        # accepted from another node: brings its requests, and takes this node's responses
     DIALLING = 3                    # opened by this node, HELLO not answered yet
     JOINER = 5                      # accepted from a node that is not in the cluster yet: may only ask to join
-    LINK = 4                        # opened by this node to another one: takes requests, and brings the answers
+    LINK = 4                        # opened by this node to another one: takes requests, and brings the responses
 
 
 cdef enum:                          # the numbers of `dynafast.access.Level`
@@ -76,60 +48,59 @@ cdef enum:                          # the numbers of `dynafast.access.Level`
 
 cdef struct Options:
     int need                        # r or w; 0: the cluster's default
-    int primaries                   # pr or pw: how many of the answers must come from seats; 0: any number
+    int primaries                   # pr or pw: how many of the responses must come from seats; 0: any number
     int durable                     # dw: how many replicas must have fsynced it; 0: as the node's durability says
     bint strict                     # sloppy=false: no fallbacks
     int timeout_ms
-    uint64_t time                   # the largest hybrid time that the client has heard; 0: none
-    uint64_t sent                   # of a put: the hybrid time at which it was first sent; 0: now
-    uint64_t ttl_ms                 # of a put: how long after `sent` its value ends; 0: never
+    uint64_t time                   # the largest HLC timestamp that the client has seen; 0: none
+    uint64_t sent                   # of a put: the timestamp at which it was first sent; 0: now
+    uint64_t ttl_ms                 # of a put: how long after `sent` its value expires; 0: never
     bint overwrite
-    bint give                       # answer with the live versions
+    bint give                       # respond with the live versions
     bint repeat                     # an earlier copy of this put has an unknown outcome
-    bint newest                     # of a get: answer with the newest version alone, or none if that one has ended
+    bint newest                     # of a get: respond with the newest version alone, or none if that one has expired
     bint only                       # refuse the put if the key has a version that the client was not shown
 
 
 cdef enum StoreFlag:                # of STORE
-    REPORT = 1                      # answer with the merged record if it has several versions
-    DURABLE = 2                     # answer after a flush, whatever the node's durability is
+    REPORT = 1                      # respond with the merged record if it has several versions
+    DURABLE = 2                     # respond after an fsync, whatever the node's durability is
     REPAIR = 4                      # not a client's write: only for a node that serves or pulls the partition
 
 
-cdef struct Problem:                # why a message is refused
-    const char *code
-    const char *text
-
-
 cdef class Connection
+cdef class Handler
+cdef class MemoryAccount
+
+
+cdef class MemoryBudget:
+    cdef readonly Py_ssize_t held   # bytes of large values that requests hold and of unsent output, of all connections
+    cdef Py_ssize_t output_max      # a connection with more bytes of unsent output has no request handled
+    cdef Py_ssize_t begun           # bytes of large messages that have arrived in part, on all connections
+    cdef Py_ssize_t paused_bytes    # of large values that have arrived whole, but wait for a write stall to end
+    cdef MemoryAccount receiving    # while these are too many: the one client that may send the rest of its message
+    cdef list queue                 # the clients that wait until they may
+    cdef int let_in(self) except -1
+    cdef void count(self, Py_ssize_t change) noexcept
 
 
 cdef class Held:
-    """Counts large values that a request has in memory against its connection and its node, as long as it exists."""
-    cdef Connection connection
-    cdef Handler handler
+    cdef MemoryAccount account
+    cdef MemoryBudget budget
     cdef readonly Py_ssize_t size
 
 
 cdef class Outcome:
     """The result of a get or a put, which a connection puts into the form of its protocol."""
-    cdef int fields(self, Buffer out) except -1     # writes the fields of the answer that follow the id
+    cdef int fields(self, Buffer out) except -1     # writes the fields of the response that follow the id
     cdef Record versions(self)                      # of a get: all versions, including tombstones
     cdef bytes context(self)                        # of a get: for a put that replaces the versions; None: no record
 
 
-cdef class Handler:
+cdef class Handler(MemoryBudget):
     """What a connection asks of its node. Every method may write to any connection's output, and returns at once."""
-    cdef readonly Py_ssize_t held   # bytes of large values that requests hold and of unsent output, of all connections
-    cdef Py_ssize_t output_max      # a connection with more bytes of unsent output has no request handled
-    cdef Py_ssize_t begun           # bytes of large messages whose rest has not come, of all connections
-    cdef Py_ssize_t paused_bytes    # of large values that came as a whole, but that the store does not take yet
-    cdef Connection receiving       # while these are too many: the one client that may send the rest of its message
-    cdef list queue                 # the clients that wait until they may
-    cdef int let_in(self) except -1
-    cdef void count(self, Py_ssize_t change) noexcept
-    cdef int proceed(self, Connection conn) except -1       # begins requests that waited for room, if there is some now
-    # `get` and `put` return 1 if the request was relayed or put off, so that later ones may take effect first; else 0.
+    cdef int proceed(self, Connection conn) except -1       # starts the deferred requests that fit into memory now
+    # `get` and `put` return 1 if the request was relayed or deferred, so that later ones may take effect first; else 0.
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1
     cdef int put(
         self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
@@ -137,52 +108,39 @@ cdef class Handler:
     ) except -1
     cdef int fetch(self, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest) except -1
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round, bytes record
+        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record
     ) except -1
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
-    cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot) except -1
-    cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t round, bytes proposal) except -1
+    cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1
+    cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1
     cdef int answer(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1
     cdef int touched(self, Connection conn) except -1
     cdef int failed(self, str code) except -1       # counts an error that a client gets
     cdef uint64_t hybrid_now(self) noexcept
     # What the compiled part of the shell asks.
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1      # tells the time, before anything else
-    cdef int sent(self, int64_t now_ns) noexcept    # tells that all answers so far were sent
+    cdef int sent(self, int64_t now_ns) noexcept    # tells that all responses so far were sent
     cdef list dirtied(self)         # connections that got output, or are to be closed, since the last call
     cdef bint awaits_flush(self) noexcept
     cdef bint wants_reads(self) noexcept
     cdef bint awaits_gap(self) noexcept
 
 
-cdef class Connection:
+cdef class MemoryAccount:
     cdef Handler handler
-    cdef object node                # answers rare messages
-    cdef FrameSplitter splitter
-    cdef PartJoiner parts
-    cdef bint joined                # the present message came in parts: it must not be a part itself
     cdef Buffer out
     cdef int role_code
     cdef bint dirty                 # the handler knows that there is output
-    cdef readonly bint closing      # the shell closes the socket once the output is sent
     cdef readonly bint lost         # the transport has ended
-    cdef bint ending                # no more input is handled
-    cdef readonly int outstanding   # requests of the other side that wait for an answer
     cdef readonly bint full         # so much waits to be sent or answered that the rest of the input must wait
     cdef readonly Py_ssize_t held   # bytes of large values that its requests hold
     cdef Py_ssize_t stuck           # bytes of output that the shell has taken and the socket has not
-    cdef Py_ssize_t ready_bytes     # of answers that wait for their turn, in a protocol where answers keep an order
-    cdef Py_ssize_t counted         # bytes of unsent output that the handler's `held` includes
-    cdef Py_ssize_t begun           # bytes of a large message whose rest has not come: its part of the handler's `begun`
-    cdef bint queued                # in the handler's `queue`
-    cdef list put_off               # requests that wait for room: objects of the handler; None: there are none
-    cdef public object peer         # the `Peer` at the other end, of a link or a connection from a peer
-    cdef public int level           # what the caller may do: 0 to `MAY_ALL`
-    cdef public bytes prefix        # the caller may use keys alone that begin with this; None: all keys
-    cdef public object filter       # the shell's TLS for this connection; None: it is plain
-    cdef public object caller       # the `Pass` of the certificate at the other end; None: the connection is plain
-    cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1
-    cpdef int resume(self) except -1
+    cdef Py_ssize_t ready_bytes     # of responses that wait for their turn, in a protocol that keeps them in order
+    cdef Py_ssize_t counted         # bytes of unsent output that the budget's `held` includes
+    cdef Py_ssize_t begun           # bytes of a large message that has arrived in part; the budget includes them
+    cdef bint queued                # in the budget's `queue`
+    cdef list put_off               # requests that wait for memory: objects of the handler; None: there are none
+    cdef int touch(self) except -1
     cpdef bint may_read(self) noexcept
     cpdef void left(self, Py_ssize_t stuck) noexcept
     cdef bint crowded(self) noexcept
@@ -192,11 +150,24 @@ cdef class Connection:
     cdef bint has_room(self, uint64_t id, Py_ssize_t size) noexcept
     cdef Held hold(self, Py_ssize_t size)
     cdef int wait_for_room(self, object request) except -1
-    cdef bint _begun(self) noexcept
-    cdef bint _is_long(self, const uint8_t *data, Py_ssize_t size) noexcept
-    cdef int touch(self) except -1
+
+
+cdef class Connection(MemoryAccount):
+    cdef object node                # handles rare messages
+    cdef FrameSplitter splitter
+    cdef PartJoiner parts
+    cdef bint joined                # the current message came in parts: it must not be a part itself
+    cdef readonly bint closing      # the shell closes the socket once the output is sent
+    cdef bint ending                # no more input is handled
+    cdef readonly int outstanding   # requests of the other side that are in flight
+    cdef public object peer         # the `Peer` at the other end, of a link or a connection from a peer
+    cdef public int level           # what the caller may do: 0 to `MAY_ALL`
+    cdef public bytes prefix        # the caller may use only keys that begin with this; None: all keys
+    cdef public object filter       # the shell's TLS for this connection; None: it is plain
+    cdef public object caller       # the `Pass` of the certificate at the other end; None: the connection is plain
+    cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1
+    cpdef int resume(self) except -1
     cdef Py_ssize_t begin_message(self, int fields, int op, uint64_t id) except -1
-    cdef int end_answer(self, Py_ssize_t start) except -1
     cdef int end_request(self, Py_ssize_t start) except -1
     cdef int send_message(self, uint64_t id, const uint8_t *item, Py_ssize_t size) except -1
     cdef int settle(self) except -1
@@ -204,19 +175,6 @@ cdef class Connection:
     cdef int written(self, uint64_t id, Outcome outcome, bint large) except -1
     cdef int changed(self, uint64_t id, Outcome outcome, bint large) except -1
     cdef int relayed(self, uint64_t id, int op, uint64_t fields, Cursor *rest) except -1
-    cdef int _answer(self, uint64_t id, int fields, int op, Outcome outcome, bint large) except -1
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1
-    cdef int _frame(self, Cursor *body) except -1
-    cdef bint _handle(self, Cursor *body, uint64_t *id, Problem *why) except -1
-    cdef bint owns(self, const uint8_t *key, Py_ssize_t size) noexcept
-    cdef bint _may(self, uint64_t op, Cursor c, Problem *why) noexcept
-    cdef bint _admit(self, uint64_t id) except -1
-    cdef bint _get(self, Cursor *c, uint64_t id, Problem *why) except -1
-    cdef bint _put(self, Cursor *c, uint64_t id, Problem *why) except -1
-    cdef bint _fetch(self, Cursor *c, uint64_t id, Problem *why) except -1
-    cdef bint _store(self, Cursor *c, uint64_t id, Problem *why) except -1
-    cdef bint _change(self, Cursor *c, uint64_t id, Problem *why) except -1
-    cdef bint _ballot(self, Cursor *c, int op, uint64_t id, Problem *why) except -1
-    cdef bint _part(self, Cursor *c, uint64_t id, uint64_t fields, Problem *why) except -1
+    cdef int _respond(self, uint64_t id, int fields, int op, Outcome outcome, bint large) except -1
     cdef bint _pass_to_node(self, Cursor *body, int op, uint64_t id) except -1
-    cdef bint _hello(self, Cursor *body, uint64_t op, Problem *why) except -1

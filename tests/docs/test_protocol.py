@@ -11,7 +11,7 @@ from dynafast import limits
 from dynafast._ext.codec import FrameReader, frame, loads
 from dynafast._ext.data.record import Record, open_context, seal_context
 from dynafast.core.cluster.formats import Stage
-from dynafast.protocol import ERRORS, Op
+from dynafast.protocol import ERRORS, Op, Role, Scope
 from tests.core.harness import Cluster, Pipe
 from tests.docs import document
 
@@ -30,6 +30,13 @@ SESSIONS = {
     "peer": "hello-peer store fetch fetch-same",
 }
 IN_SESSIONS = {name for names in SESSIONS.values() for name in names.split()}
+WITH_PREFIX = {
+    Scope.ALL_KEYS: "refused",
+    Scope.NO_KEYS: "allowed",
+    Scope.KEY: "`key` must have it",
+    Scope.KEY_OR_NULL: "`key` must have it, or be null",
+    Scope.HANDLER: "limited to it",
+}
 CODE = re.compile(r"[a-z]+(-[a-z]+)*")
 
 
@@ -213,11 +220,24 @@ def test_limits_are_those_of_the_package() -> None:
 # ---- lists that must be complete
 
 
-def test_operations_of_document_are_those_of_the_code() -> None:
-    """Every operation is in the table with its number, and each row's message begins with it."""
-    rows = document.table("op |")
-    assert {name: int(number) for number, name, *_ in rows} == {op.name: op.value for op in Op}
-    assert all(message.startswith(f"`[{number}, ") for number, _, message, _ in rows)
+def row_of(op: Op) -> str:
+    """Return the line of an operation in the protocol's tables. Only that of clients shows rights."""
+    cells = [str(op.value), op.name, f"`{op.form}`", op.response if op.roles else ""]
+    if Role.CLIENT in op.roles:
+        cells += [f"`{op.right.name.lower()}`", WITH_PREFIX[op.scope]]
+    return "| " + " | ".join(cells) + " |"
+
+
+@pytest.mark.parametrize("op", Op, ids=lambda op: op.name)
+def test_the_reference_has_the_row_of_every_operation(op: Op) -> None:
+    for_clients = Role.CLIENT in op.roles or op <= Op.PART
+    page = "docs/reference/protocol.md" if for_clients else "docs/internals/peer-protocol.md"
+    row = row_of(op).replace("|  |", "| |")
+    assert row in (document.ROOT / page).read_text(encoding="utf-8"), f"{page} lacks this line:\n{row}"
+
+
+def test_the_reference_has_no_other_operations() -> None:
+    assert sorted(int(number) for number, *_ in document.table("op |")) == sorted(Op)
 
 
 def calls(source: str) -> list[str]:

@@ -1,0 +1,162 @@
+# Part of connection.pyx: bounds the memory that connections and their requests use, by backpressure.
+#
+# Large values count against a limit per connection and one per node, from the moment a request has them in memory
+# until they are sent. A request that does not fit is deferred, and starts again once it does; until then, nothing more
+# is read from its connection. One request of each connection always fits, so no connection waits for others, however
+# slowly those read.
+#
+# The same goes for large messages that have arrived in part. If together they exceed a limit, clients send the rest of
+# theirs one at a time. Small requests of other clients are served meanwhile.
+
+cimport cython
+
+cdef enum:
+    HELD_MAX = 16 * 1024 * 1024         # bytes of large values that one connection's requests hold, and of its output
+    NODE_SOFT_MAX = 64 * 1024 * 1024    # the same for all connections; above it, each has one large response at a time
+    NODE_HARD_MAX = 256 * 1024 * 1024   # above this, no large response is started
+    PARTIAL_MAX = 64 * 1024 * 1024      # bytes of large messages that have arrived in part, on all connections
+
+
+cdef class MemoryBudget:
+    """What all connections of a node hold."""
+
+    def __cinit__(self):
+        self.queue = []
+        self.count(0)
+
+    cdef void count(self, Py_ssize_t change) noexcept:
+        """Add *change* to `held`."""
+        self.held += change
+        self.output_max = READ_BELOW if self.held <= NODE_SOFT_MAX else LARGE
+
+    cdef int let_in(self) except -1:
+        """Let queued clients send the rest of their large messages, as far as the budget allows.
+
+        If slow senders use up the budget, one client at a time may still continue. But during a write stall all wait.
+        """
+        cdef MemoryAccount next
+        while self.queue and (
+            self.begun + self.paused_bytes <= PARTIAL_MAX or (self.receiving is None and self.paused_bytes == 0)
+        ):
+            next = self.queue.pop(0)
+            next.queued = False
+            next.touch()                    # the shell calls `resume`
+            self.receiving = next
+        return 0
+
+
+cdef class MemoryAccount:
+    """What one connection holds, and whether its input must wait because of that. The base of `Connection`."""
+
+    cdef int touch(self) except -1:
+        """Have the shell look at this connection: it has output, is closing, or may resume."""
+        if not self.dirty:
+            self.dirty = True
+            self.handler.touched(<Connection>self)
+        return 0
+
+    def take(self):
+        """Return all output so far, and empty it."""
+        cdef bytes output = self.out.take()
+        self.dirty = False
+        self.count_output()
+        return output
+
+    cpdef void left(self, Py_ssize_t stuck) noexcept:
+        """Record that *stuck* bytes of the output that the shell took are still waiting for the socket."""
+        self.stuck = stuck
+        self.count_output()
+
+    cpdef bint may_read(self) noexcept:
+        """Whether the shell may receive more.
+
+        It always may from a link, which brings the responses to this node's requests. Otherwise two nodes that both
+        have much to send would wait for each other.
+        """
+        return self.role_code == LINK or (not self.full and self.stuck + self.out.size <= self.handler.output_max)
+
+    @cython.final
+    cdef bint crowded(self) noexcept:
+        """Whether the rest of the input must wait."""
+        if self.out.size <= self.handler.output_max and self.held == 0 and self.put_off is None and not self.queued:
+            return False                    # the usual case
+        if self.role_code == LINK:
+            return False
+        return (
+            self.out.size > self.handler.output_max or bool(self.put_off) or self.queued
+            or self.held >= (HELD_MAX if self.handler.held <= NODE_SOFT_MAX else LARGE)
+        )
+
+    cdef void count_output(self) noexcept:
+        """Charge the unsent output to the budget, except on links, whose output `Peer.reachable` bounds."""
+        cdef Py_ssize_t unsent = self.stuck + self.out.size + self.ready_bytes
+        if unsent != self.counted and self.role_code != LINK:
+            self.handler.count(unsent - self.counted)
+            self.counted = unsent
+
+    cdef int count_input(self, Py_ssize_t size) except -1:
+        """Charge the *size* bytes that have arrived of an incomplete message. The connection may then have to queue."""
+        cdef MemoryBudget budget = self.handler
+        if size < LARGE:
+            size = 0
+        budget.begun += size - self.begun
+        self.begun = size
+        if size == 0 and budget.receiving is self:
+            budget.receiving = None
+        if size == 0 and self.queued:
+            self.queued = False
+            budget.queue.remove(self)
+        budget.let_in()
+        if budget.begun + budget.paused_bytes > PARTIAL_MAX and size and self.role_code == CLIENT and not self.queued:
+            if budget.receiving is None and budget.paused_bytes == 0:
+                budget.receiving = self
+            elif budget.receiving is not self:
+                self.queued = self.full = True
+                budget.queue.append(self)
+        return 0
+
+    cdef bint in_turn(self, uint64_t id) noexcept:
+        """Whether the response to a request can be sent next: always, in a protocol whose responses have no order."""
+        return True
+
+    cdef bint has_room(self, uint64_t id, Py_ssize_t size) noexcept:
+        """Whether a request may take *size* bytes of values into memory, to respond with them."""
+        cdef Py_ssize_t draining        # bytes that will be freed in any case, which wakes the deferred requests
+        self.count_output()
+        draining = self.held + self.counted - self.ready_bytes
+        if self.handler.held > NODE_HARD_MAX:
+            return False
+        if draining < LARGE and (self.ready_bytes < LARGE or self.in_turn(id)):
+            return True
+        return self.held + self.counted + size <= HELD_MAX and self.handler.held + size <= NODE_SOFT_MAX
+
+    cdef Held hold(self, Py_ssize_t size):
+        """Charge *size* bytes of values for as long as the returned object exists."""
+        cdef Held held = Held.__new__(Held)
+        held.account = self
+        held.budget = self.handler      # the garbage collector may clear the connection's own field first
+        held.size = size
+        self.held += size
+        self.handler.count(size)
+        return held
+
+    cdef int wait_for_room(self, object request) except -1:
+        """Defer *request*: the handler's `proceed` starts it again once it fits. Until then no input is read."""
+        if self.lost:
+            return 0
+        if self.put_off is None:
+            self.put_off = []
+        self.put_off.append(request)
+        self.full = True
+        return self.touch()
+
+
+@cython.no_gc_clear                 # else the garbage collector could clear the fields before __dealloc__ uses them
+cdef class Held:
+    """Charges a request's large values to its connection and its node, for as long as it exists."""
+
+    def __dealloc__(self):
+        self.account.held -= self.size
+        self.budget.count(-self.size)
+        if self.account.full and self.account.handler is not None:      # a deferred request may fit now
+            self.account.touch()

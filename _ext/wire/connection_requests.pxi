@@ -1,0 +1,138 @@
+# Part of connection.pyx: parses the frequent requests straight from the received bytes, and passes them to the handler.
+#
+# The cursor is at the first field, and the request has passed `_permits`. A parser returns False, with the reason in
+# *why*, if the request is malformed or not in the usual encoding.
+
+from dynafast.limits import KEY_MAX, VALUE_MAX
+
+from dynafast._ext.codec cimport load_be, read_bytes, read_null, read_uint
+
+cdef enum:
+    ID_SIZE = 16                    # of a write id
+    NODE_ID_SIZE = 8
+    CONTEXT_MAX = 1024 * 1024
+
+cdef Py_ssize_t _KEY_MAX = KEY_MAX
+cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
+
+
+cdef bint _read_key(Cursor *c, const uint8_t **key, Py_ssize_t *size, Problem *why) noexcept:
+    if not read_bytes(c, key, size):
+        return _bad(why, b"the key must be a byte string")
+    if size[0] == 0:
+        return _bad(why, b"the key must not be empty")
+    if size[0] > _KEY_MAX:
+        return _reject(why, b"too-large", b"the key must have at most 4096 bytes")
+    return True
+
+
+cdef bint _parse_get(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef Py_ssize_t size
+    cdef Options options
+    if not _read_key(c, &key, &size, why) or not _read_options(c, GET, &options, why):
+        return False
+    if _admit(conn, id):
+        conn.handler.get(conn, id, _copy(key, size), &options)
+    return True
+
+
+cdef bint _parse_put(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef const uint8_t *value = NULL
+    cdef const uint8_t *context = NULL
+    cdef const uint8_t *write_id
+    cdef Py_ssize_t key_size, size = 0, context_size = 0, id_size
+    cdef Options options
+    if not _read_key(c, &key, &key_size, why):
+        return False
+    if not read_null(c) and not read_bytes(c, &value, &size):
+        return _bad(why, b"the value must be a byte string, or null to delete")
+    if size > _VALUE_MAX:
+        return _reject(why, b"too-large", b"the value must have at most 8388608 bytes")
+    if not read_null(c) and not read_bytes(c, &context, &context_size):
+        return _bad(why, b"the context must be a byte string or null")
+    if context_size > CONTEXT_MAX:
+        return _reject(why, b"bad-context", b"invalid context: it is too long")
+    if not read_bytes(c, &write_id, &id_size) or id_size != ID_SIZE:
+        return _bad(why, b"the write id must be a byte string of 16 bytes")
+    if not _read_options(c, PUT, &options, why):
+        return False
+    if value == NULL and context == NULL:
+        return _bad(why, b"a delete needs the context of a get")
+    if _admit(conn, id):
+        conn.handler.put(
+            conn, id, _copy(key, key_size),
+            None if value == NULL else _copy(value, size),
+            None if context == NULL else _copy(context, context_size),
+            write_id, &options,
+        )
+    return True
+
+
+cdef bint _parse_fetch(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef Py_ssize_t size
+    cdef uint64_t digest = 0
+    cdef bint has_digest
+    if not _read_key(c, &key, &size, why):
+        return False
+    has_digest = read_uint(c, &digest)
+    if (not has_digest and not read_null(c)) or c.at != c.end:
+        return _bad(why, b"FETCH must be [16, id, key, digest or null]")
+    if _admit(conn, id):
+        conn.handler.fetch(conn, id, _copy(key, size), has_digest, digest)
+    return True
+
+
+cdef bint _parse_store(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef Py_ssize_t size
+    cdef const uint8_t *target = NULL
+    cdef Py_ssize_t target_size = NODE_ID_SIZE
+    cdef int flags
+    cdef uint64_t epoch = 0
+    if not _read_key(c, &key, &size, why):
+        return False
+    if (
+        not (read_null(c) or read_bytes(c, &target, &target_size)) or target_size != NODE_ID_SIZE
+        or not _read_small(c, 0, REPORT | DURABLE | REPAIR, &flags) or not read_uint(c, &epoch)
+    ):
+        return _bad(why, b"STORE must be [17, id, key, target or null, flags, round, record]")
+    if _admit(conn, id):
+        conn.handler.store(
+            conn, id, _copy(key, size),
+            0 if target == NULL else load_be(target, NODE_ID_SIZE), flags, epoch,
+            _copy(c.at, c.end - c.at),
+        )
+    return True
+
+
+cdef bint _parse_change(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef Py_ssize_t size
+    cdef Change change = Change.__new__(Change)
+    if not _read_key(c, &key, &size, why):
+        return False
+    why.code = b"bad-request"
+    if not change.read(c, &why.text):
+        return False
+    if _admit(conn, id):
+        conn.handler.change(conn, id, _copy(key, size), change)
+    return True
+
+
+cdef bint _parse_ballot(Connection conn, Cursor *c, int op, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef Py_ssize_t size
+    cdef uint64_t epoch, ballot = 0
+    if not _read_key(c, &key, &size, why):
+        return False
+    if not read_uint(c, &epoch) or (op == PREPARE and (not read_uint(c, &ballot) or c.at != c.end)):
+        return _malformed(op, why)
+    if _admit(conn, id):
+        if op == PREPARE:
+            conn.handler.prepare(conn, id, _copy(key, size), epoch, ballot)
+        else:
+            conn.handler.accept(conn, id, _copy(key, size), epoch, _copy(c.at, c.end - c.at))
+    return True
