@@ -16,6 +16,7 @@ ACCOUNT = "000000000000"
 SHARDS = 128  # more spread a table more evenly over the nodes; fewer make a Scan of a small table cheaper
 ID_SIZE = 6
 WARM_DEFAULT = {"ReadUnitsPerSecond": 12000, "WriteUnitsPerSecond": 4000}
+_NOT_WHILE_DELETING = ("AttributeDefinitions", "KeySchema", "CreationDateTime", LOCAL, GLOBAL)
 
 
 def create(context: Context, name: str, request: Json) -> Definition:
@@ -212,6 +213,8 @@ def describe(definition: Definition, status: str = "ACTIVE") -> Json:
     description, counts, table = definition["description"], definition["counts"], Table(definition)
     count, size = counts.get("", (0, 0))
     described = {**_warm(description), "TableStatus": status, "ItemCount": count, "TableSizeBytes": size}
+    if status == "DELETING":
+        return {member: value for member, value in described.items() if member not in _NOT_WHILE_DELETING}
     for kind in description.keys() & {LOCAL, GLOBAL}:
         described[kind] = []
         for stored in description[kind]:

@@ -29,6 +29,7 @@ from dynafast.monotonic import monotonic_ns
 
 REQUEST_S = 30.0  # for a whole operation; boto3 waits for 60 s
 DISCOVERY_S = 10.0  # between two reads of the cluster's members
+RECHECK_S = 1.0  # a health check waits so long for a cluster that was unreachable
 
 log = structlog.get_logger("dynafast")
 
@@ -91,6 +92,9 @@ class Gateway:
         self._sessions = Clients(addresses, ca, Session)
         self._secure = ca is not None
         self._has_rights = ca is None or token is not None
+        self._reached = True  # by the last probe
+        self._refused = False  # whether a node has refused the gateway's own token
+        self._probing: asyncio.Task[None] | None = None
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -103,8 +107,15 @@ class Gateway:
             else:
                 log.warning("gateway.no-janitor", remedy="pass --token, or deleted tables keep their space")
             yield
-            for task in tasks:
+            for task in filter(None, (*tasks, self._probing)):
                 task.cancel()
+
+    async def reaches_cluster(self) -> bool:
+        """Ask a node, and return whether it responded. Concurrent calls share one request."""
+        if self._probing is None or self._probing.done():
+            self._probing = asyncio.create_task(self._probe())
+        await asyncio.wait([self._probing], timeout=None if self._reached else RECHECK_S)
+        return self._reached
 
     async def admit(self, token: str | None) -> Session:
         """Return the session of a token. Raises `ApiError` unless a node accepts the token."""
@@ -139,18 +150,25 @@ class Gateway:
         self._sessions.learn(member["address"] for member in status["members"])
 
     async def _discover(self) -> None:
-        """Keep up with the cluster's members, and log when the cluster stops and starts responding."""
-        reached = True
+        """Keep up with the cluster's members."""
         while True:
-            try:
-                await self._read_members(self._own)
-            except DynafastError as error:
-                if reached:
-                    remedy = "check --at and --token, or pass --data DIR to run a node with the gateway"
-                    log.warning("gateway.disconnected", error=str(error), remedy=remedy)
-                reached = False
-            else:
-                if not reached:
-                    log.info("gateway.connected")
-                reached = True
+            await self.reaches_cluster()
             await asyncio.sleep(DISCOVERY_S)
+
+    async def _probe(self) -> None:
+        """Read the cluster's members, and log when the cluster stops and starts responding."""
+        try:
+            await self._read_members(self._own)
+        except AccessDeniedError as error:  # a node has responded, and requests bring their own tokens
+            if self._has_rights and not self._refused:
+                log.warning("gateway.token-refused", error=str(error), remedy="check --token")
+            self._refused = True
+        except DynafastError as error:
+            if self._reached:
+                remedy = "check --at, or pass --data DIR to run a node with the gateway"
+                log.warning("gateway.disconnected", error=str(error), remedy=remedy)
+            self._reached = False
+            return
+        if not self._reached:
+            log.info("gateway.connected")
+        self._reached = True

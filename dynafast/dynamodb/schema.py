@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from dynafast.dynamodb import keys
+from dynafast.dynamodb.sized import Sized as Sized
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.values import Item, item_size
 
@@ -14,13 +15,6 @@ REGISTER_SHARDS_MAX = 16
 TTL_PAST_MAX_S = 5 * 365 * 24 * 3600  # older times are ignored, as by Amazon: they are probably not times
 
 Definition = dict[str, Any]  # a table in the catalog; docs/internals/dynamodb.md lists the fields
-
-
-class Sized(NamedTuple):
-    """An item with its size by Amazon's rules."""
-
-    attributes: Item
-    size: int
 
 
 class Space(NamedTuple):
@@ -116,6 +110,7 @@ class Table:
         id: differs between tables that have had the same name.
         types: the type of each key attribute, including those of indexes.
         epoch: counts the changes that require rewriting every item: new indexes, and switching TTL.
+        changed: when the table was created or last lost an index, by the cluster's time; 0: unknown.
     """
 
     def __init__(self, definition: Definition) -> None:
@@ -128,6 +123,7 @@ class Table:
             one["AttributeName"]: one["AttributeType"] for one in description["AttributeDefinitions"]
         }
         self.epoch: int = definition["epoch"]
+        self.changed = float(definition.get("changed", 0))
         self.ttl_attribute: str | None = definition["ttl"]
         self.space = Space(f"{definition['prefix']}items/", definition["shards"])
         self.registers = Space(f"{definition['prefix']}transactions/", min(definition["shards"], REGISTER_SHARDS_MAX))

@@ -16,14 +16,17 @@ import orjson
 import structlog
 import uvloop
 
+from dynafast.address import Address
 from dynafast.dynamodb import errors
+from dynafast.dynamodb.bodies import BODY_MAX, VALUES_MAX, Body, Inflater, too_large
 from dynafast.dynamodb.connections import IDLE_S, Connection
 from dynafast.dynamodb.gateway import Gateway
 from dynafast.http.origins import is_foreign, is_local
 from dynafast.http.server import Listener
 
-BODY_MAX = 16 * 2**20  # as at Amazon
 BODIES_MAX = 64 * 2**20  # of all requests in flight
+VALUES_IN_FLIGHT_MAX = VALUES_MAX
+SMALL_VALUES_MAX = 256  # a request with so few is served beyond that bound
 INVOCATION_ID_MAX = 64
 
 _SERVICE = b"DynamoDB_20120810"
@@ -58,7 +61,7 @@ def _credentials(headers: _Headers) -> tuple[str, str]:
     return headers.get(b"x-amz-security-token", access_key).decode("latin-1"), region.decode()
 
 
-def _request_id(headers: _Headers, body: bytes | bytearray) -> str | None:
+def _request_id(headers: _Headers, body: bytes) -> str | None:
     """Return what an SDK's retries of a request share with it, and no other request does; None: unknown."""
     invocation = headers.get(b"amz-sdk-invocation-id")
     if not invocation or len(invocation) > INVOCATION_ID_MAX:
@@ -66,15 +69,12 @@ def _request_id(headers: _Headers, body: bytes | bytearray) -> str | None:
     return f"{invocation.decode('latin-1')}/{zlib.crc32(body, zlib.crc32(headers[b'x-amz-target'])):x}"
 
 
-def _parse(body: bytes | bytearray) -> object:
-    try:
-        return orjson.loads(body)
-    except orjson.JSONDecodeError as error:  # also for more than 1,024 levels of nesting
-        raise errors.SerializationError(f"The request is not valid JSON: {error}") from None
-
-
-def _too_large() -> errors.ApiError:
-    return errors.RequestTooLarge(f"The request is larger than {BODY_MAX} bytes")
+def _endpoint(scope: _Message, headers: _Headers) -> str:
+    """Return the address by which the client has reached the gateway. SDKs assume HTTPS unless it has a scheme."""
+    host = headers.get(b"host", b"").decode("latin-1") or str(Address(*scope["server"]))
+    if scope["scheme"] == "http" and not headers.get(b"x-forwarded-proto", b"").lower().startswith(b"https"):
+        return f"http://{host}"
+    return f"https://{host}" if host.startswith("http") else host  # which boto3 would take for a scheme
 
 
 class Application:
@@ -82,7 +82,7 @@ class Application:
 
     def __init__(self, gateway: Gateway, *, loopback: bool) -> None:
         self._gateway, self._loopback = gateway, loopback
-        self._bodies = 0  # bytes of the requests in flight
+        self._bodies = self._values = 0  # bytes and values of the requests in flight
         self._id_prefix, self._ids = secrets.token_hex(18).upper().encode(), count()
 
     async def __call__(self, scope: _Message, receive: _Receive, send: _Send) -> None:
@@ -121,41 +121,59 @@ class Application:
         headers: _Headers = dict(scope["headers"])
         self._check_origin(scope, headers)
         if scope["method"] != "POST":
-            if scope["method"] in ("GET", "HEAD") and scope["path"] == "/":
-                return b'{"healthy":true}'  # for load balancers
-            raise errors.UnknownOperation("Requests must use POST")
+            return await self._check_health(scope)
         operation = _operation(headers)
         token, region = _credentials(headers)
         if int(headers.get(b"content-length", 0)) > BODY_MAX:
-            raise _too_large()
+            raise too_large()
         session = await self._gateway.admit(token)
+        text = await self._read(receive, headers.get(b"content-encoding", b"").lower())
+        body = Body.measure(operation, text)
+        self._bodies += len(text)
+        self._values += body.values
+        try:
+            if self._values > VALUES_IN_FLIGHT_MAX and body.values > SMALL_VALUES_MAX:
+                raise errors.Throttling(f"The gateway has {VALUES_IN_FLIGHT_MAX} values of requests in flight")
+            host = _endpoint(scope, headers) if operation == "DescribeEndpoints" else ""
+            context = session.context(region=region, request_id=_request_id(headers, text), host=host)
+            return orjson.dumps(await self._gateway.perform(session, context, operation, body.parse()))
+        finally:
+            self._bodies -= len(text)
+            self._values -= body.values
+
+    async def _check_health(self, scope: _Message) -> bytes:
+        """Respond to a load balancer. HAProxy uses OPTIONS by default."""
+        if scope["method"] not in ("GET", "HEAD", "OPTIONS") or scope["path"] != "/":
+            raise errors.UnknownOperation("Requests must use POST")
+        if not await self._gateway.reaches_cluster():
+            raise errors.ServiceUnavailable("The gateway reaches no node", healthy=False)
+        return b'{"healthy":true}'
+
+    async def _read(self, receive: _Receive, encoding: bytes) -> bytes:
+        """Return the request's body, decompressed. It counts as in flight while it arrives."""
+        inflater = None if encoding in (b"", b"identity") else Inflater(encoding)
         body = bytearray()
         try:
-            await self._read(receive, body)
-            host = headers.get(b"host", b"localhost").decode("latin-1")
-            context = session.context(region=region, request_id=_request_id(headers, body), host=host)
-            return orjson.dumps(await self._gateway.perform(session, context, operation, _parse(body)))
+            while True:
+                message = await receive()
+                if message["type"] != "http.request":
+                    raise errors.SerializationError("The connection was closed before the end of the request")
+                last = not message["more_body"]
+                piece = message["body"] if inflater is None else inflater.feed(message["body"], last=last)
+                body += piece
+                self._bodies += len(piece)
+                if len(body) > BODY_MAX:
+                    raise too_large()
+                if self._bodies > BODIES_MAX:
+                    raise errors.Throttling(f"The gateway has {BODIES_MAX} bytes of requests in flight")
+                if last:
+                    return bytes(body)
         finally:
             self._bodies -= len(body)
 
-    async def _read(self, receive: _Receive, body: bytearray) -> None:
-        """Append the request's body to *body*, and count it as in flight."""
-        while True:
-            message = await receive()
-            if message["type"] != "http.request":
-                raise errors.SerializationError("The connection was closed before the end of the request")
-            body += message["body"]
-            self._bodies += len(message["body"])
-            if len(body) > BODY_MAX:
-                raise _too_large()
-            if self._bodies > BODIES_MAX:
-                raise errors.Throttling(f"The gateway has {BODIES_MAX} bytes of requests in flight")
-            if not message["more_body"]:
-                return
-
     def _check_origin(self, scope: _Message, headers: _Headers) -> None:
-        """Refuse what a browser sends for another site."""
-        if self._loopback and not is_local(headers.get(b"host", b"").decode("latin-1")):
+        """Refuse what a browser sends for another site. Only other programs omit the header Host."""
+        if self._loopback and not is_local(headers.get(b"host", b"localhost").decode("latin-1")):
             raise errors.AccessDenied("This gateway listens on loopback: use localhost or 127.0.0.1")
         if b"origin" in headers or b"sec-fetch-site" in headers:
             texts = {name.decode("latin-1"): value.decode("latin-1") for name, value in headers.items()}

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 from functools import cache
 from importlib.util import find_spec
+from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -17,6 +18,7 @@ import orjson
 from dynafast.dynamodb.errors import ValidationError, detected, wrong_json_type
 
 FAULTS_MAX = 10
+SHOWN_MAX = 1000  # elements of a list that a message repeats
 _JSON_TYPES: dict[str, tuple[type, ...]] = {
     "structure": (dict,),
     "map": (dict,),
@@ -71,10 +73,20 @@ _Check = Callable[[Any], list[Fault]]
 
 def _shown(value: Any) -> str:
     if isinstance(value, list):
-        return "[" + ", ".join(map(_shown, value)) + "]"
-    if isinstance(value, dict) and "KeyType" in value:
-        return f"KeySchemaElement(attributeName={value.get('AttributeName')}, keyType={value['KeyType']})"
-    return orjson.dumps(value).decode() if isinstance(value, dict) else str(value)
+        return "[" + ", ".join(map(_shown_element, value[:SHOWN_MAX])) + "]"
+    return _shown_element(value)
+
+
+def _shown_element(value: Any) -> str:
+    match value:
+        case {"AttributeName": str(name), "KeyType": str(kind)}:
+            return f"KeySchemaElement(attributeName={name}, keyType={kind})"
+        case dict() | list():
+            try:
+                return orjson.dumps(value).decode()
+            except orjson.JSONEncodeError:  # nested too deeply
+                return "..."
+    return str(value)
 
 
 def _load_model() -> dict[str, Any]:
@@ -110,7 +122,7 @@ def _compile(shapes: dict[str, Any], name: str) -> _Check:
     content = table_name_faults if name == "TableArn" else _compile_content(shapes, shape)
 
     def check(value: Any) -> list[Fault]:
-        if type(value) not in types:
+        if type(value) not in types and not (kind == "map" and isinstance(value, dict)):
             raise wrong_json_type(value, kind.capitalize())
         faults = []
         if pattern and not pattern.fullmatch(value):
@@ -147,7 +159,8 @@ def _compile_content(shapes: dict[str, Any], shape: dict[str, Any]) -> _Check:
 
     def check_each(value: Any) -> list[Fault]:
         entries = value.items() if type(value) is dict else enumerate(value, 1)
-        return [fault.under(str(step), "member") for step, entry in entries for fault in check(entry)]
+        faults = (fault.under(str(step), "member") for step, entry in entries for fault in check(entry))
+        return list(islice(faults, FAULTS_MAX))
 
     return check_each
 

@@ -1,6 +1,9 @@
 """Amazon's rules for the parameters of CreateTable and UpdateTable, beyond their shapes, in Amazon's order."""
 
+import re
+from collections import Counter
 from collections.abc import Iterable
+from itertools import filterfalse
 from typing import Any
 
 from dynafast.dynamodb.errors import LimitExceeded, ValidationError, invalid, unsupported
@@ -33,6 +36,7 @@ _UPDATES = (
     "TableClass",
     "WarmThroughput",
 )
+_is_tag_text = re.compile(r"[\w\s+=.:/@-]*").fullmatch
 
 Json = dict[str, Any]
 
@@ -178,6 +182,9 @@ def _check_projection(projection: Json) -> None:
         raise invalid(f"ProjectionType is {kind}, but NonKeyAttributes is specified")
     if kind == "INCLUDE" and "NonKeyAttributes" not in projection:
         raise invalid("ProjectionType is INCLUDE, but NonKeyAttributes is not specified")
+    for name, count in Counter(projection.get("NonKeyAttributes", ())).items():
+        if count > 1:
+            raise invalid(f"Duplicate element in NonKeyAttributes: {name}")
 
 
 def check_index_limits(table: Json) -> None:
@@ -232,12 +239,11 @@ def check_update(request: Json) -> None:
                 "One of GlobalSecondaryIndexUpdate.Update, GlobalSecondaryIndexUpdate.Create, "
                 "GlobalSecondaryIndexUpdate.Delete must not be null"
             )
-        for name in (action["IndexName"] for action in actions):
-            if name in seen:
-                raise invalid(
-                    f"Only one global secondary index update per index is allowed simultaneously. Index: {name}"
-                )
-            seen.add(name)
+        if len(actions) > 1:
+            raise invalid("Only one global secondary index action is allowed per GlobalSecondaryIndexUpdate object")
+        if (name := actions[0]["IndexName"]) in seen:
+            raise invalid(f"Only one global secondary index update per index is allowed simultaneously. Index: {name}")
+        seen.add(name)
     if sum(("Create" in update) + ("Delete" in update) for update in updates) > 1:
         raise LimitExceeded(
             "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table"
@@ -249,6 +255,9 @@ def merged_tags(tags: dict[str, str], added: list[Json]) -> dict[str, str]:
     new = {tag["Key"]: tag["Value"] for tag in added}
     if len(new) < len(added):
         raise ValidationError("Duplicate Tag Keys provided as input")
+    for part, texts in (("Key", new), ("Value", new.values())):
+        for text in filterfalse(_is_tag_text, texts):
+            raise ValidationError(f"The Tag {part} provided is invalid, {part}: {text}")
     if any(key.startswith("aws:") for key in new):
         raise ValidationError("Tag keys starting with 'aws:' are reserved for system use")
     if len(merged := tags | new) > TAGS_MAX_COUNT:

@@ -60,13 +60,18 @@ def make_set(kind: str, members: Iterable[str]) -> Value:
     return {kind: sorted(members, key=_DECODERS[kind[0]])}
 
 
+def check_name(name: str) -> None:
+    """Refuse an attribute name that is empty or too long."""
+    if not name:
+        raise invalid("Empty attribute name")
+    if len(name) > NAME_MAX // 4 and text_size(name) > NAME_MAX:
+        raise invalid(f"Attribute name is too large, must be less than {NAME_MAX + 1} bytes")
+
+
 def normal_item(item: dict[str, Any], depth: int = 1) -> Item:
     """The normal form of an item or a key from a request, or of a map whose values are at level ``depth``."""
     for name in item:
-        if not name:
-            raise invalid("Empty attribute name")
-        if len(name) > NAME_MAX // 4 and text_size(name) > NAME_MAX:
-            raise invalid(f"Attribute name is too large, must be less than {NAME_MAX + 1} bytes")
+        check_name(name)
     return {name: normal_value(value, depth) for name, value in item.items()}
 
 
@@ -74,10 +79,10 @@ def normal_value(value: Any, depth: int = 1) -> Value:
     """The normal form of a value from a request."""
     if type(value) is not dict:
         raise AmbiguousValue(empty=True) if value is None else wrong_json_type(value, "Structure")
-    if len(value) == 1 and type(value.get("S")) is str and depth <= DEPTH_MAX:
-        return value
     if depth > DEPTH_MAX:
         raise NestedTooDeeply
+    if len(value) == 1 and type(value.get("S")) is str:
+        return value
     normal = {
         kind: _normal_content(kind, content, depth)
         for kind, content in value.items()
@@ -85,7 +90,7 @@ def normal_value(value: Any, depth: int = 1) -> Value:
     }
     if len(normal) != 1:
         raise AmbiguousValue(empty=not normal)
-    return normal
+    return value if normal == value else normal  # spares the memory of a copy
 
 
 def _normal_content(kind: str, content: Any, depth: int) -> Any:

@@ -21,7 +21,7 @@ def is_foreign(method: str, headers: Mapping[str, str], *, encrypted: bool) -> b
         return True
     if site is not None:
         return site not in ("same-origin", "none")
-    return origin is not None and origin.partition("://")[2] != host
+    return origin is not None and origin.partition("://")[2].lower() != host.lower()
 
 
 @lru_cache(maxsize=16)
@@ -35,6 +35,6 @@ def _address_in(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | No
     """Return the IP address that the header Host has, or stands for; None if it has another name."""
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
     try:
-        return ipaddress.ip_address("127.0.0.1" if name == "localhost" else name.strip("[]"))
+        return ipaddress.ip_address("127.0.0.1" if name.lower() in ("localhost", "localhost.") else name.strip("[]"))
     except ValueError:
         return None

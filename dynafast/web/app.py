@@ -59,7 +59,7 @@ class Guard:
             await send(message)
 
         headers = Headers(scope=scope)
-        if self._loopback and not is_local(headers.get("host", "")):
+        if self._loopback and not is_local(headers.get("host", "localhost")):  # a browser always sends it
             refusal = problem("cross-origin", "this server listens on loopback: use localhost or 127.0.0.1")
             await refusal(scope, receive, send_guarded)
         elif is_foreign(scope["method"], headers, encrypted=scope["scheme"] == "https"):

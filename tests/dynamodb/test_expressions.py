@@ -110,7 +110,10 @@ def test_updates_read_the_item_as_it_was(expression: str, values: Json, changed:
 
 @pytest.mark.parametrize(
     "expression",
-    ["SET " + ",".join(f"a{number}=l" for number in range(550)), "SET a=" + "list_append(l," * 270 + "l" + ")" * 270],
+    [
+        "SET " + ",".join(f"a{number}=l" for number in range(550)),
+        "SET a=" + "list_append(l,if_not_exists(z," * 120 + "l" + "))" * 120,
+    ],
     ids=["copies", "concatenations"],
 )
 def test_an_update_that_multiplies_a_value_is_refused_before_it_is_built(expression: str) -> None:

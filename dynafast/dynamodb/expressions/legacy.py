@@ -7,7 +7,7 @@ from dynafast.dynamodb.errors import ValidationError, invalid
 from dynafast.dynamodb.expressions import key_conditions, paths
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, Node
 from dynafast.dynamodb.expressions.updates import Action, Update
-from dynafast.dynamodb.values import SCALARS, SETS, TYPES, Value, normal_item, normal_value, scalar, type_of
+from dynafast.dynamodb.values import SCALARS, SETS, TYPES, Value, check_name, normal_item, normal_value, scalar, type_of
 
 
 class _Comparison(NamedTuple):
@@ -38,6 +38,7 @@ def projection(request: dict[str, Any]) -> paths.Tree | None:
     if "AttributesToGet" not in request:
         return None
     for name, count in Counter(request["AttributesToGet"]).items():
+        check_name(name)
         if count > 1:
             raise invalid(f"Duplicate value in attribute name: {name}")
     return paths.merge((name,) for name in request["AttributesToGet"])
@@ -97,6 +98,7 @@ def _expectation(name: str, entry: dict[str, Any]) -> Node:
 
 
 def _comparison(name: str, entry: dict[str, Any]) -> Node:
+    check_name(name)
     operator = entry["ComparisonOperator"]
     if operator not in _COMPARISONS:
         raise invalid("Invalid comparison operator")
@@ -126,6 +128,8 @@ def _check_values(operator: str, values: list[Value]) -> None:
 
 def update(entries: dict[str, Any]) -> Update:
     """``AttributeUpdates``."""
+    for name in entries:
+        check_name(name)
     values = normal_item({name: entry["Value"] for name, entry in entries.items() if "Value" in entry})
     actions = [((name,), _action(entry.get("Action", "PUT"), values.get(name))) for name, entry in entries.items()]
     return Update(actions, mismatch="Type mismatch for attribute to update")

@@ -61,7 +61,8 @@ def _clash(verb: str, earlier: Tree | Path, path: Path) -> ExpressionError:
 
 def project(item: Item, tree: Tree) -> Item:
     """The parts of an item at the tree's paths. Selected elements of a list keep their order, and close ranks."""
-    parts = ((name, _select(item.get(name), branch)) for name, branch in tree.items())
+    names = tree if len(tree) <= len(item) else filter(tree.__contains__, item)
+    parts = ((name, _select(item.get(name), tree[name])) for name in names)
     return {name: part for name, part in parts if part is not None}
 
 

@@ -57,12 +57,6 @@ class Update:
         """Whether there are actions, and none of them writes a value."""
         return bool(self.actions) and all(action.verb in ("REMOVE", "DELETE") for action in self.actions.values())
 
-    def written(self, item: Item) -> Item:
-        """The parts of the updated item at which the actions left a value."""
-        return paths.project(
-            item, paths.merge(path for path, action in self.actions.items() if action.verb != "REMOVE")
-        )
-
     def apply(self, item: Item) -> Item:
         """The updated item, which shares the unchanged values of ``item``."""
         operands, room = {}, ITEM_MAX
@@ -183,5 +177,9 @@ def _check_operator(node: Node) -> None:
         check_operands(node)
     expected = _OPERAND_TYPES.get(node.operator)
     for operand in node.operands:
+        if node.operator == operand.operator == "list_append":
+            raise ExpressionError(
+                "The function is not allowed to be used this way in an expression; function: list_append"
+            )
         if expected and operand.operator == VALUE and expected not in operand.operands[0]:
             raise wrong_operand_type(node.operator, type_of(operand.operands[0]))

@@ -3,6 +3,7 @@
 Each is validated in two stages: by itself when it is made, then against its table.
 """
 
+from dynafast.dynamodb.bodies import UnparsedItem
 from dynafast.dynamodb.errors import ConditionalCheckFailed, ValidationError, invalid
 from dynafast.dynamodb.expressions import legacy, paths
 from dynafast.dynamodb.expressions.conditions import compile_condition, holds
@@ -25,9 +26,12 @@ def selection(request: Json) -> paths.Tree | None:
     return tree
 
 
-def selected(item: Sized, tree: paths.Tree | None) -> Item:
+def selected(item: Sized, tree: paths.Tree | None) -> Sized:
     """The part of an item that a read asks for."""
-    return item.attributes if tree is None else paths.project(item.attributes, tree)
+    if tree is None:
+        return item
+    part = paths.project(item.attributes, tree)
+    return Sized(part, item_size(part))
 
 
 class Check:
@@ -36,8 +40,10 @@ class Check:
     Attributes:
         key: the primary key, once `check` has passed.
         size: what the write adds to the size of a transaction.
+        is_large: whether parsing may have taken long, so that other requests should get a turn.
     """
 
+    is_large = False
     expressions: tuple[str, ...] = ("ConditionExpression",)
 
     def __init__(self, request: Json, *, alone: bool = False) -> None:
@@ -59,7 +65,7 @@ class Check:
     def decide(self, table: Table, old: Sized | None) -> Sized | None:
         """What becomes of the item, if the condition holds."""
         if self._condition is not None and not holds(self._condition, old.attributes if old else {}):
-            raise ConditionalCheckFailed(old.attributes if old and self._show_failure else None)
+            raise ConditionalCheckFailed(old.shown if old and self._show_failure else None)  # type: ignore[arg-type]
         return self._result(table, old)
 
     def _result(self, _table: Table, old: Sized | None, /) -> Sized | None:
@@ -77,18 +83,27 @@ class Put(Check):
     """Creates or replaces an item."""
 
     def _parse(self, request: Json, _scope: Scope) -> None:
-        self._item = normal_item(request["Item"])
-        self.size = item_size(self._item)
+        given = request["Item"]
+        self.is_large = isinstance(given, UnparsedItem)
+        attributes = normal_item(given.parse() if self.is_large else given)
+        self.size = item_size(attributes)
+        if self.is_large:  # before the next one is parsed
+            self._check_size()
+        self._item = Sized(attributes, self.size)
+
+    def _check_size(self) -> None:
+        if self.size > ITEM_MAX:
+            raise ValidationError("Item size has exceeded the maximum allowed size")
 
     def check(self, table: Table) -> None:
         """Refuse an item that does not suit the table."""
-        if self.size > ITEM_MAX:
-            raise ValidationError("Item size has exceeded the maximum allowed size")
-        self.key = rules.key_of(table, self._item)
-        rules.check_index_keys(table, self._item)
+        self._check_size()
+        attributes = self._item.attributes
+        self.key = rules.key_of(table, attributes)
+        rules.check_index_keys(table, attributes)
 
     def _result(self, _table: Table, _old: Sized | None, /) -> Sized:
-        return Sized(self._item, self.size)
+        return self._item
 
 
 class Update(Check):
@@ -116,9 +131,9 @@ class Update(Check):
         rules.check_index_keys(table, self._constants, updating=True)
 
     def _result(self, table: Table, old: Sized | None, /) -> Sized | None:
-        item = self.update.apply(old.attributes if old else self.key)
         if old is None and self.update.only_removes():
             return None
+        item = self.update.apply(old.attributes if old else self.key)
         rules.check_index_keys(table, {name: item[name] for name in self.update.tree if name in item}, updating=True)
         size = item_size(item)
         if size > ITEM_MAX:

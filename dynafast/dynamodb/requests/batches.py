@@ -1,18 +1,21 @@
 """BatchGetItem and BatchWriteItem. A batch is validated whole before any of it runs, and is not atomic."""
 
 from collections.abc import Iterable
+from itertools import starmap
 
 from dynafast.dynamodb import shapes, storage
 from dynafast.dynamodb.errors import ValidationError, detected
 from dynafast.dynamodb.requests import actions, capacity, rules
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.schema import Sized, Table
-from dynafast.dynamodb.steps import Context, Operation, together
-from dynafast.dynamodb.values import AmbiguousValue, Item, item_size, normal_item
+from dynafast.dynamodb.sized import PARSED_MAX
+from dynafast.dynamodb.steps import Context, Operation, Pause, together
+from dynafast.dynamodb.values import AmbiguousValue, Item, normal_item
 
 GETS_MAX = 100
 WRITES_MAX = 25
-RESPONSE_MAX = 16 * 1024 * 1024
+RESPONSE_MAX = 16 * 1024 * 1024  # by Amazon's rules for the size of items
+JSON_FACTOR = 2  # and so many times that as JSON
 
 
 def _broken_map(batch: Json, constraint: str) -> ValidationError:
@@ -51,19 +54,27 @@ def batch_get_item(context: Context, request: Json) -> Operation[Json]:
     for name, key in wanted:
         rules.check_key(tables[name], key)
     _check_distinct((tables[name], key) for name, key in wanted)
-    items = yield from together(storage.get(context, tables[name], key) for name, key in wanted)
+    meter, room = capacity.Meter(request), RESPONSE_MAX
+
+    def get(name: str, key: Item) -> Operation[Sized | bool]:
+        """Return what is shown of an item, or whether it was processed. One that does not fit is dropped at once."""
+        nonlocal room
+        item = yield from storage.get(context, tables[name], key)
+        shown = item and actions.selected(item, trees[name])
+        if shown is not None:
+            room -= max(shown.size, len(shown.json) // JSON_FACTOR) if shown.size > PARSED_MAX else shown.size
+            if room < 0:
+                return False
+        meter.read(tables[name], capacity.size_of(item), consistent=batch[name].get("ConsistentRead", False))
+        return shown or True
+
     responses: Json = {name: [] for name in batch}
     unprocessed: dict[str, Json] = {}
-    meter, size = capacity.Meter(request), 0
-    for (name, key), item in zip(wanted, items, strict=True):
-        shown = actions.selected(item, trees[name]) if item else None
-        size += capacity.size_of(item) if trees[name] is None else item_size(shown)
-        if size > RESPONSE_MAX:
+    for (name, key), found in zip(wanted, (yield from together(starmap(get, wanted))), strict=True):
+        if isinstance(found, Sized):
+            responses[name].append(found.shown)
+        elif not found:
             unprocessed.setdefault(name, batch[name] | {"Keys": []})["Keys"].append(key)
-            continue
-        meter.read(tables[name], capacity.size_of(item), consistent=batch[name].get("ConsistentRead", False))
-        if shown is not None:
-            responses[name].append(shown)
     return {"Responses": responses, "UnprocessedKeys": unprocessed, **meter.report_all()}
 
 
@@ -88,7 +99,12 @@ def batch_write_item(context: Context, request: Json) -> Operation[Json]:
         )
     if sum(map(len, batch.values())) > WRITES_MAX:
         raise ValidationError("Too many items requested for the BatchWriteItem call")
-    parsed = [(name, _parse_write(entry)) for name, entries in batch.items() for entry in entries]
+    parsed = []
+    for name, entries in batch.items():
+        for write in map(_parse_write, entries):
+            parsed.append((name, write))
+            if write.is_large:
+                yield Pause(0)
     tables = yield from _find_tables(context, batch)
     writes = [(tables[name], write) for name, write in parsed]
     for table, write in writes:

@@ -17,7 +17,7 @@ def get_item(context: Context, request: Json) -> Operation[Json]:
     table = yield from rules.find_table(context, request["TableName"])
     rules.check_key(table, key)
     item = yield from storage.get(context, table, key)
-    response = {} if item is None else {"Item": actions.selected(item, tree)}
+    response = {} if item is None else {"Item": actions.selected(item, tree).shown}
     if not capacity.is_wanted(request):
         return response
     meter = capacity.Meter(request)
@@ -70,6 +70,4 @@ def _returned(write: actions.Check, wanted: str, item: Sized | None) -> Item | N
         return None
     if wanted.startswith("ALL") or not isinstance(write, actions.Update):
         return item.attributes
-    if wanted == "UPDATED_OLD":
-        return paths.project(item.attributes, write.update.tree)
-    return write.update.written(item.attributes)
+    return paths.project(item.attributes, write.update.tree)  # with what has moved into the place of a removed element

@@ -2,19 +2,32 @@
 
 from typing import Any
 
-from dynafast.dynamodb import queries
+from dynafast.dynamodb import queries, storage
 from dynafast.dynamodb.errors import ValidationError, detected, invalid
-from dynafast.dynamodb.expressions import key_conditions, legacy
+from dynafast.dynamodb.expressions import key_conditions, legacy, paths
 from dynafast.dynamodb.expressions.conditions import TESTS, compile_condition, holds
 from dynafast.dynamodb.expressions.scope import Scope
-from dynafast.dynamodb.expressions.syntax import PATH, walk
+from dynafast.dynamodb.expressions.syntax import PATH, VALUE, Node, walk
 from dynafast.dynamodb.requests import actions, capacity, rules
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.schema import Index, KeySchema, Table
 from dynafast.dynamodb.steps import Context, Operation
-from dynafast.dynamodb.values import Item, Value, normal_item
+from dynafast.dynamodb.values import Item, Value, normal_item, value_size
 
 _EXPRESSIONS = ("ProjectionExpression", "FilterExpression", "KeyConditionExpression")
+WORK_MAX = 2_000_000  # for the filter and the projection of one page; see `_work`
+
+
+def _work(condition: Node | None, tree: paths.Tree | None) -> int:
+    """Estimate the cost for each item: one for each operator, operand and projected path, and more for long values."""
+    nodes = list(walk(condition)) if condition else []
+    work = len(nodes) + sum(value_size(node.operands[0]) for node in nodes if node.operator == VALUE) // 256
+    pending = [tree] if tree else []
+    while pending:
+        branch = pending.pop()
+        work += len(branch)
+        pending += [inner for inner in branch.values() if isinstance(inner, dict)]
+    return work
 
 
 class _Read:
@@ -30,6 +43,10 @@ class _Read:
         self.filtered = [node.operands[0] for node in walk(self.filter) if node.operator == PATH] if self.filter else []
         self._tree = scope.projection() or legacy.projection(request)
         scope.close()
+        self.limit: int | None = request.get("Limit")
+        if work := _work(self.filter, self._tree):
+            affordable = max(WORK_MAX // work, 1)
+            self.limit = min(self.limit or affordable, affordable)
         self._select = request.get("Select")
         if self._select is not None:
             self._check_select()
@@ -91,7 +108,7 @@ class _Read:
         if self._select != "COUNT":
             if self.index and self.whole and self._tree is None and self._select != "ALL_ATTRIBUTES":
                 items = [self.index.show(item) for item in items]  # fetched only for the filter
-            response["Items"] = [actions.selected(item, self._tree) for item in items]
+            response["Items"] = [actions.selected(item, self._tree).shown for item in items]
         if page.last_key is not None:
             response["LastEvaluatedKey"] = page.last_key
         return response | self._capacity(page) if capacity.is_wanted(self._request) else response
@@ -137,9 +154,17 @@ def query(context: Context, request: Json) -> Operation[Json]:
         on_sort,
         forward=request.get("ScanIndexForward", True),
         start_key=read.start,
-        limit=request.get("Limit"),
+        limit=read.limit,
         whole=read.whole,
     )
+    if read.index is None and key.sort is None:
+        # There is one item at most, so Amazon refuses a start key. An older gateway returns that item's key as one.
+        if read.start is not None and (yield from storage.get(context, table, read.start)) is None:
+            raise ValidationError(
+                "The provided exclusive start key is invalid: a Query of a table without a sort key takes no "
+                "ExclusiveStartKey"
+            )
+        page = page._replace(last_key=None)
     return read.respond(page)
 
 
@@ -187,7 +212,7 @@ def scan(context: Context, request: Json) -> Operation[Json]:
         segment=segment,
         segments=segments,
         start_key=read.start,
-        limit=request.get("Limit"),
+        limit=read.limit,
         whole=read.whole,
     )
     return read.respond(page)

@@ -9,11 +9,13 @@ from dynafast.dynamodb import storage, transactions
 from dynafast.dynamodb.errors import ApiError, TransactionCanceled, ValidationError, detected
 from dynafast.dynamodb.requests import actions, capacity, rules
 from dynafast.dynamodb.requests.rules import Json
-from dynafast.dynamodb.schema import Table
-from dynafast.dynamodb.steps import Context, Operation, together
+from dynafast.dynamodb.schema import Sized, Table
+from dynafast.dynamodb.sized import PARSED_MAX
+from dynafast.dynamodb.steps import Context, Operation, Pause, together
 from dynafast.dynamodb.values import Item, item_size, normal_item
 
 TRANSACTION_MAX = 4 * 1024 * 1024
+HELD_MAX = 64 * 1024 * 1024  # bytes of JSON in the items that a transaction meets or makes
 _KINDS = {"ConditionCheck": actions.Check, "Put": actions.Put, "Update": actions.Update, "Delete": actions.Delete}
 
 
@@ -24,13 +26,14 @@ def _find_tables(context: Context, parts: Sequence[Json]) -> Operation[list[Tabl
 
 
 def _check_all(checks: Sequence[Callable[[], None]]) -> None:
-    """Run each action's check. A key that does not match its schema cancels; other faults refuse the request."""
+    """Run each action's check. The first key that does not match its schema cancels; other faults refuse."""
     reasons: list[ApiError | None] = [None] * len(checks)
     for number, check in enumerate(checks):
         try:
             check()
         except rules.SchemaMismatch as error:
-            reasons[number] = error
+            if not any(reasons):
+                reasons[number] = error
     if any(reasons):
         raise TransactionCanceled(reasons)
 
@@ -59,7 +62,7 @@ def transact_get_items(context: Context, request: Json) -> Operation[Json]:
     for (table, _), tree, item in zip(keys, trees, items, strict=True):
         meter.read(table, capacity.size_of(item), consistent=True)
         shown = actions.selected(item, tree) if item else None
-        responses.append({"Item": shown} if shown else {})
+        responses.append({"Item": shown.shown} if shown and shown.size else {})
     return {"Responses": responses, **meter.report_all()}
 
 
@@ -75,20 +78,44 @@ def _kind_of(entry: Json) -> str:
     return kinds[0]
 
 
+def _bounded(writes: Sequence[tuple[Table, actions.Check]]) -> list[transactions.Action]:
+    """Return the actions of a transaction. They cancel it if its items exceed `HELD_MAX`."""
+    held = [0] * len(writes)
+
+    def hold(number: int, *items: Sized | None) -> None:
+        held[number] = max(len(item.json) if item and item.size > PARSED_MAX else 0 for item in items)
+        if sum(held) > HELD_MAX:
+            raise ValidationError(f"The items of a transaction cannot be larger than {HELD_MAX} bytes of JSON")
+
+    def decide(number: int, old: Sized | None) -> Sized | None:
+        table, write = writes[number]
+        hold(number, old)
+        hold(number, old, new := write.decide(table, old))
+        return new
+
+    return [
+        transactions.Action(table, write.key, partial(decide, number)) for number, (table, write) in enumerate(writes)
+    ]
+
+
 def transact_write_items(context: Context, request: Json) -> Operation[Json]:
     """Apply all writes or none. A repeated ``ClientRequestToken`` changes nothing, and is charged as a read."""
     entries = request["TransactItems"]
     kinds = [_kind_of(entry) for entry in entries]
     parts = [entry[kind] for entry, kind in zip(entries, kinds, strict=True)]
-    parsed = [_KINDS[kind](part) for kind, part in zip(kinds, parts, strict=True)]
-    _check_size(sum(write.size + item_size(write.key) for write in parsed))
+    parsed, size = [], 0
+    for kind, part in zip(kinds, parts, strict=True):
+        parsed.append(write := _KINDS[kind](part))
+        _check_size(size := size + write.size + item_size(write.key))
+        if write.is_large:
+            yield Pause(0)
     writes = list(zip((yield from _find_tables(context, parts)), parsed, strict=True))
     _check_all([partial(write.check, table) for table, write in writes])
     keys = [(table, write.key) for table, write in writes]
     _check_distinct(keys)
     outcome = yield from transactions.write(
         context,
-        [transactions.Action(table, write.key, partial(write.decide, table)) for table, write in writes],
+        _bounded(writes),
         token=request.get("ClientRequestToken"),
         fingerprint=orjson.dumps(entries, option=orjson.OPT_SORT_KEYS),
     )
