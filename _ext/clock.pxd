@@ -33,8 +33,6 @@ cdef class Clock:
     cdef int64_t offset_us          # steady time minus monotonic time
     cdef uint64_t last              # the highest timestamp that was issued or observed
     cdef object store
-    cdef object bugs
-    cdef bint any_bugs
     cpdef int turn(self, int64_t now_ns, int64_t system_ms) except -1
     cpdef int step(self, int64_t steady_ms) noexcept
     cpdef uint64_t now(self) noexcept
@@ -44,4 +42,3 @@ cdef class Clock:
     cpdef bint accepts_epoch(self, uint64_t epoch) noexcept
     cpdef uint64_t floor(self, uint64_t epoch) noexcept
     cpdef int save(self) except -1
-    cdef bint breaks(self, str rule) noexcept

@@ -1,4 +1,4 @@
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import final
 
 __all__ = ["MAX_OFFSET_MS", "Clock", "from_ms", "to_ms", "to_seconds"]
@@ -15,9 +15,7 @@ class Clock:
     verified: bool
     ahead: bool
     known_epoch: int
-    def __init__(
-        self, *, saved: int, steady_ms: int, store: Callable[[int, int], None], broken_rules: Collection[str] = ...
-    ) -> None: ...
+    def __init__(self, *, saved: int, steady_ms: int, store: Callable[[int, int], None]) -> None: ...
     @property
     def system_ms(self) -> int: ...
     @property

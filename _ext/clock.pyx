@@ -12,6 +12,8 @@ May not: read a clock, or decide which peers to trust.
 
 cimport cython
 
+from dynafast._ext.bugs cimport injected
+
 cdef enum:
     LEASE_MS = 1000                 # timestamps are saved this far ahead, so that few of them cost a write
     STEP_MS = 1000                  # a smaller correction is drift, not a step
@@ -44,7 +46,6 @@ cdef class Clock:
     Args:
         saved, steady_ms: what *store* was last given; 0 for a new node, which begins with its system clock.
         store: ``store(saved, steady_ms)`` persists the clock: no timestamp above *saved* has been issued.
-        broken_rules: the bugs that the simulator injects.
 
     Attributes:
         system_ms: the system clock, in Unix milliseconds.
@@ -56,28 +57,29 @@ cdef class Clock:
         known_epoch: the highest GC epoch of a peer whose time is right.
     """
 
-    def __init__(self, *, uint64_t saved, int64_t steady_ms, store, broken_rules=frozenset()):
+    def __init__(self, *, uint64_t saved, int64_t steady_ms, store):
         self.last = self.saved = saved
         # Earlier releases save no steady time, and leave an outdated one alone.
         self.steady_ms = max(
             steady_ms or <int64_t>time_to_ms(saved) - LEASE_MS, <int64_t>time_to_ms(saved) - LEASE_MS - MAX_OFFSET, 0
         )
         self.store = store
-        self.bugs = broken_rules
-        self.any_bugs = bool(broken_rules)
 
     cpdef int turn(self, int64_t now_ns, int64_t system_ms) except -1:
         """Take a reading of the monotonic clock, which must count suspend, and one of the system clock."""
         self.now_ns = now_ns
         self.system_ms = max(system_ms, 0)
-        if not self.started or self.breaks("system-clock"):
-            if self.steady_ms == 0 or self.breaks("system-clock") or self.breaks("start-at-system-time"):
+        if injected("system-clock"): self.started, self.steady_ms = False, 0
+        if not self.started:
+            if injected("start-at-system-time"): self.steady_ms = 0
+            if self.steady_ms == 0:
                 self.steady_ms = self.system_ms
             self.offset_us = self.steady_ms * 1000 - now_ns // 1000
             self.stepped_ns = self.stepped_ns or now_ns
             self.started = True
         self.steady_ms = (now_ns // 1000 + self.offset_us) // 1000
-        if self.alone or self.breaks("follow-own-clock"):
+        if injected("follow-own-clock"): self.step(self.system_ms)
+        if self.alone:
             self.step(self.system_ms)
         return 0
 
@@ -118,7 +120,8 @@ cdef class Clock:
             return 0
         if self.is_future(time) and not self.verified:
             self.step(min(<int64_t>time_to_ms(time), self.system_ms))
-        if not self.is_future(time) or self.breaks("follow-far-time"):
+        if injected("follow-far-time"): self.last = time
+        if not self.is_future(time):
             self.last = time
         return 0
 
@@ -134,13 +137,12 @@ cdef class Clock:
         """
         if not self.verified:
             self.observe(epoch)
-        if not self.is_future(epoch) or self.breaks("follow-far-epoch"):
+        if injected("follow-far-epoch"): return True
+        if not self.is_future(epoch):
             return True
         return epoch <= self.known_epoch + ms_to_time(EPOCH_SLACK_MS)
 
     cpdef uint64_t floor(self, uint64_t epoch) noexcept:
         """Return the time up to which GC may have collected writes; 0 if the epoch is from the far future."""
-        return 0 if self.is_future(epoch) and not self.breaks("epoch-as-time") else epoch
-
-    cdef bint breaks(self, str rule) noexcept:
-        return self.any_bugs and rule in self.bugs
+        if injected("epoch-as-time"): return epoch
+        return 0 if self.is_future(epoch) else epoch

@@ -10,6 +10,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.hints cimport node_id
 from dynafast._ext.data.record cimport SOON_MS, Local, gone_at, load_stored
@@ -109,8 +110,7 @@ cdef class GarbageCollector:
                 self.records.damage(key)
                 continue
             last, time = gone_at(record.last), record.due()
-            if "end-of-newest" in self.records.broken_rules:
-                last = time = gone_at(record.end())
+            if injected("end-of-newest"): last = time = gone_at(record.end())
             if last <= now:                 # its hints go too, since their targets no longer need it
                 expired.append((key, record))
                 batch.delete(_OBJECTS, key)

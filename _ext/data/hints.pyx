@@ -14,6 +14,7 @@ from dynafast.storage.interface import Batch, Family, walk
 
 cimport cython
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.record cimport HINTS_MAX
 from dynafast._ext.data.records cimport CHUNK, NONE
 
@@ -88,7 +89,8 @@ cdef class Hints:
         """
         cdef Local local
         cdef Record held = self.records.load(object_key, &local)
-        if held.entry_count and held.hash() != digest and "blind-hint-ack" not in self.records.broken_rules:
+        if injected("blind-hint-ack"): digest = held.hash()
+        if held.entry_count and held.hash() != digest:
             return False
         self.replace(target, object_key, held, &local, ())
         return True

@@ -27,7 +27,6 @@ cdef struct Item:
 
 cdef class Journal:
     cdef object disk
-    cdef object bugs
     cdef list trees                 # per partition a MerkleTree or None; shared with `Trees`
     cdef object pieces              # the `Pieces` of their large leaves; likewise
     cdef Buffer pending             # items that go with the next change of the store

@@ -1,11 +1,10 @@
-from collections.abc import Collection
 from typing import final
 
 from dynafast.storage.interface import Store
 
 @final
 class Journal:
-    def __init__(self, store: Store, partitions: int, bugs: Collection[str], piece_keys: int) -> None: ...
+    def __init__(self, store: Store, partitions: int, piece_keys: int) -> None: ...
     @property
     def last(self) -> int: ...
     @property

@@ -21,7 +21,7 @@ Keys in `Family.MERKLE`, all numbers big-endian. They are longer than any key th
     "j" number (8)          items, see ``_ext/data/journal.pxd``
 """
 
-from dynafast.errors import CorruptRecordError
+from dynafast.errors import CorruptRecordError, InvariantViolation
 from dynafast.storage.interface import Batch, Family, walk
 
 cimport cython
@@ -30,6 +30,7 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport UINT64_MAX
 from libc.string cimport memcpy
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, put_raw, reserve, store_be
 from dynafast._ext.data.pieces cimport Pieces
@@ -84,9 +85,8 @@ cdef class Journal:
     between: a scan writes what is staged, and the items would go with that. The items of a staged write stay pending.
     """
 
-    def __init__(self, store, int partitions, bugs, int piece_keys):
+    def __init__(self, store, int partitions, int piece_keys):
         self.disk = store
-        self.bugs = bugs
         self.trees = [None] * partitions
         self.pieces = Pieces(partitions, piece_keys)
         self.pending, self.voids, self.unindexed = Buffer(), Buffer(), Buffer()
@@ -131,8 +131,7 @@ cdef class Journal:
         """Invalidate the checkpoint of a partition with the next change of the store. Too early does no harm."""
         self.dirty[partition] = True
         (<Pieces>self.pieces).clear(partition)
-        if "keep-checkpoint" in self.bugs:
-            return 0
+        if injected("keep-checkpoint"): return 0
         return put_item(self.voids, VOID, <uint32_t>partition, 0)
 
     cdef int replace_tree(self, Py_ssize_t partition, MerkleTree tree) except -1:
@@ -160,8 +159,7 @@ cdef class Journal:
     cdef int rollback(self, Py_ssize_t mark) except -1:
         cdef Item item
         cdef const uint8_t *at = self.pending.data + mark
-        if "keep-refused-deltas" in self.bugs:
-            return 0
+        if injected("keep-refused-deltas"): return 0
         while at < self.pending.data + self.pending.size:
             at = read_item(at, &item)
             if item.kind == DELTA and item.value:
@@ -235,6 +233,8 @@ cdef class Journal:
 
     def trim(self, uint64_t last):
         """Delete the entries up to *last*, which durable checkpoints include. Those that the index lacks stay."""
+        if last > self.last:                # recovery would skip the entries that get these numbers
+            raise InvariantViolation(f"the journal ends at entry {self.last}, but is trimmed up to {last}")
         if self.unindexed.size:
             last = min(last, self.indexed)
         if last < self.first:
@@ -274,7 +274,9 @@ cdef class Journal:
         cdef bytes key, header = self.disk.read(_MERKLE, _HEADER)
         if header is None or len(header) != 24:
             return False
-        if _number_at(header, 0) + 1 != self.disk.boot and "trust-stale-trees" not in self.bugs:
+        stale = _number_at(header, 0) + 1 != self.disk.boot
+        if injected("trust-stale-trees"): stale = False
+        if stale:
             return False
         self.first, self.indexed = _number_at(header, 8), _number_at(header, 16)
         self.last = self.first - 1
@@ -291,7 +293,8 @@ cdef class Journal:
             for key, value in page:
                 if isinstance(value, CorruptRecordError):
                     return False
-                if _number_at(key, 1) != self.last + 1 and "ignore-gap" not in self.bugs:
+                if injected("ignore-gap"): self.last = _number_at(key, 1) - 1
+                if _number_at(key, 1) != self.last + 1:
                     return False
                 self.last = _number_at(key, 1)
                 self._apply(self.last, value, saved)
@@ -303,8 +306,10 @@ cdef class Journal:
         cdef Item item
         cdef Pieces pieces = self.pieces
         cdef Py_ssize_t leaf, partition
+        cdef bint is_indexed = number <= self.indexed
+        if injected("forget-unindexed"): is_indexed = True
         self.size += ENTRY_OVERHEAD + PyBytes_GET_SIZE(entry)
-        if number > self.indexed and "forget-unindexed" not in self.bugs:
+        if not is_indexed:
             self._collect(at, end)
         while at < end:
             at = read_item(at, &item)

@@ -13,6 +13,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t
 from libc.string cimport memset
 
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, put_bytes, read_bytes
 from dynafast._ext.data.record cimport HINTS_MAX, Local, Record, decode_record
 from dynafast._ext.data.records cimport POSITION_SIZE
@@ -190,16 +191,14 @@ cdef class PageMerger:
         """
         cdef bytes start = first, end = last + b"\0", key = first
         cdef list found
-        bugs = self.replica.broken_rules
-        if "stream-overwrites" in bugs:
-            return last
+        if injected("stream-overwrites"): return last
         for _ in range(SCANS_MAX):
             found = self.replica.stored(self.partition, start, end, limit)
             if not found:
                 return last
             for key, value in found:
-                if isinstance(value, bytes) or "stream-over-corrupt" not in bugs:
-                    held[key] = isinstance(value, bytes)
+                held[key] = isinstance(value, bytes)
+            if injected("stream-over-corrupt"): wrong.forget_corrupt(held)
             start = key + b"\0"
         return key
 

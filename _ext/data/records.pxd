@@ -24,7 +24,6 @@ cdef class Records:
     cdef object disk
     cdef dict staged                # of the store: object key -> sealed record, to be written by the next `commit`
     cdef Buffer scratch
-    cdef object broken_rules
     cdef readonly HotRecords hot    # cached records of the store; out of date if the partition's epoch has changed
     cdef Record lent                # what `peek` returns to those who borrow
     cdef Record nothing             # the empty record

@@ -1,5 +1,3 @@
-from collections.abc import Collection
-
 from typing_extensions import disjoint_base
 
 from dynafast._ext.data.cache import HotRecords
@@ -11,7 +9,7 @@ from dynafast.storage.interface import Store
 @disjoint_base
 class Records:
     records_read: int
-    def __init__(self, store: Store, partitions: int, cache_bytes: int, broken_rules: Collection[str]) -> None: ...
+    def __init__(self, store: Store, partitions: int, cache_bytes: int) -> None: ...
     @property
     def partitions(self) -> int: ...
     @property

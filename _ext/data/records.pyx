@@ -34,7 +34,6 @@ cdef class Records:
         store: a `dynafast.storage.interface.Store`.
         partitions: Q, the number of partitions of the cluster.
         cache_bytes: size of the record cache.
-        broken_rules: names of the bugs that the simulator injects.
 
     Attributes:
         damaged: object keys whose record cannot be read. broken: partitions of which a range cannot be read.
@@ -43,7 +42,7 @@ cdef class Records:
     Every method that reads the store can raise StoreError, and CorruptRecordError for what cannot be read.
     """
 
-    def __init__(self, store, int partitions, Py_ssize_t cache_bytes, broken_rules):
+    def __init__(self, store, int partitions, Py_ssize_t cache_bytes):
         self.disk = store
         self.staged = store.staged
         self.scratch = Buffer()
@@ -53,7 +52,6 @@ cdef class Records:
         self.epochs = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
         if self.epochs == NULL:
             raise MemoryError
-        self.broken_rules = broken_rules
         self.partitions = partitions
         self.bits = (<object>partitions).bit_length() - 1
         self.modes = bytearray(partitions)

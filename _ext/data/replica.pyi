@@ -1,4 +1,4 @@
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import final
 
 from dynafast._ext.data.gc import GarbageCollector
@@ -27,7 +27,6 @@ class Replica(Records):
         hint_bytes_max: int = ...,
         cache_bytes: int = ...,
         piece_keys: int = ...,
-        broken_rules: Collection[str] = ...,
     ) -> None: ...
     @property
     def journal(self) -> Journal: ...

@@ -40,7 +40,6 @@ cdef class Replica(Records):
         hint_bytes_max: most bytes of records that are kept for one other node; further hints are refused.
         cache_bytes: size of the cache of decoded records.
         piece_keys: see `Pieces`.
-        broken_rules: names of safeguards to leave out, for the broken rules of the simulator.
 
     Attributes:
         round: the number of the last agreed round that this node took part in; frames that carry versions carry it.
@@ -51,10 +50,10 @@ cdef class Replica(Records):
 
     def __init__(
         self, store, *, int partitions, uint64_t hint_bytes_max=DEFAULT_HINT_BYTES_MAX,
-        Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, int piece_keys=DEFAULT_PIECE_KEYS, broken_rules=frozenset(),
+        Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, int piece_keys=DEFAULT_PIECE_KEYS,
     ):
-        Records.__init__(self, store, partitions, cache_bytes, broken_rules)
-        self.journal = Journal(store, partitions, broken_rules, piece_keys)
+        Records.__init__(self, store, partitions, cache_bytes)
+        self.journal = Journal(store, partitions, piece_keys)
         self.hints = Hints(self, self.journal, hint_bytes_max)
         self.trees = Trees(self, self.journal)
         self.gc = GarbageCollector(self, self.hints, self.trees)
@@ -295,6 +294,8 @@ cdef class Replica(Records):
 
     def take_round(self, uint64_t number):
         """Use *number*, which `write_round` wrote, from now on: frames with a lower round number are refused."""
+        if number > self.round_written:     # after a restart this node would accept frames that it has refused
+            raise InvariantViolation(f"GC epoch {number} is used before it is written")
         if number > self.round:
             self.round = number
 

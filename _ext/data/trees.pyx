@@ -18,6 +18,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport UINT64_MAX, uint8_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.journal cimport LEAVES
 from dynafast._ext.data.pieces cimport LargeLeaf, Pieces
@@ -181,8 +182,8 @@ cdef class Trees:
         if large is None or not self._is_ready(partition):
             return None
         if large.total != tree.nodes[tree.inner + leaf]:
-            if len(large.sums) == 1 or "trust-stale-pieces" not in self.records.broken_rules:
-                pieces.reset(large, tree.nodes[tree.inner + leaf])
+            if injected("trust-stale-pieces") and len(large.sums) > 1: return large
+            pieces.reset(large, tree.nodes[tree.inner + leaf])
         return large
 
     cdef bint _set_leaf(self, Py_ssize_t partition, Py_ssize_t leaf, uint64_t total) except -1:
@@ -191,10 +192,7 @@ cdef class Trees:
         cdef uint64_t delta = total - tree.nodes[tree.inner + leaf]
         if delta == 0:
             return False
-        if "unlogged-correction" in self.records.broken_rules:
-            tree.update(leaf, 0, delta)
-        else:
-            self.journal.add_delta(partition * LEAVES + leaf, delta)
+        self.journal.add_delta(partition * LEAVES + leaf, delta)
         if partition == self.scrubbed:
             self.scrubbed = -1
         return True
@@ -205,6 +203,7 @@ cdef class Trees:
         cdef int wrong = 0
         for leaf, total in totals:
             wrong += self._set_leaf(partition, leaf, total)
+        if injected("unlogged-correction"): self.journal.pending.size = mark
         if wrong:
             self.journal.write(Batch(), mark)
             self.corrected += wrong
@@ -214,10 +213,8 @@ cdef class Trees:
 
     def root(self, Py_ssize_t partition):
         """Return the root of a partition's tree; None (not ready) while the tree is being built, or without a tree."""
-        if not self._is_ready(partition):
-            if "half-built-tree" not in self.records.broken_rules or self.trees[partition] is None:
-                return None
-        return self.trees[partition].root()
+        if injected("half-built-tree") and self.trees[partition] is not None: return self.trees[partition].root()
+        return self.trees[partition].root() if self._is_ready(partition) else None
 
     def level(self, Py_ssize_t partition, depth, first, count):
         """Return hashes of one level of a partition's tree, as `MerkleTree.level` does; None while it is not ready.
@@ -326,7 +323,8 @@ cdef class Trees:
         except CorruptRecordError as error:
             page = [(b"", error)]
         rows = [(key, _leaf_hash(key, value)) for key, value in page if isinstance(value, Record)]
-        if len(rows) < len(page) and "cut-over-corrupt" not in self.records.broken_rules:
+        if injected("cut-over-corrupt"): page = rows
+        if len(rows) < len(page):
             pieces.forget(number)           # nobody knows what a corrupt record has added to its piece
         else:
             pieces.cut(large, rows)
@@ -439,13 +437,12 @@ cdef class Trees:
         cdef Py_ssize_t partition = first
         cdef Py_ssize_t size = 0
         cdef list saved = []
-        cdef bint careless = "checkpoint-half-built" in self.records.broken_rules
         batch = Batch()
         while partition < self.records.partitions and len(saved) < limit and size < CHECKPOINT_BYTES_MAX:
             if self.journal.dirty[partition]:
-                size += self.journal.put_checkpoint(
-                    batch, partition, self._is_ready(partition) or (careless and self.trees[partition] is not None)
-                )
+                complete = self._is_ready(partition)
+                if injected("checkpoint-half-built"): complete = self.trees[partition] is not None
+                size += self.journal.put_checkpoint(batch, partition, complete)
                 saved.append(partition)
             partition += 1
         if saved:

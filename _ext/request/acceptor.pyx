@@ -5,12 +5,13 @@ from dynafast.errors import RefusedError, RequestError, StoreError
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.atomic cimport accepted, is_atomic, promise_of, promised, with_promise
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.operation cimport Operation, object_key_of
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
-from dynafast._ext.request.table cimport RequestTable, breaks, position_in
+from dynafast._ext.request.table cimport RequestTable, position_in
 from dynafast._ext.wire.connection cimport Connection
 
 
@@ -30,7 +31,8 @@ cdef bint cast_vote(
     cdef uint64_t promise, state
     if table.view.mine(partition) == 0:
         raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
-    if round < table.replica.round and not breaks(table, "late-ballot"):
+    if injected("late-ballot"): round = table.replica.round
+    if round < table.replica.round:
         raise RefusedError(
             f"this node is in round {table.replica.round}", {"round": table.replica.round}, code="stale-round"
         )
@@ -39,10 +41,11 @@ cdef bint cast_vote(
         return False
     promise, state = promised(held), accepted(held)
     if proposal is None:
-        refused = ballot < promise or (ballot == promise and not breaks(table, "promise-twice")) or ballot <= state
+        refused = ballot <= promise or ballot <= state
+        if injected("promise-twice"): refused = ballot < promise or ballot <= state
     else:
         refused = promise_of(ballot) < promise or ballot < state
-        refused = refused and not (ballot == state and breaks(table, "accept-known"))
+        if injected("accept-known") and ballot == state: refused = False
     if refused:
         raise RefusedError("a higher ballot was promised", {"ballot": max(promise, state)}, code="outbid")
     voter.held = held
@@ -80,7 +83,8 @@ cdef int on_ballot(
             acceptance.peer = conn
             acceptance.peer_id = id
             acceptance.seats = table.view.mine(partition)
-            acceptance.flush = not breaks(table, "vote-before-flush")
+            acceptance.flush = True
+            if injected("vote-before-flush"): acceptance.flush = False
         answer.object_key = object_key
         if not is_atomic(object_key) or ballot == 0 or ballot >> 63:
             raise ValueError("the key is not atomic, or there is no ballot")

@@ -7,6 +7,7 @@ from dynafast.errors import RequestError, StoreError
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint64_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport STEPS, Register, accepted, promise_of, promised, register_of, with_register
 from dynafast._ext.data.change cimport READ, Change
@@ -16,7 +17,7 @@ from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.operation cimport STALE_WAIT_NS
 from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport ASKED
-from dynafast._ext.request.table cimport RequestTable, breaks, max_age
+from dynafast._ext.request.table cimport RequestTable, max_age
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
@@ -164,19 +165,18 @@ cdef class Agreement(Ballot):
             now = table.clock.tick()
         except StoreError as error:
             return self.refuse_all(error)
-        if register.is_over(now) and not table.clock.verified and not breaks(table, "expire-unverified"):
+        unsure = register.is_over(now) and not table.clock.verified
+        if injected("expire-unverified"): unsure = False
+        if unsure:
             return self.abandon("unavailable", f"{table.me.name} cannot tell whether the value has expired")
         self.batch, self.line = [request for request in self.line if not request.over], []
         if len(self.batch) > BATCH_MAX:
             self.batch, self.line = self.batch[:BATCH_MAX], self.batch[BATCH_MAX:]
         register = register.ended(now, max(now, self.round + 1))
         for request in self.batch:
-            if breaks(table, "nameless-change"):
-                request.change.name = table.random64()
-            if breaks(table, "old-change"):
-                request.change.sent = now
-            if breaks(table, "forget-refusal"):
-                request.tried, request.change.repeat = request.tried or request.change.repeat, False
+            if injected("nameless-change"): request.change.name = table.random64()
+            if injected("old-change"): request.change.sent = now
+            if injected("forget-refusal") and request.change.repeat: request.tried, request.change.repeat = True, False
             if request.only_copy and not request.tried:
                 request.change.sent = max(now, self.round, register.newest())
             request.outcome = register.apply(request.change, now, self.floor(request.change, now), request.tried)
@@ -194,7 +194,8 @@ cdef class Agreement(Ballot):
     cdef uint64_t floor(self, Change change, uint64_t now) noexcept:
         """Return the time before which a change is late: GC may have taken its traces, or its TTL is used up."""
         cdef uint64_t age = max_age(change.ttl_ms)
-        return self.round if now < age or breaks(self.table, "ttl-from-past") else max(self.round, now - age)
+        if injected("ttl-from-past"): return self.round
+        return self.round if now < age else max(self.round, now - age)
 
     cdef int ask_all(self, Record proposal) except -1:
         """Vote, and send PREPARE, or ACCEPT with *proposal*."""
@@ -210,8 +211,8 @@ cdef class Agreement(Ballot):
         except (RequestError, StoreError) as error:
             if isinstance(error, RequestError):
                 self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))
-                if not breaks(table, "drop-own-epoch"):
-                    self.told_round = max(self.told_round, error.details.get("round", 0))
+                if injected("drop-own-epoch"): error.details.pop("round", None)
+                self.told_round = max(self.told_round, error.details.get("round", 0))
         self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
         return self.fail(self.place(table.me))
 
@@ -242,7 +243,7 @@ cdef class Agreement(Ballot):
         cdef Record record
         cdef ChangeRequest request
         cdef list batch
-        if self.majority(False, False, 0):
+        if self.majority(pending=False, same=False, digest=0):
             self.tries = 0
             self.stale_ns = 0
             if self.phase == ACCEPTING:
@@ -251,7 +252,9 @@ cdef class Agreement(Ballot):
                 for request in batch:
                     request.answer(request.outcome.register)
                 return self.advance()
-            if self.round != self.table.replica.round and not breaks(self.table, "drop-own-epoch"):
+            outdated = self.round != self.table.replica.round
+            if injected("drop-own-epoch"): outdated = False
+            if outdated:
                 return self.again()         # GC has begun since the promise: the seats would refuse the state
             for record in self.records:
                 if record is not None and (best is None or accepted(record) > accepted(best)):
@@ -260,7 +263,7 @@ cdef class Agreement(Ballot):
                 return self.propose(Register() if best is None else register_of(best), self.ballot + 1)
             except StoreError as error:
                 return self.abandon("corrupt", str(error))
-        if self.majority(True, False, 0):
+        if self.majority(pending=True, same=False, digest=0):
             return 0
         self.high = max(self.high, self.told_ballot)
         if self.told_ballot or self.told_round:

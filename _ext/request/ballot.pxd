@@ -29,7 +29,7 @@ cdef class Ballot(Quorum):
     cdef int open(self, int64_t patience_ms) except -1
     cdef int ask_others(self) except -1
     cdef OwnVote own_vote(self)
-    cdef bint majority(self, bint asked, bint same, uint64_t digest) noexcept
+    cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept
     cdef int heard(self, int place, uint8_t seats, Record record) except -1
 
 

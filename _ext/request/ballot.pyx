@@ -57,11 +57,11 @@ cdef class Ballot(Quorum):
         self.told_ballot = self.told_round = 0
         return table.enlist(self, patience_ms)
 
-    cdef bint majority(self, bint asked, bint same, uint64_t digest) noexcept:
+    cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept:
         """Whether the answers are a majority.
 
         Args:
-            asked: include those that may still come.
+            pending: include those that may still come.
             same: of the answers, count only those whose record has *digest*.
         """
         cdef uint8_t[SLOTS_MAX] masks
@@ -75,7 +75,7 @@ cdef class Ballot(Quorum):
             masks[i] = 0
             if slot.state == DONE and (not same or slot.digest == digest):
                 masks[i] = slot.stated
-            elif slot.state == ASKED and asked:
+            elif slot.state == ASKED and pending:
                 masks[i] = slot.expected
             every |= masks[i]
         return count_bits(every) >= self.wanted and count_seats(masks, hosts, self.count) >= self.need

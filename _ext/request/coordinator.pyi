@@ -1,4 +1,4 @@
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, final
 
 from dynafast._ext.clock import Clock
@@ -40,7 +40,6 @@ class Coordinator(Handler):
         group: bool,
         clock: Clock,
         commands: Callable[..., Any] | None = None,
-        broken_rules: Collection[str] = ...,
     ) -> None: ...
     @property
     def view(self) -> View: ...

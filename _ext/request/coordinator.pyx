@@ -22,6 +22,7 @@ from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, d
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item
 from dynafast._ext.data.change cimport DELETE, READ, RUN, Change
@@ -45,7 +46,7 @@ from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
 from dynafast._ext.request.slices cimport Span, on_slice
 from dynafast._ext.request.stats cimport SCANNING, Stats
-from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
+from dynafast._ext.request.table cimport Request, RequestTable, position_in
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport ERROR, OK, Connection, Options
 
@@ -79,13 +80,11 @@ cdef class Coordinator(RequestTable):
         group: whether to acknowledge writes only after a flush (durability ``group``).
         commands: runs the commands of Redis clients on an atomic key: the *function* of a `Change`.
         clock: the clock of this node.
-        broken_rules: names of safeguards to leave out, for the simulator's injected bugs.
     """
 
     def __init__(
         self, *, node, store, Replica replica not None, View view not None, Peer me not None, bytes cluster not None,
         uint64_t boot, random64, int read_quorum, int write_quorum, bint group, Clock clock not None, commands=None,
-        broken_rules=frozenset(),
     ):
         self.commands = commands
         self.node = node
@@ -98,8 +97,6 @@ cdef class Coordinator(RequestTable):
         self.write_quorum = write_quorum
         self.group = group
         self.clock = clock
-        self.broken_rules = broken_rules
-        self.any_broken = bool(broken_rules)
         self.pending = Pending()
         self.commits = GroupCommit(replica, store)
         self.backlog = Backlog(self, self.pending, self.commits)
@@ -136,9 +133,9 @@ cdef class Coordinator(RequestTable):
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
             return 0
         if self.clock.is_future(options.sent) and (options.ttl_ms or options.repeat):    # the record would store it
-            if not breaks(self, "ttl-from-future"):
-                conn.fail(id, "future-time", "the time of the put is from the far future", {"time": self.clock.now()})
-                return 0
+            if injected("ttl-from-future"): return self.begin_put(conn, id, key, value, context, write_id, options)
+            conn.fail(id, "future-time", "the time of the put is from the far future", {"time": self.clock.now()})
+            return 0
         return self.begin_put(conn, id, key, value, context, write_id, options)
 
     cdef int begin_put(
@@ -153,9 +150,9 @@ cdef class Coordinator(RequestTable):
 
     cdef int coordinate_put(
         self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record asked,
+        const uint8_t *write_id, const Options *options, Record remote,
     ) except -1:
-        return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, asked)
+        return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, remote)
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         if not self._takes(conn, id):
@@ -210,7 +207,8 @@ cdef class Coordinator(RequestTable):
             return False
         if self.refuses_early(conn, id):
             return False
-        if self.clock.ahead and not breaks(self, "serve-ahead"):
+        if self.clock.ahead:
+            if injected("serve-ahead"): return True
             conn.fail(id, "clock-ahead", f"the saved time of {self.me.name} is in the future: see dynafast status")
             return False
         if self.pending.count >= PENDING_MAX:

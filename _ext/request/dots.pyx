@@ -8,9 +8,10 @@ from dynafast.limits import RECORD_MAX, VERSIONS_MAX_COUNT
 
 from libc.stdint cimport uint64_t
 
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.record cimport Local, Record, Version, last_of, write_name
-from dynafast._ext.request.table cimport RequestTable, breaks, max_age
+from dynafast._ext.request.table cimport RequestTable, max_age
 from dynafast._ext.wire.connection cimport Options
 
 cdef Py_ssize_t _RECORD_MAX = RECORD_MAX
@@ -36,11 +37,12 @@ cdef class DotIssuer:
 
         That is so if it was first sent before the last agreed round, or longer ago than `last_of` allows.
         """
-        cdef uint64_t age = max_age(0 if breaks(self.table, "ended-put") else options.ttl_ms)
-        cdef bint too_old = options.sent + age < self.table.clock.now()
-        if too_old and not breaks(self.table, "old-put"):
-            return True
-        return options.sent < self.table.clock.floor(self.table.replica.round) and not breaks(self.table, "late-put")
+        cdef uint64_t age = max_age(options.ttl_ms), now = self.table.clock.now()
+        cdef uint64_t floor = self.table.clock.floor(self.table.replica.round)
+        if injected("ended-put"): age = max_age(0)
+        if injected("old-put"): age = now
+        if injected("late-put"): floor = 0
+        return options.sent + age < now or options.sent < floor
 
     cdef Record settled(self, Version *version, Record known, const Options *options):
         """Return the record that shows that a write took effect before, and fill in its dot; None if it did not.
@@ -53,7 +55,8 @@ cdef class DotIssuer:
             version[0] = earlier[0]
             return known
         if not known.outlived(version.id):
-            if not options.repeat or not known.forgets(options.sent) or breaks(self.table, "forget-nothing"):
+            if injected("forget-nothing"): return None
+            if not options.repeat or not known.forgets(options.sent):
                 return None
             if not options.overwrite or options.sent == 0:
                 raise WriteUncertainError(
@@ -69,6 +72,7 @@ cdef class DotIssuer:
     ):
         """Give a new version its dot, and return the record with it; *local* becomes the record's private part."""
         cdef bytes named
+        cdef bint is_retry = options.repeat
         if options.overwrite and seen.entry_count == 0:
             seen = held
         elif options.overwrite:             # it replaces what the client was not shown too
@@ -76,7 +80,8 @@ cdef class DotIssuer:
             seen = seen.merged(held)
             seen.named = named
         self._check_limits(version.size, held, seen)
-        if options.repeat and not breaks(self.table, "new-dot"):
+        if injected("new-dot"): is_retry = False
+        if is_retry:
             self._repeat_dot(version, seen, options.sent)
         else:
             self._choose_dot(key, version, held, seen, local)
@@ -84,8 +89,7 @@ cdef class DotIssuer:
             local.boot = self.boot
             local.counter = version.counter
         version.end = _end_of(version, options)
-        if version.end and breaks(self.table, "ends-apart"):
-            version.end = self.table.clock.now() + ms_to_time(options.ttl_ms)
+        if injected("ends-apart") and version.end: version.end = self.table.clock.now() + ms_to_time(options.ttl_ms)
         return held.with_put(version, seen)
 
     cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1:
@@ -105,11 +109,6 @@ cdef class DotIssuer:
         """
         cdef uint64_t actor = local.actor
         cdef bint ours = local.boot == self.boot and actor and held.counter_of(actor) == local.counter
-        if breaks(self.table, "counter-from-context"):
-            version.actor = self.table.me.number
-            version.counter = max(held.counter_of(self.table.me.number), seen.counter_of(self.table.me.number)) + 1
-            version.time = self.table.clock.tick()
-            return 0
         if ours and seen.counter_of(actor) > local.counter:
             ours = False
             self.table.node.amnesia(key)
@@ -117,6 +116,7 @@ cdef class DotIssuer:
             actor = self.table.random64()
         version.actor = actor
         version.counter = local.counter + 1 if ours else 1
+        if injected("counter-from-context"): version.actor, version.counter = wrong.next_dot(self.table.me, held, seen)
         version.time = self.table.clock.tick()
         return 0
 

@@ -12,6 +12,7 @@ from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
 from dynafast._ext.request.deferred cimport Deferred
@@ -20,7 +21,7 @@ from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout
 from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SPARE, Quorum, Slot, count_bits, put_receipt
 from dynafast._ext.request.stats cimport READING
-from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.table cimport RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connection, Options
 
@@ -204,13 +205,13 @@ cdef class Get(Quorum):
         # can answer, versions from fallbacks are enough, but "not found" is not.
         if not Quorum.met(self):
             return False
-        if self.seats(True, False, False):
+        if self.seats(primaries=True, pending=False, synced=False):
             return True
-        return self.found.entry_count > 0 and self.seats(True, True, False) == 0
+        return self.found.entry_count > 0 and self.seats(primaries=True, pending=True, synced=False) == 0
 
-    def lacking(self, bint asked):
+    def lacking(self, bint pending):
         """See `Quorum`; if nothing else is lacking, it is the one seat that `met` needs."""
-        return Quorum.lacking(self, asked) or self.short_of("primaries", 1, 1, asked, True, False)
+        return Quorum.lacking(self, pending) or self.short_of("primaries", 1, 1, pending, primaries=True, synced=False)
 
     cdef int ask(self, int place) except -1:
         cdef Peer peer = <Peer>self.slots[place].peer
@@ -257,11 +258,9 @@ cdef class Get(Quorum):
         who.answered(self.table.now_ns - slot.sent_ns)
         if read_bool(rest, &same):
             slot.digest = self.digest
-            if breaks(self.table, "same-is-now"):
-                with suppress(StoreError):
-                    self.found = self.table.replica.read(self.object_key) or Record.__new__(Record)
-            elif self.asked_with is not None and self.asked_with is not self.found:
+            if self.asked_with is not None and self.asked_with is not self.found:
                 self.found = self.found.merged(self.asked_with)
+            if injected("same-is-now"): self.found = wrong.current(self.table.replica, self.object_key, self.found)
         elif not read_null(rest):
             if not self.takes(rest.end - rest.at):
                 return 0
@@ -362,8 +361,7 @@ cdef class Get(Quorum):
         cdef int i
         if self.found.entry_count == 0 or table.replica.is_over(self.found):
             return 0
-        if breaks(table, "skip-repair"):
-            return 0
+        if injected("skip-repair"): return 0
         if table.replica.was_reaped(self.object_key, self.found):
             return 0                        # an agreed round deleted the record; its leader tells the other replicas
         digest = self.found.hash()
@@ -390,7 +388,7 @@ cdef class Get(Quorum):
         return 0
 
     cdef int give_up(self) except -1:
-        what, needed, could = self.lacking(True)
+        what, needed, could = self.lacking(pending=True)
         return self.refuse(
             "unavailable", f"needed {needed} {what}, reachable {could}", {"needed": needed, "reachable": could},
         )
@@ -403,7 +401,7 @@ cdef class Get(Quorum):
             return self.settle()
         if self.table.now_ns + BUCKET_NS < self.deadline_ns:     # a replica or this node's disk is slow
             return self.ask_spares() if self.spread else self.ask_all()
-        what, needed, have = self.lacking(False)
+        what, needed, have = self.lacking(pending=False)
         return self.refuse(
             "timeout", f"needed {needed} {what}, {have} answered in time", {"needed": needed, "answered": have},
         )

@@ -9,6 +9,7 @@ from dynafast.errors import BadRequestError, StoreError
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, encode_item, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
 from dynafast._ext.data.change cimport READ, Change
@@ -18,7 +19,7 @@ from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.messages cimport put_context, put_live
 from dynafast._ext.request.operation cimport timeout_of
 from dynafast._ext.request.stats cimport RANGING
-from dynafast._ext.request.table cimport Request, breaks
+from dynafast._ext.request.table cimport Request
 from dynafast._ext.wire.connection cimport LARGE
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -82,16 +83,18 @@ cdef class RangePage(Request):
 
     cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1:
         cdef Register register
-        if disputed and not breaks(self.table, "range-without-agreement"):
-            return self.add(key, None, record)
-        if promised(record) != promise_of(accepted(record)) and not breaks(self.table, "range-below-promise"):
+        cdef bint in_flight = promised(record) != promise_of(accepted(record))
+        if injected("range-without-agreement"): disputed = False
+        if injected("range-below-promise"): in_flight = False
+        if disputed or in_flight:
             return self.add(key, None, record)
         try:
             register = register_of(record)
         except StoreError:
             return self.add(key, None, record)
         if register.is_over(self.now):
-            return 0 if breaks(self.table, "range-expires-alone") else self.add(key, None, record)
+            if injected("range-expires-alone"): return 0
+            return self.add(key, None, record)
         return 0 if register.value is None else self.add(key, register, record)
 
     cdef int settle(self, Proposer proposer) except -1:

@@ -18,7 +18,7 @@ cdef class Writer:
     cdef list stale                 # (put, slot, round number, since): writes that a peer refused for an old round
     cdef int coordinate(
         self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record asked,
+        const uint8_t *write_id, const Options *options, Record remote,
     ) except -1
     cdef int retry_stale(self) except -1
 
@@ -30,20 +30,21 @@ cdef class Put(Quorum):
     cdef Version version            # the version that this put writes
     cdef object value               # keeps the bytes of `version` alive
     cdef bytes context              # as the client gave it
-    cdef Record asked               # of a repeated put: the record that other nodes have; else None
+    cdef Record remote              # of a retry: the record that other nodes have; else None
     cdef Options options
-    cdef uint64_t round             # the round number when the record was read
-    cdef int rounds                 # of an overwrite: how often it was written again
+    cdef uint64_t epoch             # the GC epoch when the record was read
+    cdef int rewrites               # of an overwrite: how often it was written again
     cdef int64_t patience_ms        # time that is left once it is written
     cdef int compare(self, Record theirs) except -1
     cdef int again(self) except -1
     cdef bint outlived(self) except -1
     cdef int vote(self, bint synced) except -1
-    cdef bint synced_enough(self, bint asked) noexcept
-    cdef int most(self, int asked) noexcept
+    cdef bint synced_enough(self, bint pending) noexcept
+    cdef int most(self, int wanted) noexcept
+    cdef int replicate(self) except -1
     cdef int send(self, int place, Record record) except -1
     cdef int take_owners(self, object owners) except -1
-    cdef int write(self, Record held, Local *local, Record seen, Record asked) except -1
+    cdef int write(self, Record held, Local *local, Record seen, Record remote) except -1
     cdef Deferred deferred(self)
     cdef int pause(self) except -1
     cdef int keep_hint(self, Peer target) except -1

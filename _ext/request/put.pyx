@@ -11,9 +11,9 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, Version, decode_record, read_context
-from dynafast._ext.request.bugs cimport trimmed, version_alone
 from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.messages cimport DIRECT_MAX, STORED_KEPT, STORED_SYNCED, put_given, put_store, put_written
@@ -21,7 +21,7 @@ from dynafast._ext.request.operation cimport ID_SIZE, STALE_WAIT_NS, Operation
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot, too_many
 from dynafast._ext.request.retry cimport inquire, later_put
 from dynafast._ext.request.stats cimport REMOVING, WRITING
-from dynafast._ext.request.table cimport RequestTable, breaks, position_in
+from dynafast._ext.request.table cimport RequestTable, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, ERROR, LARGE, REPAIR, REPORT, STORED, Connection, Options
 
@@ -40,23 +40,24 @@ cdef class Writer:
 
     cdef int coordinate(
         self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record asked,
+        const uint8_t *write_id, const Options *options, Record remote,
     ) except -1:
-        """Coordinate a put at this node. *asked*: for a repeated put, the record that other nodes have; else None."""
+        """Coordinate a put at this node. *remote*: for a repeated put, the record that other nodes have; else None."""
         cdef RequestTable table = self.table
         cdef Deferred later
         cdef Put put
         cdef Record seen, held
         cdef Local local
         cdef Py_ssize_t needed
-        if asked is not None and options.strict and not table.view.mine(table.view.locate(position)):
+        if remote is not None and options.strict and not table.view.mine(table.view.locate(position)):
             # This node has lost its seat while it asked other nodes, and sloppy=false allows no fallback.
             return table.begin_put(conn, id, key, value, context, write_id, options)
         if options.sent and self.dots.is_late(options):
             conn.fail(id, "late", "the write was first sent so long ago that it could bring back deleted data",
                       {"time": max(table.clock.now(), table.clock.floor(table.replica.round))})
             return 0
-        if options.repeat and asked is None and not breaks(table, "ask-nobody"):
+        if injected("ask-nobody") and options.repeat: remote = self.unseen
+        if options.repeat and remote is None:
             return inquire(table, conn, id, key, position, value, context, write_id, options)
         put = Put.__new__(Put)
         put.writer = self
@@ -64,7 +65,8 @@ cdef class Writer:
         put.options = options[0]
         put.value = value
         put.context = context
-        put.asked = asked
+        put.remote = remote
+        put.patience_ms = options.timeout_ms
         _fill_version(&put.version, value, write_id)
         try:
             if options.durable > table.view.replicas:
@@ -77,10 +79,8 @@ cdef class Writer:
             if table.backlog.stalled:
                 return put.pause()
             seen = self.unseen if context is None else read_context(context, key, table.seal)
-            if breaks(table, "nameless-context"):
-                seen.named = None
-            if breaks(table, "endless-context"):
-                seen.last = 0
+            if injected("nameless-context"): seen.named = None
+            if injected("endless-context"): seen.last = 0
             held = table.peek_staged(put.object_key, &local)
             if held is None:
                 later = put.deferred()
@@ -89,7 +89,7 @@ cdef class Writer:
             needed = held.value_bytes() + put.version.size
             if needed >= LARGE and not table.admit(put, conn, id, needed):
                 return put.deferred().await_memory(needed, options.timeout_ms)
-            put.write(held, &local, seen, asked)
+            put.write(held, &local, seen, remote)
         except RequestError as error:
             conn.fail(id, error.code, str(error), error.details)
             return 0
@@ -97,7 +97,6 @@ cdef class Writer:
             return put.pause()
         except StoreError as error:
             return table.fail_store(conn, id, error)
-        put.patience_ms = options.timeout_ms
         table.commits.bound_staged()
         return 0
 
@@ -128,7 +127,7 @@ cdef class Writer:
                 put.fail(place)             # the record here was damaged, and restored from replicas without this write
                 continue
             put.record = held
-            put.round = self.table.replica.round
+            put.epoch = self.table.replica.round
             put.send(place, put.record)
         return 0
 
@@ -150,31 +149,30 @@ cdef class Put(Quorum):
                 self.enter(peer, 0, -1, True)
         return 0
 
-    cdef int write(self, Record held, Local *local, Record seen, Record asked) except -1:
+    cdef int write(self, Record held, Local *local, Record seen, Record remote) except -1:
         """Issue the dot and store the new record, or find that the write has taken effect already.
 
-        *asked*: for a repeated put, the record that other nodes have; else None.
+        *remote*: for a repeated put, the record that other nodes have; else None.
         """
         cdef RequestTable table = self.table
-        cdef Record known = held if asked is None or asked.entry_count == 0 else held.merged(asked)
-        cdef Record record = None if self.rounds else self.writer.dots.settled(&self.version, known, &self.options)
+        cdef Record known = held if remote is None or remote.entry_count == 0 else held.merged(remote)
+        cdef Record record = None if self.rewrites else self.writer.dots.settled(&self.version, known, &self.options)
         cdef int mine = self.place(table.me)
         cdef uint64_t target = 0
         if self.slots[mine].target >= 0:
             target = (<Peer>self.slots[self.slots[mine].target].peer).number
-        self.round = table.replica.round
+        self.epoch = table.replica.round
         self.written = None
         self.held = held
+        if injected("found-is-done") and record is not None: self.wanted, self.need, self.primaries = 1, 1, 0
         if record is None:
-            if self.options.only and not breaks(table, "ignore-only"):
+            if injected("ignore-only"): self.options.only = False
+            if self.options.only:
                 _check_only(known, seen)
             self.record = self.writer.dots.new_version(self.key, &self.version, known, seen, &self.options, local)
-            if table.any_broken:
-                self.inject_bugs()
-        elif breaks(table, "found-is-done"):
-            self.wanted = self.need = 1
-            self.wanted_primaries = self.primaries = self.options.durable = 0
-            self.record = record
+            if injected("trim-early"): self.record = wrong.trimmed(self.record)
+            if injected("nameless-version"): self.record = Record(self.record.context, self.record.versions)
+            if injected("send-before-write"): self.replicate()
         elif record is held or held.relation(record) & 1:
             self.record = held               # nothing new, but the write may still lack replicas
             if target:
@@ -186,21 +184,9 @@ cdef class Put(Quorum):
             self.written = self.record
         return table.commits.stage(self)
 
-    def inject_bugs(self):
-        """Injected bugs: a truncated context, a version without names, messages before the store has accepted."""
-        cdef int i
-        if breaks(self.table, "trim-early") and self.record.entry_count > 3:
-            self.record = trimmed(self.record)
-        if breaks(self.table, "nameless-version"):
-            self.record = Record(self.record.context, self.record.versions)
-        if breaks(self.table, "send-before-write"):
-            self.table.enlist(self, self.options.timeout_ms)
-            for i in range(self.count):
-                self.ask(i)
-
     cdef Deferred deferred(self):
         """Return a request that starts this put again."""
-        cdef Deferred later = later_put(self.key, self.value, self.context, self.version.id, &self.options, self.asked)
+        cdef Deferred later = later_put(self.key, self.value, self.context, self.version.id, &self.options, self.remote)
         later.arrived_ns = self.arrived_ns
         later.bind(self.table, self.client, self.client_id, self.key, self.object_key)
         return later
@@ -224,7 +210,8 @@ cdef class Put(Quorum):
     cdef int keep_hint(self, Peer target) except -1:
         """Keep the record as a hint for a holder that does not have it. This does not count for the quorum."""
         cdef RequestTable table = self.table
-        if target.me or breaks(table, "drop-hint"):
+        if injected("drop-hint"): return 0
+        if target.me:
             return 0
         try:
             table.replica.add_hint(self.object_key, target.id)
@@ -242,28 +229,29 @@ cdef class Put(Quorum):
         return who.reachable() and (who.me or not who.full)
 
     cdef bint met(self) noexcept:
-        if breaks(self.table, "ack-before-w"):
-            return self.seats(False, False, False) >= 1
-        return Quorum.met(self) and self.synced_enough(False)
+        if injected("ack-before-w"): return self.seats(primaries=False, pending=False, synced=False) >= 1
+        return Quorum.met(self) and self.synced_enough(pending=False)
 
-    cdef bint synced_enough(self, bint asked) noexcept:
-        """Whether enough nodes have fsynced the write (option dw). *asked*: include the answers that may still come."""
+    cdef bint synced_enough(self, bint pending) noexcept:
+        """Whether enough nodes have synced the write (option dw). *pending*: count the responses that may come."""
         cdef int wanted = self.options.durable
-        return wanted == 0 or (self.seats(False, asked, True) >= self.most(wanted) and self.united >= wanted)
-
-    cdef bint hopeless(self) noexcept:
-        return Quorum.hopeless(self) or not self.synced_enough(True)
-
-    def lacking(self, bint asked):
-        """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
-        cdef int wanted = self.options.durable
-        return Quorum.lacking(self, asked) or self.short_of(
-            "synced replicas", self.most(wanted), wanted, asked, False, True
+        return wanted == 0 or (
+            self.seats(primaries=False, pending=pending, synced=True) >= self.most(wanted) and self.united >= wanted
         )
 
-    cdef int most(self, int asked) noexcept:
-        """Return *asked*, or the number of hosts that serve the partition if that is less."""
-        return asked if asked < self.hosts else self.hosts
+    cdef bint hopeless(self) noexcept:
+        return Quorum.hopeless(self) or not self.synced_enough(pending=True)
+
+    def lacking(self, bint pending):
+        """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
+        cdef int wanted = self.options.durable
+        return Quorum.lacking(self, pending) or self.short_of(
+            "synced replicas", self.most(wanted), wanted, pending, primaries=False, synced=True
+        )
+
+    cdef int most(self, int wanted) noexcept:
+        """Return *wanted*, or the number of hosts that serve the partition if that is less."""
+        return min(wanted, self.hosts)
 
     cdef int vote(self, bint synced) except -1:
         """Count this node's own record as its answer."""
@@ -296,9 +284,9 @@ cdef class Put(Quorum):
         out.size = 0
         if slot.target >= 0:
             target = <Peer>self.slots[slot.target].peer
-            put_store(out, self.rid, self.key, target.number, flags, self.round, record)
+            put_store(out, self.rid, self.key, target.number, flags, self.epoch, record)
         else:
-            put_store(out, self.rid, self.key, 0, REPAIR if slot.extra else flags, self.round, record)
+            put_store(out, self.rid, self.key, 0, REPAIR if slot.extra else flags, self.epoch, record)
         return peer.link.send_message(self.rid, out.data, out.size)
 
     cdef int ask_fallback(self, int place) except -1:
@@ -378,7 +366,7 @@ cdef class Put(Quorum):
         return 0
 
     cdef int conclude(self) except -1:
-        if self.told is not None and self.rounds == 0 and not self.outlived():
+        if self.told is not None and self.rewrites == 0 and not self.outlived():
             return self.again()
         return Quorum.conclude(self)
 
@@ -397,8 +385,9 @@ cdef class Put(Quorum):
         return self.client.written(self.client_id, self, self.options.give and self.record.value_bytes() >= DIRECT_MAX)
 
     cdef int fields(self, Buffer out) except -1:
-        cdef bint give = self.options.give or breaks(self.table, "put-context")
+        cdef bint give = self.options.give
         cdef uint64_t now = self.table.clock.now()
+        if injected("put-context"): give = True
         put_written(out, self.record, &self.version, self.key, give, self.table.seal, now)
         self.receipt(out)
         put_uint(out, self.table.clock.now())
@@ -415,7 +404,8 @@ cdef class Put(Quorum):
         cdef Local local
         cdef Record held, seen = self.told.merged(self.record)
         cdef int64_t left_ms = (self.deadline_ns - table.now_ns) // 1_000_000
-        self.rounds += 1
+        self.rewrites += 1
+        self.patience_ms = max(left_ms, 1)
         table.clock.observe(self.told.newest())
         self.told = None
         self.finish()
@@ -432,25 +422,31 @@ cdef class Put(Quorum):
             self.write(held, &local, seen, None)
         except (StoreError, RequestError) as error:
             return self.rejected(error)
-        self.patience_ms = left_ms if left_ms > 1 else 1
         return 0
 
     cdef int accepted(self) except -1:
-        """Send the whole merged record to the other nodes. This node's own record counts once a flush covers it."""
+        """Replicate the write. This node's own record counts once a sync covers it."""
+        cdef RequestTable table = self.table
+        cdef bint sync = table.group or self.options.durable
+        if injected("ack-before-flush"): sync = False
+        if self.count > 1 or sync:          # else there is nothing to wait for
+            self.replicate()
+        if sync:
+            return table.commits.await_sync(Vote(self) if self.rewrites else self)
+        return self.vote(table.group)
+
+    cdef int replicate(self) except -1:
+        """Send the whole merged record to the other nodes."""
         cdef RequestTable table = self.table
         cdef Buffer out = table.scratch
         cdef Peer peer
         cdef Record sent = self.record
         cdef int i, flags = (REPORT if self.options.overwrite else 0) | (DURABLE if self.options.durable else 0)
-        cdef bint flush = (table.group or self.options.durable) and not breaks(table, "ack-before-flush")
-        if self.count == 1 and not flush:    # there is no other node to wait for
-            return self.vote(table.group)
         if not table.pending.has(self):
             table.enlist(self, self.patience_ms)
-        if breaks(table, "new-version-only"):
-            sent = version_alone(self.record, self.version.actor, self.version.counter)
+        if injected("new-version-only"): sent = wrong.version_alone(sent, self.version.actor, self.version.counter)
         out.size = 0
-        put_store(out, self.rid, self.key, 0, flags, self.round, sent)
+        put_store(out, self.rid, self.key, 0, flags, self.epoch, sent)
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and self.slots[i].target < 0 and not self.slots[i].extra and not peer.me:
@@ -461,17 +457,14 @@ cdef class Put(Quorum):
                 self.send(i, sent)
             elif self.slots[i].state == FAILED:
                 self.ask_fallback(i)
-        out.drop(out.size)                  # frees the memory of a large message
-        if flush:
-            return table.commits.await_sync(Vote(self) if self.rounds else self)
-        return self.vote(table.group)
+        return out.drop(out.size)           # frees the memory of a large message
 
     cdef int covered(self) except -1:
-        return self.vote(True) if self.rounds == 0 and self.table.pending.has(self) else 0
+        return self.vote(True) if self.rewrites == 0 and self.table.pending.has(self) else 0
 
     cdef int rejected(self, object error) except -1:
-        if self.rounds:
-            return self.refuse("uncertain", f"the overwrite was beaten and could not be repeated: {error}", {})
+        if self.rewrites:
+            return self.refuse("uncertain", f"a concurrent write won, and the retry failed: {error}", {})
         self.finish()
         if isinstance(error, StoreBusyError):
             return self.pause()
@@ -479,7 +472,7 @@ cdef class Put(Quorum):
 
     cdef int give_up(self) except -1:
         """Answer that the outcome is unknown: too few replicas are left, but this node and perhaps others have it."""
-        what, needed, have = self.lacking(False)
+        what, needed, have = self.lacking(pending=False)
         return self.refuse(
             "uncertain", f"write not confirmed: needed {needed} {what}, {have} answered",
             {"needed": needed, "answered": have},
@@ -487,7 +480,7 @@ cdef class Put(Quorum):
 
     cdef int send_away(self) except -1:
         """Answer that the outcome is unknown, and go on, so that each replica or a hint has the write."""
-        what, needed, have = self.lacking(False)
+        what, needed, have = self.lacking(pending=False)
         self.replied = True
         self.room = None
         self.client.fail(
@@ -506,7 +499,7 @@ cdef class Put(Quorum):
                     self.keep_hint(<Peer>self.slots[i].peer)
         if self.replied:
             return self.finish()
-        what, needed, have = self.lacking(False)
+        what, needed, have = self.lacking(pending=False)
         return self.refuse(
             "timeout", f"write not confirmed in time: needed {needed} {what}, {have} answered",
             {"needed": needed, "answered": have},

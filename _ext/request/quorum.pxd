@@ -70,10 +70,10 @@ cdef class Quorum(Request):
     cdef int enter(self, Peer who, uint8_t expected, int target, bint extra) except -2
     cdef int enter_holders(self) except -1
     cdef int stand_in(self, int place) except -2
-    cdef int count_nodes(self, const uint8_t *masks, const int *hosts, bint asked) noexcept
-    cdef int seats(self, bint primaries, bint asked, bint synced) noexcept
-    cdef bint enough(self, bint primaries, bint asked) noexcept
-    cdef object short_of(self, str what, int least, int wanted, bint asked, bint primaries, bint synced)
+    cdef int count_in(self, State state) noexcept
+    cdef int seats(self, bint primaries, bint pending, bint synced) noexcept
+    cdef bint enough(self, bint primaries, bint pending) noexcept
+    cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced)
     cdef bint counted(self, int place) noexcept
     cdef bint waits(self) noexcept
     cdef bint met(self) noexcept

@@ -11,9 +11,10 @@ from cpython.object cimport PyObject
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, put_head, put_uint
 from dynafast._ext.request.operation cimport object_key_of
-from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.table cimport Request, RequestTable
 from dynafast._ext.request.view cimport Peer, View, count_seats
 from dynafast._ext.wire.connection cimport PEER, Connection
 
@@ -94,7 +95,7 @@ cdef class Quorum(Request):
                     stood = stood or self.slots[j].target == i
                 self.slots[i].covered = stood or self.stand_in(i) >= 0
         if self.hopeless():
-            what, needed, could = self.lacking(True)
+            what, needed, could = self.lacking(pending=True)
             full = self.full_disks()
             details = {"needed": needed, "reachable": could}
             if full:
@@ -211,12 +212,12 @@ cdef class Quorum(Request):
                 return False
         return True
 
-    cdef int seats(self, bint primaries, bint asked, bint synced) noexcept:
+    cdef int seats(self, bint primaries, bint pending, bint synced) noexcept:
         """Count distinct seats on distinct hosts.
 
         Args:
             primaries: leave out fallbacks.
-            asked: include nodes that may still answer, with the seats that this node's view has for them.
+            pending: include nodes that may still answer, with the seats that this node's view has for them.
             synced: of the answers, include only those of nodes that have fsynced the write.
         """
         cdef uint8_t[SLOTS_MAX] masks
@@ -232,10 +233,10 @@ cdef class Quorum(Request):
             if slot.target < 0:
                 if slot.state == DONE:
                     mask = slot.stated if slot.synced or not synced else 0
-                elif asked and slot.state == ASKED:
+                elif pending and slot.state == ASKED:
                     mask = slot.expected
             elif not primaries and (
-                (asked and slot.state == ASKED) or (self.counted(i) and (slot.synced or not synced))
+                (pending and slot.state == ASKED) or (self.counted(i) and (slot.synced or not synced))
             ):
                 mask = slot.expected
             if mask == 0:
@@ -250,30 +251,24 @@ cdef class Quorum(Request):
             some += 1
         self.united = some if plain else count_bits(every)
         self.voters = some
-        if breaks(self.table, "count-nodes"):
-            return self.count_nodes(masks, hosts, asked)
+        if injected("count-nodes"): return self.count_in(DONE) + (self.count_in(ASKED) if pending else 0)
         return some if plain else count_seats(masks, hosts, self.count)
 
-    cdef int count_nodes(self, const uint8_t *masks, const int *hosts, bint asked) noexcept:
-        """An injected bug: count nodes instead of seats, even nodes that state no seat."""
+    cdef int count_in(self, State state) noexcept:
+        """Return how many of the nodes are in *state*."""
         cdef int i, total = 0
         for i in range(self.count):
-            if masks[i] or self.slots[i].state == DONE or (asked and self.slots[i].state == ASKED):
-                total += 1
+            total += self.slots[i].state == state
         return total
 
     cdef bint waits(self) noexcept:
         """Whether a node may still answer."""
-        cdef int i
-        for i in range(self.count):
-            if self.slots[i].state == ASKED:
-                return True
-        return False
+        return self.count_in(ASKED) > 0
 
-    cdef bint enough(self, bint primaries, bint asked) noexcept:
+    cdef bint enough(self, bint primaries, bint pending) noexcept:
         """Whether the answers make the quorum; with *primaries*, the part of it that may not come from fallbacks.
 
-        *asked*: include the answers that may still come.
+        *pending*: include the answers that may still come.
 
         If fewer hosts serve the partition than the client asked for, those are enough. But the answers must state as
         many seats as the client asked for. Otherwise a write by an old view and a read by a new one might not meet.
@@ -281,30 +276,30 @@ cdef class Quorum(Request):
         cdef int least = self.primaries if primaries else self.need
         if least == 0:
             return True
-        if self.seats(primaries, asked, False) < least:
+        if self.seats(primaries, pending, synced=False) < least:
             return False
-        if breaks(self.table, "count-nodes"):
-            return True
+        if injected("count-nodes"): return True
         return self.united >= (self.wanted_primaries if primaries else self.wanted)
 
     cdef bint met(self) noexcept:
-        return self.enough(False, False) and self.enough(True, False)
+        return self.enough(primaries=False, pending=False) and self.enough(primaries=True, pending=False)
 
     cdef bint hopeless(self) noexcept:
-        return not (self.enough(False, True) and self.enough(True, True))
+        return not (self.enough(primaries=False, pending=True) and self.enough(primaries=True, pending=True))
 
-    def lacking(self, bint asked):
+    def lacking(self, bint pending):
         """Return ``(what, number needed, number there)`` for the part of the quorum that is not met.
 
-        *asked*: include the answers that may still come.
+        *pending*: include the answers that may still come.
         """
-        return self.short_of("replicas", self.need, self.wanted, asked, False, False) or self.short_of(
-            "primaries", self.primaries, self.wanted_primaries, asked, True, False
+        replicas = self.short_of("replicas", self.need, self.wanted, pending, primaries=False, synced=False)
+        return replicas or self.short_of(
+            "primaries", self.primaries, self.wanted_primaries, pending, primaries=True, synced=False
         )
 
-    cdef object short_of(self, str what, int least, int wanted, bint asked, bint primaries, bint synced):
+    cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced):
         """Return the result of `lacking` if `seats` counts fewer than *least* hosts or *wanted* seats; else None."""
-        cdef int have = self.seats(primaries, asked, synced)
+        cdef int have = self.seats(primaries, pending, synced)
         if have < least:
             return "distinct hosts" if min(self.united, self.voters) >= least else what, least, have
         if self.united < wanted:            # a seat is moving from one node to another

@@ -9,6 +9,7 @@ from dynafast.protocol import Op, is_uint
 
 from libc.stdint cimport uint8_t, uint64_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.deferred cimport Deferred
@@ -19,7 +20,7 @@ from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
 from dynafast._ext.request.relay cimport asks_another, by_speed
 from dynafast._ext.request.slices cimport Slice, Span, decode_slice, read_slice
 from dynafast._ext.request.stats cimport RANGING
-from dynafast._ext.request.table cimport Request, RequestTable, breaks
+from dynafast._ext.request.table cimport Request, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CLIENT, ERROR, LARGE, OK, PEER, Connection
 
@@ -164,8 +165,9 @@ cdef class Range(Get):
         return self.conclude() if not self.replied and self.met() else Get.expired(self)
 
     cdef int conclude(self) except -1:
+        if injected("range-across-gc"): self.disturbed = False
         # One replica may have shown a deleted value, and another nothing because the tombstone is collected.
-        if self.disturbed and self.differs and not self.query.span.atomic and not breaks(self.table, "range-across-gc"):
+        if self.disturbed and self.differs and not self.query.span.atomic:
             self.finish()
             self.room = None
             return self.query.begin(self.client, self.client_id)
@@ -177,7 +179,8 @@ cdef class Range(Get):
         """Return the object key up to which all slices are complete; None: to the end of the span."""
         cdef bytes last = None if self.own is None else self.own.last
         cdef Slice found
-        for found in () if breaks(self.table, "range-past-shortest") else self.slices.values():
+        if injected("range-past-shortest"): return last
+        for found in self.slices.values():
             if found.last is not None and self.query.span.precedes(found.last, last):
                 last = found.last
         return last
@@ -220,7 +223,7 @@ cdef class Range(Get):
         cdef set disputed = set()
         page.table, page.client, page.client_id, page.room = self.table, self.client, self.client_id, self.room
         page.span, page.arrived_ns, page.deadline_ns = self.query.span, self.arrived_ns, self.deadline_ns
-        page.replicas = self.seats(True, False, False)
+        page.replicas = self.seats(primaries=True, pending=False, synced=False)
         if not self.differs:
             page.fill(self.own.keys, self.own.records, None, last)
             return page.settle(self.query.proposer)
@@ -240,7 +243,8 @@ cdef class Range(Get):
         cdef int left = REPAIRS_MAX
         cdef Record record
         cdef dict copies
-        if not self.differs or self.query.span.atomic or breaks(table, "skip-repair"):
+        if injected("skip-repair"): return 0
+        if not self.differs or self.query.span.atomic:
             return 0
         for key, copies in self.rows_by_key(self.reach()).items():
             record = _merged(copies)

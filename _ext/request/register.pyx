@@ -7,6 +7,7 @@ from dynafast.protocol import ATOMIC_PREFIX
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
 from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
 from dynafast._ext.data.change cimport Change
@@ -19,7 +20,7 @@ from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport asks_another, by_speed
 from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
-from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
+from dynafast._ext.request.table cimport Request, RequestTable, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CHANGE, CLIENT, DEFAULT_TIMEOUT_MS, ERROR, LARGE, OK, PEER, Connection, Held
 
@@ -159,7 +160,8 @@ cdef class AtomicRead(Ballot):
         self.ask_others()
         me = self.place(table.me)
         self.records[me] = self.own
-        if self.object_key in table.replica.unsynced and not breaks(table, "read-unflushed"):
+        if injected("read-unflushed"): return self.heard(me, table.view.mine(self.partition), self.own)
+        if self.object_key in table.replica.unsynced:
             vote = self.own_vote()
             vote.held = self.own
             return table.commits.await_sync(vote)
@@ -208,7 +210,7 @@ cdef class AtomicRead(Ballot):
         cdef int i
         cdef bint waits = False
         for i in range(self.count):
-            if self.slots[i].state == DONE and self.majority(False, True, self.slots[i].digest):
+            if self.slots[i].state == DONE and self.majority(pending=False, same=True, digest=self.slots[i].digest):
                 return self.settled(self.records[i])
             waits = waits or (self.slots[i].state == ASKED and not self.unasked(i))
         return 0 if waits or self.ask_the_rest() else self.join()
@@ -218,19 +220,17 @@ cdef class AtomicRead(Ballot):
         cdef RequestTable table = self.table
         cdef uint64_t now = table.clock.now()
         cdef Register register
-        if record is None:
-            register = Register()
-        elif promised(record) != promise_of(accepted(record)) and not breaks(table, "read-below-promise"):
+        cdef bint in_flight = record is not None and promised(record) != promise_of(accepted(record))
+        if injected("read-below-promise"): in_flight = False
+        if in_flight:
             return self.join()
-        else:
-            try:
-                register = register_of(record)
-            except StoreError:
-                return self.join()
+        try:
+            register = Register() if record is None else register_of(record)
+        except StoreError:
+            return self.join()
+        if injected("end-alone") and register.is_over(now): register = Register(version=register.version)
         if register.is_over(now):
-            if not breaks(table, "end-alone"):
-                return self.join()
-            register = Register(version=register.version)
+            return self.join()
         self.finish()
         self.request.outcome = register.apply(self.request.change, now, 0, False)
         return self.request.answer(register)

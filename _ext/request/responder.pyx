@@ -8,15 +8,15 @@ from dynafast.errors import StoreError
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
 
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
-from dynafast._ext.request.bugs cimport by_dots, newest_only
 from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.operation cimport object_key_of
-from dynafast._ext.request.table cimport Request, RequestTable, breaks, position_in
+from dynafast._ext.request.table cimport Request, RequestTable, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
 
@@ -31,7 +31,7 @@ cdef int on_fetch(
     cdef Local local
     cdef Record record
     cdef Py_ssize_t needed = 0
-    cdef bint same = False
+    cdef bint unsynced, same = False
     if table.refuses_early(conn, id):
         return 0
     try:
@@ -49,7 +49,9 @@ cdef int on_fetch(
             return deferred.await_record(0, DEFERRED_MS)
     except StoreError as error:
         return table.fail_store(conn, id, error)
-    if table.replica.unsynced and object_key in table.replica.unsynced and not breaks(table, "read-unflushed"):
+    unsynced = table.replica.unsynced and object_key in table.replica.unsynced
+    if injected("read-unflushed"): unsynced = False
+    if unsynced:
         answer = show_record(table, conn, id, table.view.locate(position))
         answer.held = record
         answer.same = same
@@ -78,7 +80,8 @@ cdef int on_store(
     cdef int i, relation
     if table.refuses_early(conn, id):
         return 0
-    if round < table.replica.round and not breaks(table, "late-frame"):
+    if injected("late-frame"): round = table.replica.round
+    if round < table.replica.round:
         conn.fail(id, "stale-round", f"the record was read before round {table.replica.round}: read it again",
                   {"round": table.replica.round})
         return 0
@@ -120,8 +123,7 @@ cdef int on_store(
         for i in range(local.hint_count):
             known = known or local.hints[i] == target
         kept = target != 0
-        if kept and breaks(table, "drop-hint"):
-            target = 0
+        if injected("drop-hint"): target = 0
         relation = held.relation(incoming) if held.entry_count else 2
         if held.entry_count == 0 and table.replica.is_over(incoming):
             relation, target = 1, 0     # as if it were merged, and deleted at once
@@ -131,10 +133,8 @@ cdef int on_store(
                 table.replica.keep(object_key, held, held, &local, target, False)
         else:
             merged = incoming if relation & 2 else held.merged(incoming)
-            if breaks(table, "lww-merge"):
-                merged = newest_only(merged)
-            if breaks(table, "merge-by-dots"):
-                merged = by_dots(held, incoming)
+            if injected("lww-merge"): merged = wrong.newest_only(merged)
+            if injected("merge-by-dots"): merged = wrong.by_dots(held, incoming)
             if table.replica.keep(object_key, held, merged, &local, target, True):
                 answer.object_key, answer.held, answer.written = object_key, held, merged
     except ValueError as error:
@@ -153,7 +153,8 @@ cdef int on_store(
         answer.record = merged.encode()
     if PyBytes_GET_SIZE(record) >= LARGE:
         answer.room = conn.hold(PyBytes_GET_SIZE(record))
-    answer.flush = (table.group or flags & DURABLE) and not breaks(table, "ack-before-flush")
+    answer.flush = table.group or flags & DURABLE
+    if injected("ack-before-flush"): answer.flush = False
     table.commits.stage(answer)
     return table.commits.bound_staged()
 
@@ -198,8 +199,7 @@ cdef class RecordAnswer(Request):
     """An answer to another node that shows a record, and waits for the flush of that record."""
 
     cdef int accepted(self) except -1:
-        if breaks(self.table, "vote-before-flush"):
-            return self.covered()
+        if injected("vote-before-flush"): return self.covered()
         return self.table.commits.await_sync(self)
 
     cdef int rejected(self, object error) except -1:

@@ -13,5 +13,5 @@ cdef int inquire(
     const uint8_t *write_id, const Options *options,
 ) except -1
 cdef Deferred later_put(
-    bytes key, object value, bytes context, const uint8_t *write_id, const Options *options, Record asked
+    bytes key, object value, bytes context, const uint8_t *write_id, const Options *options, Record remote
 )

@@ -24,14 +24,14 @@ cdef class DeferredPut(Deferred):
     cdef bytes context
     cdef uint8_t[16] write_id
     cdef Options options
-    cdef Record asked                       # of a repeated put: the record that other nodes have; else None
+    cdef Record remote                      # of a retry: the record that other nodes have; else None
 
     cdef int begin(self) except -1:
         self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
-        if self.asked is not None:
+        if self.remote is not None:
             return self.table.coordinate_put(
                 self.conn, self.id, self.key, position_in(self.table, self.key), self.value, self.context,
-                self.write_id, &self.options, self.asked,
+                self.write_id, &self.options, self.remote,
             )
         return self.table.begin_put(
             self.conn, self.id, self.key, self.value, self.context, self.write_id, &self.options
@@ -39,14 +39,14 @@ cdef class DeferredPut(Deferred):
 
 
 cdef Deferred later_put(
-    bytes key, object value, bytes context, const uint8_t *write_id, const Options *options, Record asked
+    bytes key, object value, bytes context, const uint8_t *write_id, const Options *options, Record remote
 ):
     cdef DeferredPut later = DeferredPut.__new__(DeferredPut)
     later.value = value
     later.context = context
     memcpy(later.write_id, write_id, ID_SIZE)
     later.options = options[0]
-    later.asked = asked
+    later.remote = remote
     later.deferred_bytes = PyBytes_GET_SIZE(key)
     later.deferred_bytes += 0 if value is None else PyBytes_GET_SIZE(value)
     later.deferred_bytes += 0 if context is None else PyBytes_GET_SIZE(context)
@@ -100,7 +100,7 @@ cdef class Inquiry(Get):
             return 0 if self.spread else self.ask_all()
         return self.refuse(
             "timeout", "the nodes that serve the key did not say in time what became of the write",
-            {"needed": self.need, "answered": self.seats(False, False, False)},
+            {"needed": self.need, "answered": self.seats(primaries=False, pending=False, synced=False)},
         )
 
 

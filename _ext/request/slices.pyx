@@ -8,12 +8,13 @@ from dynafast.errors import CorruptRecordError, StoreError
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.operation cimport Operation, object_key_of
-from dynafast._ext.request.table cimport RequestTable, breaks
+from dynafast._ext.request.table cimport RequestTable
 from dynafast._ext.wire.connection cimport LARGE, Connection
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -91,7 +92,8 @@ cdef Slice read_slice(RequestTable table, Span span):
             found.size += PyBytes_GET_SIZE(key) - skipped + record.value_bytes()
             found.digest += hash_bytes(key, record.hash())
             if span.atomic and table.replica.unsynced and key in table.replica.unsynced:
-                found.unsynced = not breaks(table, "range-unflushed")
+                found.unsynced = True
+                if injected("range-unflushed"): found.unsynced = False
         if more and span.reverse:
             end = key
         elif more:
@@ -146,8 +148,7 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     else:
         answer.room = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
-        if breaks(table, "range-without-tombstones"):
-            rows = [row for row, record in zip(rows, found.records) if record.end() > table.clock.now()]
+        if injected("range-without-tombstones"): rows = wrong.live_rows(rows, found.records, table.clock.now())
     answer.conn, answer.id, answer.result = conn, id, [seats, table.replica.round, found.last is None, rows]
     return table.commits.await_sync(answer) if found.unsynced else answer.covered()
 

@@ -31,8 +31,6 @@ cdef class RequestTable(Handler):
     cdef Peer me
     cdef object node
     cdef object random64
-    cdef object broken_rules
-    cdef bint any_broken
     cdef uint64_t seal              # of contexts, see `context_seal`
     cdef int read_quorum
     cdef int write_quorum
@@ -68,14 +66,9 @@ cdef class RequestTable(Handler):
     ) except -1
     cdef int coordinate_put(
         self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record asked,
+        const uint8_t *write_id, const Options *options, Record remote,
     ) except -1
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
-
-
-cdef inline bint breaks(RequestTable table, str rule) noexcept:
-    """Whether the simulator has injected this bug."""
-    return table.any_broken and rule in table.broken_rules
 
 
 cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:

@@ -108,7 +108,7 @@ cdef class RequestTable(Handler):
 
     cdef int coordinate_put(
         self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record asked,
+        const uint8_t *write_id, const Options *options, Record remote,
     ) except -1:
         raise NotImplementedError
 

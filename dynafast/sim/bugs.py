@@ -1,16 +1,16 @@
 """Injects bugs into all nodes of this process, from outside, and removes them again.
 
-A bug in Python replaces the function that holds one safeguard: see `PATCHES`. `dynafast.sim.broken_rules` lists every
-bug with the violations that it can cause.
+A bug in Python replaces the function that holds one safeguard: see `PATCHES`. A bug in compiled code enables a fault
+point: see ``_ext/bugs.pyx``. `dynafast.sim.broken_rules` lists every bug with the violations that it can cause.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from functools import partial
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from dynafast._ext.bugs import inject
 from dynafast._ext.data.record import NEVER
 from dynafast.core import node
 from dynafast.core.background.runner import BackgroundRunner
@@ -33,6 +33,7 @@ from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer import stream
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.give import Give
+from dynafast.sim import wrong
 from dynafast.storage.interface import Batch, Family
 
 Function = Callable[..., Any]
@@ -78,13 +79,13 @@ def _applied(one: Patch) -> Any:
 def injected(names: Iterable[str]) -> Iterator[None]:
     """Inject bugs for a ``with`` block. Create the nodes inside it, since they bind some methods when they start."""
     with ExitStack() as stack:
+        stack.callback(inject, frozenset(ACTIVE), wrong)
         for name in sorted(set(names) - ACTIVE):
             ACTIVE.add(name)
             stack.callback(ACTIVE.discard, name)
             for one in PATCHES.get(name, ()):
                 stack.enter_context(_applied(one))
-        for compiled in ("Clock", "Replica", "Coordinator") if ACTIVE else ():
-            stack.enter_context(_applied(Patch(node, compiled, lambda kind: partial(kind, broken_rules=ACTIVE))))
+        inject(frozenset(ACTIVE), wrong)
         yield
 
 

@@ -13,6 +13,7 @@ from dynafast._ext.data.merkle import MerkleTree
 from dynafast._ext.data.record import AFTER, EQUAL, Record
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED, MODE_SEATED, Replica
 from dynafast.errors import CorruptRecordError, HintsFullError, InvariantViolation
+from dynafast.sim.bugs import injected
 from dynafast.storage.interface import Batch, Family, object_key
 from dynafast.storage.memory import MemoryStore
 
@@ -439,10 +440,8 @@ TestReplica = ReplicaMachine.TestCase
 TestReplica.settings = settings(max_examples=150, stateful_step_count=50, report_multiple_bugs=False)
 
 
-def replica(
-    *, seats: bytes = b"\1" * PARTITIONS, broken_rules: frozenset[str] = frozenset(), cap: int = 10**6
-) -> Replica:
-    made = Replica(MemoryStore(), partitions=PARTITIONS, hint_bytes_max=cap, broken_rules=broken_rules)
+def replica(*, seats: bytes = b"\1" * PARTITIONS, cap: int = 10**6) -> Replica:
+    made = Replica(MemoryStore(), partitions=PARTITIONS, hint_bytes_max=cap)
     made.start(seats)
     return made
 
@@ -471,6 +470,13 @@ def test_what_counts_for_nothing_is_not_restored() -> None:
         replica(seats=bytes(PARTITIONS)).restore(KEYS[0], STATES[0])
 
 
+def test_the_journal_is_not_trimmed_beyond_its_end() -> None:
+    kept = replica()
+    kept.merge(KEYS[0], STATES[0])
+    with pytest.raises(InvariantViolation, match="the journal ends at entry"):
+        kept.journal.trim(kept.trees.begin_checkpoint() + 1)
+
+
 def test_broken_rules_leave_out_their_safeguard() -> None:
     """half-built-tree answers with a tree that is not built; blind-hint-ack ends a hint whatever was merged."""
     store = MemoryStore()
@@ -482,13 +488,15 @@ def test_broken_rules_leave_out_their_safeguard() -> None:
     store.crash()  # the trees are stale after a start that has not kept them
     empty = replica().trees.root(0)
     for broken_rules, root in ((frozenset[str](), None), (frozenset({"half-built-tree"}), empty)):
-        again = Replica(store, partitions=PARTITIONS, broken_rules=broken_rules)
+        again = Replica(store, partitions=PARTITIONS)
         again.start(b"\1" * PARTITIONS)
-        assert again.trees.root(0) == root
+        with injected(broken_rules):
+            assert again.trees.root(0) == root
     for broken_rules, settled in ((frozenset[str](), False), (frozenset({"blind-hint-ack"}), True)):
-        kept = replica(broken_rules=broken_rules)
+        kept = replica()
         kept.merge(KEYS[0], STATES[0], TARGETS[0])
-        assert kept.hints.end(TARGETS[0], KEYS[0], 12345) == settled
+        with injected(broken_rules):
+            assert kept.hints.end(TARGETS[0], KEYS[0], 12345) == settled
 
 
 def test_a_tombstone_that_a_round_took_away_is_remembered_until_too_many_others_were() -> None:
@@ -514,6 +522,8 @@ def test_a_round_number_that_is_on_its_way_to_the_disk_is_never_lowered() -> Non
     assert Replica(store, partitions=PARTITIONS).round == 7
     kept.take_round(7)
     assert kept.round == 7
+    with pytest.raises(InvariantViolation, match="before it is written"):
+        kept.take_round(8)
 
 
 def test_a_leaf_that_is_not_the_sum_of_its_records_is_put_right_when_it_is_read_as_a_whole() -> None:
