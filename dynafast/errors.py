@@ -5,11 +5,20 @@
 May not: import anything of the package.
 """
 
+import re
 from collections.abc import Mapping, Sequence
+
+
+def without_tokens(text: str) -> str:
+    """Return a message without the tokens in it, whole or cut off: users paste them into the wrong places."""
+    return re.sub(r"eyJhbGci[\w.-]*", "[token]", text) if "eyJhbGci" in text else text  # base64 of {"alg"
 
 
 class DynafastError(Exception):
     """Base class of all errors that dynafast raises on purpose."""
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*[without_tokens(arg) if isinstance(arg, str) else arg for arg in args])
 
 
 class ConfigError(DynafastError, ValueError):

@@ -32,6 +32,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
+from dynafast.children import python_command
 from dynafast.client.blocking import Client
 from dynafast.client.results import Resolver
 from dynafast.errors import DynafastError
@@ -41,7 +42,7 @@ try:
 except ImportError:  # without pytest, nothing needs the fixture
     pytest = None  # type: ignore[assignment]
 
-COMMAND = (sys.executable, "-m", "dynafast", "serve")
+COMMAND = (*python_command("dynafast"), "serve")
 STOP_TIMEOUT_S = 15.0
 POLL_S = 0.02
 LAST_WORDS_LINES = 20
@@ -280,7 +281,7 @@ class Gateway(_Server):
             self.boto3_options["verify"] = self.environment["AWS_CA_BUNDLE"] = str(ca)
 
     def _command(self) -> list[str]:
-        return [sys.executable, "-m", "dynafast", "dynamodb"]
+        return [*python_command("dynafast"), "dynamodb"]
 
     def _hear(self, words: list[str]) -> None:
         self.endpoint = self.boto3_options["endpoint_url"] = self.environment["AWS_ENDPOINT_URL_DYNAMODB"] = words[1]

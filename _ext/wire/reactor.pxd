@@ -17,6 +17,7 @@ cdef class Watched:
 
 cdef class Listener(Watched):
     cdef object make                # called for each new connection; returns the core's end of it
+    cdef object accepted            # then called with the socket's descriptor and that connection
 
 
 cdef class FlushEnd(Watched):

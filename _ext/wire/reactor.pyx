@@ -134,6 +134,7 @@ cdef class Listener(Watched):
                 if len(self.home.channels) < self.home.most + self.home.reserved:
                     connection = self.make(crowded=len(self.home.channels) >= self.home.most)
                 if connection is not None:
+                    self.accepted(fd, connection)
                     self.home.add(fd, connection)
                 else:
                     c_close(fd)
@@ -363,11 +364,12 @@ cdef class Reactor:
         """The descriptor that is readable when `turn` has something to do."""
         return self.epoll
 
-    def listen(self, int fd, make not None):
-        """Accept connections of a listening socket, which the caller closes; *make* returns the core's end of each."""
+    def listen(self, int fd, make not None, accepted not None):
+        """Accept connections of a listening socket, which the caller closes. `Listener` describes the functions."""
         cdef Listener listener = Listener()
         listener.fd = fd
         listener.make = make
+        listener.accepted = accepted
         self.watch(listener, EPOLLIN)
         self.listeners.append(listener)
 

@@ -19,7 +19,7 @@ from dynafast.protocol import meaning
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t
-from libc.string cimport memset
+from libc.string cimport memcmp, memset
 
 cimport cython
 
@@ -65,6 +65,9 @@ cdef enum:
     INDEX_SHIFT = 16                # the id of a request is: slot | number within the batch << INDEX_SHIFT
     BUCKETS = 256
     WORDS_MAX = 100000              # of a command: more would take too long at once
+    RESENDS_MAX = 8                 # of requests of one command, after this node has lost its seat
+    BACKLOG_MAX = 64 * 1024 * 1024  # bytes of unsent replies beyond which a connection gets no large one of a script
+    NODE_BACKLOG_MAX = 4 * BACKLOG_MAX
     NO_STEPS = 2                    # the node answers the command at once
     NOT_PLAIN = 2                   # the command is not one of the forms that are handled here
 
@@ -198,7 +201,8 @@ cdef class Typed:
     """A reply of a type that RESP2 and RESP3 write differently.
 
     *mark* is its first byte in RESP3: ``%`` for a list of alternating keys and values, ``~`` for a list of members,
-    ``,`` for the text of a double, ``=`` for text that people read, and ``*`` for the null that replaces an array.
+    ``,`` for the text of a double, ``(`` for that of a big number, ``=`` for text after its format and a colon, ``+``
+    for any bytes as a status, and ``*`` for the null that replaces an array.
     """
 
     cdef uint8_t mark
@@ -240,6 +244,9 @@ cdef class Script:
     cdef Py_ssize_t left            # answers that have not come
     cdef bint sending               # the requests of the present step are being sent
     cdef bint changes               # whether one of the parts writes
+    cdef list parts                 # the requests of the present step
+    cdef int resends
+    cdef list held                  # counts the large replies of its Lua scripts
     cdef bytes error                # the first error
 
 
@@ -257,6 +264,7 @@ cdef class RespConnection(Connection):
     cdef public bint multi_failed   # one of its commands was rejected, so EXEC must do nothing
     cdef public bint atomic         # whether the selected database has atomic keys
     cdef public object session      # the node keeps the other state of the connection here
+    cdef public tuple endpoints     # the addresses of the client and of this node, which the shell tells
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
     cdef Script delayed             # the next command, which must wait for earlier ones
     cdef bint barred                # a command is under way for which all later ones wait
@@ -286,6 +294,7 @@ cdef class RespConnection(Connection):
         self.role_code = CLIENT
         self.protocol = 2
         self.name = b""
+        self.endpoints = ("", "")
 
     # ---- what the shell calls
 
@@ -404,6 +413,10 @@ cdef class RespConnection(Connection):
     cdef int _dispatch(self) except -1:
         """Handle the present command. If it must wait for earlier ones, do nothing and return 0."""
         cdef int handled
+        if self._is_http():
+            self.ending = True
+            self.close()
+            return 1
         if self.reader.count > WORDS_MAX:
             return self._reject(b"-ERR a command may have %d words at most\r\n" % WORDS_MAX)
         if self.barred:
@@ -419,6 +432,16 @@ cdef class RespConnection(Connection):
                 return handled
         handled = self._script()
         return self._rare() if handled == NO_STEPS else handled
+
+    cdef inline bint _is_http(self) noexcept:
+        """Whether the present command is a line of HTTP. A page of any site can make a browser send one."""
+        cdef Argument *args = self.reader.args
+        if _named(&args[0], b"post", 4) or _named(&args[0], b"host:", 5):
+            return True
+        return (
+            self.tail == 0 and self.reader.count == 3 and self.reader.words is not None
+            and args[2].size == 8 and memcmp(args[2].at, b"HTTP/", 5) == 0
+        )
 
     cdef inline int _plain(self) except -1:
         """Like `_dispatch`, for the valid forms of the most frequent commands. Otherwise return NOT_PLAIN."""
@@ -603,13 +626,13 @@ cdef class RespConnection(Connection):
     cdef int _put_typed(self, Buffer out, Typed item) except -1:
         if item.mark == c"*" and self.protocol == 2:
             return put_raw(out, b"*-1\r\n", 5)
+        if item.mark == c"+" or (item.mark in b",(" and self.protocol == 3):
+            return _put_bytes(out, b"%c%b\r\n" % (item.mark, item.value))
         if item.mark == c"*" or self.protocol == 2:
-            return self._put_item(out, item.value)
-        if item.mark == c",":
-            return _put_bytes(out, b"," + item.value + b"\r\n")
+            return self._put_item(out, item.value[4:] if item.mark == c"=" else item.value)
         if item.mark == c"=":
-            _put_number(out, c"=", len(item.value) + 4)
-            return _put_bytes(out, b"txt:" + item.value + b"\r\n")
+            _put_number(out, c"=", len(item.value))
+            return _put_bytes(out, item.value + b"\r\n")
         _put_number(out, item.mark, len(item.value) // 2 if item.mark == c"%" else len(item.value))
         for part in item.value:
             self._put_item(out, part)
@@ -689,6 +712,7 @@ cdef class RespConnection(Connection):
                     self.outstanding += 1
                     self.node.step(self, script.slot, step)
                 else:
+                    script.parts = step
                     script.answers = [None] * len(step)
                     script.left = len(step)
                     for i, part in enumerate(step):
@@ -704,7 +728,7 @@ cdef class RespConnection(Connection):
             self.marked -= 1
         if script.apart:
             self.barred = False
-        self.objects[script.slot] = None
+        self.objects[script.slot] = script.held = None
         out = self._open(script.slot)
         if script.error is not None:
             _put_bytes(out, script.error)
@@ -759,6 +783,22 @@ cdef class RespConnection(Connection):
         replies, version, _, time = result
         self.time = max(self.time, <uint64_t>time)
         self.go_on(id, (replies, version))
+
+    def reserve(self, uint64_t id, Py_ssize_t size):
+        """Count *size* bytes for the reply to a command until that is ready. Return False if there is no memory for it.
+
+        A script of a few bytes can have a large reply, and hundreds may be in flight before the first one shows that.
+        """
+        cdef Script script
+        if size < LARGE or self.lost:
+            return True
+        self.count_output()
+        if self.held + self.counted + size > BACKLOG_MAX or self.handler.held + size > NODE_BACKLOG_MAX:
+            return False
+        script = self.objects[id & SLOT_MASK]
+        script.held = script.held or []
+        script.held.append(self.hold(size))
+        return True
 
     def go_on(self, uint64_t id, answer):
         """Answer a step of a command."""
@@ -1106,7 +1146,12 @@ cdef class RespConnection(Connection):
             return 0
         if self.kinds[slot] == STEPS:
             script = self.objects[slot]
-            if code != "conflict":          # else the key has changed, and the script goes on with None
+            if code == "no-seat" and not script.single and script.resends < RESENDS_MAX * len(script.parts):
+                script.resends += 1         # nothing was done, and the new request is relayed
+                return self._ask_for(script, i, script.parts[i])
+            if code == "conflict":          # the key has changed: the script gets None, and begins again
+                script.held = None
+            else:
                 script.error = script.error or _error_line(code, message, details or {}, script.changes)
             return self._part_answered(id, None)
         if self.kinds[slot] == MANY:

@@ -9,7 +9,8 @@ from dynafast.access import Level
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import print_table
 from dynafast.errors import ConfigError
-from dynafast.security.authority import DAYS_MAX, NODE_DAYS, TOKEN_DAYS, WITHDRAWN, Authority
+from dynafast.security.authority import DAYS_MAX, NODE_DAYS, TOKEN_DAYS, Authority
+from dynafast.security.certificates import WITHDRAWN
 
 LEVELS = [level.name.lower() for level in Level if level is not Level.NONE]
 
@@ -82,12 +83,16 @@ def token(name: str, may: str, prefix: str | None, days: int, folder: Path) -> N
 @click.argument("name")
 @_folder
 def revoke(name: str, folder: Path) -> None:
-    """Revoke all certificates and tokens issued to NAME, or the one with that id. Alias: withdraw."""
+    """Revoke all certificates and tokens issued to NAME. Alias: withdraw.
+
+    To revoke a single one, pass its id, or the token itself.
+    """
     count = Authority(folder).withdraw(name)
     if not count:
         raise ConfigError(f"{name!r} has no valid certificate or token: see dynafast certs list")
     click.echo(
-        f"{count} revoked. Copy {folder / WITHDRAWN} into each node's certificate directory, then send the node SIGHUP"
+        f"{count} revoked. Copy {folder / WITHDRAWN} into each node's certificate directory, then send the node SIGHUP."
+        " For a node's certificate, also copy it beside each client's authority.crt"
     )
 
 

@@ -27,6 +27,7 @@ from dynafast.errors import (
     RequestTimeoutError,
     WorkerFailedError,
     WriteUncertainError,
+    without_tokens,
 )
 
 
@@ -182,7 +183,7 @@ def _error_object(error: DynafastError) -> dict[str, object]:
 
 
 def _complain(text: str, status: Exit) -> int:
-    click.echo("dynafast: " + "\n".join(" ".join(line.split()) for line in text.splitlines()), err=True)
+    click.echo("dynafast: " + "\n".join(" ".join(line.split()) for line in without_tokens(text).splitlines()), err=True)
     return status
 
 
@@ -246,5 +247,5 @@ def main(argv: Sequence[str] | None = None) -> int:
         if isinstance(error, OSError) and error.errno in _OUTPUT_ERRORS:
             _drop_stdout()
             return _complain(f"cannot write to stdout: {error.strerror}", Exit.OUTPUT)
-        traceback.print_exc()
+        click.echo(without_tokens(traceback.format_exc()), err=True, nl=False)
         return Exit.BUG

@@ -1,7 +1,7 @@
 """``dynafast sim``: runs the simulator, which drives a whole cluster through faults that are drawn from a seed."""
 
 import contextlib
-import multiprocessing
+import multiprocessing.pool
 import os
 import secrets
 import time
@@ -162,7 +162,7 @@ def _many(
     ran = failed = ops = 0
     begun = told = time.monotonic()
     cores = os.cpu_count() or 1
-    with multiprocessing.get_context("spawn").Pool(cores) as pool:
+    with _pool(cores) as pool:
         while batch := list(islice(seeds, BATCH_COUNT * cores)):
             for result in pool.imap_unordered(run, batch):
                 ran += 1
@@ -197,11 +197,16 @@ def _tell_stories(names: Sequence[str], broken_rules: frozenset[str], html: Path
     return FAILED if failed else Exit.DONE
 
 
+def _pool(cores: int) -> multiprocessing.pool.Pool:
+    os.environ["PYTHONSAFEPATH"] = "1"  # otherwise its processes begin with imports from the current directory
+    return multiprocessing.get_context("spawn").Pool(cores)
+
+
 def _hunt_broken_rules(names: Sequence[str]) -> int:
     """Print for each safeguard whether a seed or a scenario notices that it is left out. Return the exit status."""
     cores = os.cpu_count() or 1
     missed = 0
-    with multiprocessing.get_context("spawn").Pool(cores) as pool:
+    with _pool(cores) as pool:
         for name in names:
             catch = hunt(name, lambda jobs: pool.imap(run_broken, jobs), width=2 * cores)
             missed += catch.by is None

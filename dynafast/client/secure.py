@@ -4,7 +4,6 @@ May not: import ssl for a client that does not need it.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from pathlib import Path
 
 from dynafast.errors import ConfigError
@@ -40,7 +39,7 @@ def read_addresses(
         return given, None
     if ca is None:
         raise ConfigError(f"ca must be given for {SCHEME} addresses: the file authority.crt of the cluster's CA")
-    from dynafast.security.tls import Tls, dialling_context  # here: most clients of a trusted network need no ssl
+    from dynafast.security.certificates import client_tls  # here: most clients of a trusted network need no ssl
 
     plain = [address.strip().removeprefix(SCHEME) for address in given]
-    return plain, partial(Tls, dialling_context(Path(ca)), accepted=False)
+    return plain, client_tls(Path(ca))

@@ -3,7 +3,6 @@
 import select
 import signal
 import subprocess
-import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -13,6 +12,7 @@ import click
 import trio
 
 from dynafast import AsyncClient
+from dynafast.children import python_command
 from dynafast.demo.corpus import Corpus
 from dynafast.demo.report import describe, open_teller, show_report
 from dynafast.demo.steps import Client, Outcome, Run, Teller
@@ -149,7 +149,7 @@ def open_page(cluster: Cluster) -> Iterator[str | None]:
     """Serve the live page of *cluster*. The result is its address, or None if the packages for it are missing."""
     at = [part for address in cluster.addresses for part in ("--at", address)]
     process = subprocess.Popen(  # noqa: S603 - a fixed program
-        [sys.executable, "-m", "dynafast", "web", *at, "--listen", "127.0.0.1:0"],
+        [*python_command("dynafast"), "web", *at, "--listen", "127.0.0.1:0"],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,

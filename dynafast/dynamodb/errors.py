@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
+from dynafast.errors import without_tokens
+
 
 class ApiError(Exception):
     """An error response. Keyword arguments become further fields of its body."""
@@ -14,7 +16,7 @@ class ApiError(Exception):
     default_message = ""
 
     def __init__(self, message: str | None = None, **fields: Any) -> None:
-        self.message = self.default_message if message is None else message
+        self.message = self.default_message if message is None else without_tokens(message)
         self.fields = fields
         super().__init__(self.message)
 

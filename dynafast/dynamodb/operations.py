@@ -20,6 +20,7 @@ _ITEM_OPERATIONS: dict[str, Callable[[Context, dict[str, Any]], Operation[dict[s
     "TransactGetItems": transact.transact_get_items,
     "TransactWriteItems": transact.transact_write_items,
 }
+_READING = ("Get", "BatchGet", "TransactGet", "Query", "Scan", "Describe", "List")  # how the names of reads begin
 # A part of an operation's name -> the missing feature to which it belongs.
 _MISSING = {
     "Execute": "PartiQL",
@@ -37,6 +38,16 @@ _MISSING = {
     "Insights": "Contributor Insights",
     "Vector": "vector search",
 }
+
+
+def names() -> list[str]:
+    """Return the names of all supported operations."""
+    return [*_ITEM_OPERATIONS, *tables.OPERATIONS]
+
+
+def is_write(operation: str) -> bool:
+    """Whether an operation needs a token that may write, even if it finds nothing to change."""
+    return (operation in _ITEM_OPERATIONS or operation in tables.OPERATIONS) and not operation.startswith(_READING)
 
 
 def perform(context: Context, operation: str, request: Any) -> Operation[dict[str, Any]]:

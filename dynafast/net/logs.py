@@ -7,6 +7,8 @@ from typing import TextIO, cast
 
 import structlog
 
+from dynafast.errors import without_tokens
+
 
 class LogFile:
     """A text file over the file descriptor *fd* that drops lines it cannot write.
@@ -23,7 +25,7 @@ class LogFile:
         """Write *text*, one or more whole lines. Drop it if that fails because a disk is full or a pipe is closed."""
         if self._lost:
             text = f"event=log.lost lines={self._lost}\n{text}"
-        rest = ("\n" * self._is_torn + text).encode(errors="backslashreplace")
+        rest = ("\n" * self._is_torn + without_tokens(text)).encode(errors="backslashreplace")
         try:
             while rest:
                 written = os.write(self._fd, rest)

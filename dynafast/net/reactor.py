@@ -11,7 +11,7 @@ import trio
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.reactor import Reactor
 from dynafast.core.node import GAP_MS, Node
-from dynafast.net.sockets import ConnectionLimit, Make, begin_reads, end_reads
+from dynafast.net.sockets import ConnectionLimit, Make, begin_reads, end_reads, tell_endpoints
 from dynafast.shell.stalling import CHECK_NS, STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX
 from dynafast.storage.flushing import Flusher
@@ -47,7 +47,7 @@ class ReactorSockets:
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """See `Sockets`."""
-        self._reactor.listen(listener.fileno(), make)
+        self._reactor.listen(listener.fileno(), make, tell_endpoints)
 
     def add(self, sock: socket.socket, connection: Connection) -> None:
         """See `Sockets`."""

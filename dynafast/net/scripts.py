@@ -3,7 +3,7 @@
 The first script starts the process, and the system ends it if a script takes too long. May not: know what scripts do.
 """
 
-import sys
+import signal
 from collections import deque
 from collections.abc import Callable
 from importlib.util import find_spec
@@ -13,14 +13,14 @@ from typing import Any
 import trio
 
 from dynafast._ext.codec import dumps, loads
+from dynafast.children import python_command
 from dynafast.core.redis.steps import Run
 from dynafast.errors import BadRequestError, OverloadedError, RefusedError, RequestError
-from dynafast.scripts import LIMIT_S
+from dynafast.scripts import LIMIT_S, OUT_OF_MEMORY
 
 WAITING_MAX = 1000
 WAITING_BYTES_MAX = 64 * 1024 * 1024
-ANSWER_MAX = 32 * 1024 * 1024  # bytes of the value after a script and of its reply
-START_S = 10.0  # time for the process to start, on a busy machine
+START_S = 10.0  # time for the process to start and to get its CPU time, on a busy machine
 RETRY_AFTER_MS = 100
 
 Done = Callable[[list[Any] | RequestError], None]
@@ -79,20 +79,20 @@ class Scripts:
             with trio.fail_after(START_S + LIMIT_S):
                 if self._process is None:
                     self._process = await trio.lowlevel.open_process(
-                        [sys.executable, "-m", "dynafast.scripts"], stdin=PIPE, stdout=PIPE
+                        python_command("dynafast.scripts"), stdin=PIPE, stdout=PIPE
                     )
                 assert self._process.stdin is not None
                 await self._process.stdin.send_all(len(request).to_bytes(4, "big") + request)
-                size = int.from_bytes(await self._receive(4), "big")
-                if size > ANSWER_MAX:
-                    await self._end()
-                    return BadRequestError(f"a script may answer with {ANSWER_MAX} bytes at most: nothing was done")
-                answer = loads(await self._receive(size))
+                answer = loads(await self._receive(int.from_bytes(await self._receive(4), "big")))
                 assert isinstance(answer, list)
                 return answer
-        except (trio.TooSlowError, trio.BrokenResourceError):
-            await self._end()
-            return BadRequestError(f"the script took more than {LIMIT_S:g} s and was stopped: nothing was done")
+        except (trio.TooSlowError, trio.BrokenResourceError) as error:
+            status = await self._end()
+            if isinstance(error, trio.TooSlowError) or status == -signal.SIGPROF:
+                return BadRequestError(f"the script took more than {LIMIT_S:g} s and was stopped: nothing was done")
+            if status == -signal.SIGABRT:
+                return BadRequestError(OUT_OF_MEMORY)
+            return BadRequestError(f"the process for scripts ended with status {status}: nothing was done")
         except OSError as error:
             await self._end()
             return RefusedError(f"this node cannot run scripts now: {error.strerror or error}", code="overloaded")
@@ -108,9 +108,12 @@ class Scripts:
             data += more
         return bytes(data)
 
-    async def _end(self) -> None:
+    async def _end(self) -> int | None:
+        """End the process, if there is one, and return its exit status."""
         process, self._process = self._process, None
-        if process is not None:
-            process.kill()
-            with trio.CancelScope(shield=True):  # takes no time, now that it is killed
-                await process.wait()
+        if process is None:
+            return None
+        process.kill()
+        with trio.CancelScope(shield=True):  # takes no time, now that it is killed
+            await process.wait()
+        return process.returncode

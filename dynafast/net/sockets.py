@@ -5,12 +5,15 @@ connection has a trio task (`dynafast.net.transport`). May not: look into the by
 """
 
 import socket
+from contextlib import suppress
 from typing import Protocol
 
 import structlog
 import trio
 
 from dynafast._ext.wire.connection import Connection
+from dynafast._ext.wire.resp import RespConnection
+from dynafast.address import Address
 from dynafast.core.node import Node
 from dynafast.storage.descriptors import for_connections
 from dynafast.storage.reading import Reader
@@ -81,6 +84,17 @@ class ConnectionLimit:
         if self._refused and now - self._told_s >= TELL_S:
             log.warning("connections.refused", count=self._refused, most=self.most, hint="raise ulimit -n")
             self._refused, self._told_s = 0, now
+
+
+def tell_endpoints(fd: int, connection: Connection) -> None:
+    """Tell the connection of a Redis client the addresses of its socket, for ``CLIENT INFO``."""
+    if isinstance(connection, RespConnection):
+        with suppress(OSError):  # the client has gone already
+            sock = socket.socket(fileno=fd)
+            try:
+                connection.endpoints = str(Address(*sock.getpeername()[:2])), str(Address(*sock.getsockname()[:2]))
+            finally:
+                sock.detach()
 
 
 def begin_reads(node: Node, reader: Reader) -> None:

@@ -14,7 +14,7 @@ import trio
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.node import GAP_MS, Node
-from dynafast.net.sockets import ConnectionLimit, Make, begin_reads, end_reads
+from dynafast.net.sockets import ConnectionLimit, Make, begin_reads, end_reads, tell_endpoints
 from dynafast.shell.stalling import STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX
 from dynafast.storage.flushing import Flusher
@@ -112,6 +112,7 @@ class StreamSockets:
             count, most = len(self._transports), self._limit.most
             connection = make(crowded=count >= most) if count < most + PEERS_MAX else None
             if connection is not None:
+                tell_endpoints(sock.fileno(), connection)
                 self.add(sock, connection)
             else:
                 sock.close()

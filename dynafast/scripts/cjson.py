@@ -1,4 +1,8 @@
-"""The ``cjson`` library of scripts: JSON to and from Lua values, with the conventions of Lua CJSON."""
+"""The ``cjson`` library of scripts: JSON to and from Lua values, with the conventions of Lua CJSON.
+
+A table can hold one string or table many times over, and a short text can stand for many values. So both directions
+count what they make.
+"""
 
 import json
 import math
@@ -7,65 +11,99 @@ from typing import Any
 
 import lupa.lua51 as lupa
 
+from dynafast.scripts import MEMORY_MAX, RESULT_MAX
+
 DEPTH_MAX = 100
 SPARSE_SAFE = 10  # an array may have gaps if it is at most this long, or at least half full
+VALUE_COST, TABLE_COST = 48, 192  # bytes that a decoded value takes in Python and in Lua
 
+_ESCAPES = {bytes([byte]): b"\\u%04x" % byte for byte in (*range(0x20), 0x7F)}
+_ESCAPES |= {bytes([byte]): b"\\%c" % letter for byte, letter in zip(b'"\\/\b\f\n\r\t', b'"\\/bfnrt', strict=True)}
 _ESCAPED = re.compile(rb'["\\/\x00-\x1f\x7f]')
-_ESCAPES = dict(zip(b'"\\/\b\f\n\r\t', b'"\\/bfnrt', strict=True))
+_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"', re.DOTALL)
+_PIECE_SIZE = 64 * 1024  # bytes of a string that are escaped at once
+
+NULL = object()  # what stands for JSON's null in Lua
 
 
-class Json:
-    """``cjson.encode`` and ``cjson.decode`` for one Lua runtime.
-
-    Attributes:
-        null: what stands for JSON's null in Lua.
-    """
-
-    def __init__(self, lua: Any) -> None:
-        self._lua = lua
-        self.null = object()
-
-    def encode(self, item: Any, depth: int = 0) -> bytes:
-        """Return a Lua value as JSON. Raises ValueError."""
-        if item is None or item is self.null:
-            return b"null"
-        if isinstance(item, bool):
-            return b"true" if item else b"false"
-        if isinstance(item, bytes):
-            return b'"%s"' % _ESCAPED.sub(_escape, item)
-        if isinstance(item, int | float) and math.isfinite(item):
-            return b"%.14g" % item
-        if lupa.lua_type(item) != "table" or depth == DEPTH_MAX:
-            raise ValueError("Cannot serialise a function, NaN, infinity, or excessive nesting")
-        keys = list(item.keys())
-        if keys and all(type(key) is int and key > 0 for key in keys):
-            if max(keys) > max(SPARSE_SAFE, 2 * len(keys)):
-                raise ValueError("Cannot serialise table: excessively sparse array")
-            return b"[%s]" % b",".join(self.encode(item[index + 1], depth + 1) for index in range(max(keys)))
-        return b"{%s}" % b",".join(self._key(key) + b":" + self.encode(item[key], depth + 1) for key in keys)
-
-    def _key(self, key: Any) -> bytes:
-        if type(key) not in (bytes, int, float):
-            raise ValueError("Cannot serialise table: a key must be a number or a string")
-        return self.encode(key if isinstance(key, bytes) else self.encode(key))
-
-    def decode(self, text: Any) -> Any:
-        """Return the Lua value for JSON text. Raises ValueError."""
-        if type(text) not in (bytes, int, float):
-            raise ValueError("cjson.decode takes a string")
-        text = text if isinstance(text, bytes) else self.encode(text)
-        return self._value(json.loads(text.decode(errors="surrogateescape"), parse_int=float, strict=False))
-
-    def _value(self, item: Any) -> Any:
-        if isinstance(item, str):
-            return item.encode(errors="surrogateescape")
-        if isinstance(item, list):
-            return self._lua.table_from([self._value(element) for element in item])
-        if isinstance(item, dict):
-            return self._lua.table_from({self._value(key): self._value(element) for key, element in item.items()})
-        return self.null if item is None else item
+def encode(item: Any) -> bytes:
+    """Return a Lua value as JSON. Raises ValueError."""
+    out = bytearray()
+    _write(out, item, 0)
+    return bytes(out)
 
 
-def _escape(match: re.Match[bytes]) -> bytes:
-    byte = match[0][0]
-    return b"\\%c" % _ESCAPES[byte] if byte in _ESCAPES else b"\\u%04x" % byte
+def _append(out: bytearray, text: bytes) -> None:
+    if len(out) + len(text) > RESULT_MAX:
+        raise ValueError(f"cjson.encode may return at most {RESULT_MAX} bytes")
+    out += text
+
+
+def _write(out: bytearray, item: Any, depth: int) -> None:
+    if item is None or item is NULL:
+        _append(out, b"null")
+    elif isinstance(item, bool):
+        _append(out, b"true" if item else b"false")
+    elif isinstance(item, bytes):
+        out += b'"'
+        for at in range(0, len(item), _PIECE_SIZE):
+            _append(out, _ESCAPED.sub(lambda match: _ESCAPES[match[0]], item[at : at + _PIECE_SIZE]))
+        _append(out, b'"')
+    elif isinstance(item, int | float) and math.isfinite(item):
+        _append(out, b"%.14g" % item)
+    elif lupa.lua_type(item) != "table" or depth == DEPTH_MAX:
+        raise ValueError("Cannot serialise a function, NaN, infinity, or excessive nesting")
+    elif length := _array_length(item):
+        for index in range(length):
+            out += b"," if index else b"["
+            _write(out, item[index + 1], depth + 1)
+        out += b"]"
+    else:
+        out += b"{"
+        for index, key in enumerate(item.keys()):
+            if type(key) not in (bytes, int, float):
+                raise ValueError("Cannot serialise table: a key must be a number or a string")
+            out += b"," * bool(index)
+            _write(out, key if isinstance(key, bytes) else encode(key), depth)
+            out += b":"
+            _write(out, item[key], depth + 1)
+        _append(out, b"}")
+
+
+def _array_length(table: Any) -> int:
+    """Return the length of a table whose keys are all positive integers; otherwise 0. Raises ValueError."""
+    count = length = 0
+    for key in table.keys():  # noqa: SIM118 - not a dict
+        if type(key) is not int or key <= 0:
+            return 0
+        count, length = count + 1, max(length, key)
+    if length > max(SPARSE_SAFE, 2 * count):
+        raise ValueError("Cannot serialise table: excessively sparse array")
+    return length
+
+
+def decode(lua: Any, text: Any) -> Any:
+    """Return the value of the runtime *lua* for JSON text. Raises ValueError, MemoryError."""
+    if type(text) not in (bytes, int, float):
+        raise ValueError("cjson.decode takes a string")
+    text = text if isinstance(text, bytes) else encode(text)
+    cost = len(text) * (1 if text.isascii() else 4) + _cost(text, 0, len(text))
+    if cost > MEMORY_MAX and cost - sum(_cost(text, *string.span()) for string in _STRING.finditer(text)) > MEMORY_MAX:
+        raise MemoryError
+    return _value(lua, json.loads(text.decode(errors="surrogateescape"), parse_int=float, strict=False))
+
+
+def _cost(text: bytes, start: int, stop: int) -> int:
+    """Estimate the memory for the values in a part of *text*, as if none of it were inside a string."""
+    commas, colons, arrays, objects = (text.count(mark, start, stop) for mark in b",:[{")
+    return (commas + colons) * VALUE_COST + (arrays + objects) * TABLE_COST
+
+
+def _value(lua: Any, item: Any) -> Any:
+    if isinstance(item, str):
+        return item.encode(errors="surrogateescape")
+    if isinstance(item, list):
+        return lua.table_from([_value(lua, element) for element in item])
+    if isinstance(item, dict):
+        return lua.table_from({_value(lua, key): _value(lua, element) for key, element in item.items()})
+    return NULL if item is None else item

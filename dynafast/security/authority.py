@@ -15,6 +15,7 @@ import re
 import secrets
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from dynafast.access import Level
 from dynafast.errors import ConfigError
 from dynafast.protocol import is_label
+from dynafast.security.certificates import WITHDRAWN, WITHDRAWN_BEGIN, WITHDRAWN_END, id_of, read_withdrawn
 
 AUTHORITY_DAYS = 20 * 365
 NODE_DAYS = 3 * 365
@@ -35,12 +37,9 @@ DAYS_MAX = AUTHORITY_DAYS
 
 AUTHORITY = "authority.crt"
 SECRET = "authority.key"  # noqa: S105 - a file name
-WITHDRAWN = "withdrawn"
 NODE_KEY, NODE_CERTIFICATE = "node.key", "node.crt"
 ALGORITHM = "ES256"
 _NODES, _ISSUED = "nodes", "issued"
-_WITHDRAWN_BEGIN = "# The ids of certificates and tokens that are not valid any more"
-_WITHDRAWN_END = "# end"
 _HOST = re.compile(r"\w([\w.-]{0,251}\w)?", re.ASCII)  # with underscores, which container names have
 _HERE = ("localhost", "127.0.0.1", "::1")
 
@@ -114,7 +113,7 @@ class Authority:
         _write(folder / NODE_CERTIFICATE, certificate.public_bytes(serialization.Encoding.PEM))
         for shared in (AUTHORITY, WITHDRAWN):
             _write(folder / shared, (self.folder / shared).read_bytes())
-        self._note("web" if serves_web else "node", name, f"{certificate.serial_number:x}", days)
+        self._note("web" if serves_web else "node", name, id_of(certificate), days)
         return folder
 
     def token(self, name: str, level: Level, *, prefix: str | None = None, days: int = TOKEN_DAYS) -> str:
@@ -144,10 +143,12 @@ class Authority:
         return [{**row, "withdrawn": row["id"] in withdrawn} for row in rows]
 
     def withdraw(self, name: str) -> int:
-        """Withdraw all certificates and tokens that *name* has, or the one whose id it is. Return how many those are.
+        """Withdraw all certificates and tokens that *name* has, or the one whose id or text it is. Return how many.
 
         The list is copied into the folders of nodes that are still here; others need a copy of the file `WITHDRAWN`.
         """
+        with suppress(jwt.InvalidTokenError, KeyError):
+            name = jwt.decode(name, options={"verify_signature": False})["jti"]
         rows = [
             row for row in self.issued() if name in (row["name"], row["id"], row["id"][:16]) and not row["withdrawn"]
         ]
@@ -157,7 +158,7 @@ class Authority:
         return len(rows)
 
     def _write_withdrawn(self, ids: Sequence[str]) -> None:
-        text = "\n".join([_WITHDRAWN_BEGIN, *ids, _WITHDRAWN_END, ""])
+        text = "\n".join([WITHDRAWN_BEGIN, *ids, WITHDRAWN_END, ""])
         for folder in [self.folder, *(self.folder / _NODES).glob("*/")]:
             _write(folder / WITHDRAWN, text.encode())
 
@@ -166,21 +167,6 @@ class Authority:
         row = {"kind": kind, "name": name, "id": id, "ends": ends.strftime("%Y-%m-%d"), **more}
         with (self.folder / _ISSUED).open("a") as file:
             file.write(json.dumps(row) + "\n")
-
-
-def read_withdrawn(path: Path) -> list[str]:
-    """Return the ids in a list of `Authority.withdraw`.
-
-    Raises:
-        ConfigError: the list is missing or not whole. What it lacks would be valid again.
-    """
-    try:
-        lines = path.read_text().splitlines()
-    except (OSError, ValueError) as error:
-        raise ConfigError(f"{path}, the revocation list, cannot be read: {error}") from error
-    if lines[:1] != [_WITHDRAWN_BEGIN] or lines[-1] != _WITHDRAWN_END:
-        raise ConfigError(f"{path}, the revocation list, is incomplete: copy it from the CA directory")
-    return lines[1:-1]
 
 
 def _check_name(what: str, name: str) -> None:

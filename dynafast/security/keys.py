@@ -4,25 +4,19 @@ May not: decide what a caller may do with its rights.
 """
 
 import ssl
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import jwt
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import NOBODY, Level, Pass
 from dynafast.errors import AccessDeniedError, ConfigError
-from dynafast.security.authority import (
-    ALGORITHM,
-    AUTHORITY,
-    NODE_CERTIFICATE,
-    NODE_KEY,
-    WITHDRAWN,
-    read_withdrawn,
-)
+from dynafast.security.authority import ALGORITHM, AUTHORITY, NODE_CERTIFICATE, NODE_KEY
+from dynafast.security.certificates import WITHDRAWN, check_node, id_of, is_for_node, read_withdrawn
 from dynafast.security.tls import Tls, dialling_context, trust
 
 TOKEN_MAX = 4096
@@ -80,7 +74,7 @@ class NodeKeys:
 
     def dial(self) -> Tls:
         """Return the TLS of a connection that this node opens to another one."""
-        return Tls(self._dialling, accepted=False)
+        return Tls(self._dialling, accepted=False, check=partial(check_node, revoked=self._withdrawn))
 
     def is_withdrawn(self, id: str) -> bool:
         """Whether the administrator has withdrawn the token or certificate with that id."""
@@ -95,11 +89,10 @@ class NodeKeys:
         if found is None:
             return NOBODY
         certificate = x509.load_der_x509_certificate(found)
-        purposes = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
-        if ExtendedKeyUsageOID.CLIENT_AUTH not in purposes:
+        if not is_for_node(certificate):
             return NOBODY  # it is for a web server
         name = certificate.subject.rfc4514_string().partition("=")[2]
-        return Pass(name=name, id=f"{certificate.serial_number:x}", level=Level.ADMIN, ends_ms=NEVER_MS)
+        return Pass(name=name, id=id_of(certificate), level=Level.ADMIN, ends_ms=NEVER_MS)
 
     def read(self, token: str) -> Pass:
         """Return what a token stands for. Whether it has expired or was withdrawn is for the caller to check.

@@ -1,8 +1,8 @@
 """TLS of one connection without its socket: opens what arrives, and seals what is to be sent.
 
 Every shell puts `Tls` between its socket and the core's connection: those of nodes, and both clients. Whoever holds a
-certificate of the cluster's authority is a node of the cluster, under whatever address. So certificates are checked
-against the authority, not against host names.
+node certificate of the cluster's CA is a node of the cluster, under whatever address. So certificates are checked
+against the CA (`dynafast.security.certificates`), not against host names.
 
 May not: touch a socket.
 """
@@ -21,6 +21,7 @@ class Tls:
     Args:
         context: certificates and whom to trust.
         accepted: whether the other side has opened the connection.
+        check: gets the other side's certificate before any data is sent, and raises `ssl.SSLError` to reject it.
 
     Attributes:
         ready: whether the handshake is done.
@@ -29,9 +30,12 @@ class Tls:
     connection must then be closed, after a last `seal` that says why.
     """
 
-    __slots__ = ("_in", "_object", "_out", "ready")
+    __slots__ = ("_check", "_in", "_object", "_out", "ready")
 
-    def __init__(self, context: ssl.SSLContext, *, accepted: bool) -> None:
+    def __init__(
+        self, context: ssl.SSLContext, *, accepted: bool, check: Callable[[bytes], None] | None = None
+    ) -> None:
+        self._check = check
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._object = context.wrap_bio(self._in, self._out, server_side=accepted)
         self.ready = False
@@ -43,6 +47,8 @@ class Tls:
         try:
             if not self.ready:
                 self._object.do_handshake()
+                if self._check is not None:
+                    self._check(self.certificate() or b"")
                 self.ready = True
             while size := self._in.pending or self._object.pending():  # enough for the next record, and rarely more
                 part = self._object.read(size)

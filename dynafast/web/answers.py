@@ -6,7 +6,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse
 
-from dynafast.errors import DynafastError, NotReachedError, RequestError
+from dynafast.errors import DynafastError, NotReachedError, RequestError, without_tokens
 from dynafast.protocol import Next, meaning
 
 # Codes whose HTTP status does not follow from what the sender should do next (`status_of`).
@@ -41,7 +41,7 @@ def problem(code: str, message: str, details: dict[str, object] | None = None) -
         headers["Retry-After"] = str(max(1, pause_ms // 1000))
     if status_of(code) is HTTPStatus.UNAUTHORIZED:
         headers["WWW-Authenticate"] = 'Basic realm="dynafast: the token is the password", charset="UTF-8"'
-    content = {"error": {"code": code, "message": message, "details": details or {}}}
+    content = {"error": {"code": code, "message": without_tokens(message), "details": details or {}}}
     return JSONResponse(content, status_of(code), headers)
 
 

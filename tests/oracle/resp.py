@@ -119,7 +119,7 @@ def _answer(data: bytes, at: int) -> tuple[Any, int] | None:
     if kind == b"$":
         end = at + int(line)
         return None if len(data) < end + 2 else (data[at:end], end + 2)
-    assert kind in (b"*", b"%"), kind + line[:40]
+    assert kind in (b"*", b"%", b">"), kind + line[:40]
     items = []
     for _ in range(int(line) * (2 if kind == b"%" else 1)):
         one = _answer(data, at)

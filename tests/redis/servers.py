@@ -29,7 +29,7 @@ def read(stream: IO[bytes]) -> Reply:
     line = stream.readline()
     assert line.endswith(b"\r\n"), line
     mark, text = chr(line[0]), line[1:-2]
-    if mark in "+-:,_#":
+    if mark in "+-:,_#(":
         return Reply(mark, text)
     if text == b"-1":
         return Reply(mark, None)

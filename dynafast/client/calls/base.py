@@ -13,6 +13,7 @@ from dynafast.errors import (
     DynafastError,
     PeerProtocolError,
 )
+from dynafast.tokens import check_may_write
 
 BATCH_COUNT = 128  # keys of one bulk call
 TOGETHER_SIZE = 4 * 1024 * 1024  # bytes of values that are read or written at the same time, about
@@ -76,6 +77,11 @@ class BaseCalls(Caller):
     def random(self, most: float) -> float:
         """Return a random number up to *most*."""
         return self._core.random.uniform(0.0, most)
+
+    def _check_may_write(self) -> None:
+        """Raise AccessDeniedError if the client has a read token; for writes that may find nothing to send."""
+        token = self._core.token
+        check_may_write(token() if callable(token) else token)
 
     def _limit_anew(self, timeout: float | None) -> None:
         """Let a part of this call have *timeout* seconds of its own; None: the timeout of the client."""

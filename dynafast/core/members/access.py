@@ -69,12 +69,17 @@ class Access:
             raise AccessDeniedError(f"this node wants a token{encrypt}")
 
     def _give(self, connection: Connection, given: Pass, now_ms: int) -> None:
-        if self._has_ended(given, now_ms):
+        if self.has_ended(given, now_ms):
             raise AccessDeniedError(f"the credentials of {given.name} have expired or were revoked")
         connection.level, connection.prefix = given.level, given.prefix
         self._given[connection] = given
 
-    def _has_ended(self, given: Pass, now_ms: int) -> bool:
+    def pass_of(self, connection: Connection) -> Pass | None:
+        """Return what gives a connection its rights; None: it has shown no token or certificate."""
+        return self._given.get(connection)
+
+    def has_ended(self, given: Pass, now_ms: int) -> bool:
+        """Whether a token or a certificate has expired or was revoked."""
         return given.ends_ms <= now_ms or (self._keys is not None and self._keys.is_withdrawn(given.id))
 
     def tick(self, now_ms: int) -> None:
@@ -86,7 +91,7 @@ class Access:
             return
         self._next_ms = now_ms + CHECK_MS
         for connection, given in list(self._given.items()):
-            if self._has_ended(given, now_ms):
+            if self.has_ended(given, now_ms):
                 del self._given[connection]
                 connection.level = Level.NONE
                 if connection.caller is given or isinstance(connection, RespConnection):

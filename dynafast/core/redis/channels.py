@@ -9,11 +9,13 @@ May not: touch keys.
 """
 
 import re
+from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
+from dynafast.access import Pass
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.redis.patterns import glob
@@ -36,7 +38,8 @@ class Channels(BackgroundTask):
         self._channels: dict[bytes, dict[RespConnection, None]] = {}
         self._patterns: dict[bytes, dict[RespConnection, None]] = {}
         self._matchers: dict[bytes, re.Pattern[bytes]] = {}
-        self._wishes: dict[RespConnection, dict[tuple[bytes, bool], None]] = {}  # subscriber -> (name, is a pattern)
+        # Subscriber -> (name, is a pattern) -> the token that has allowed the subscription.
+        self._wishes: dict[RespConnection, dict[tuple[bytes, bool], Pass | None]] = {}
         self._under_way: dict[bytes, int] = {}  # member -> bytes that it has not confirmed
         self._untold: set[bytes] = set()  # members that have missed a message, and do not know it
         self._linked: set[bytes] = set()  # members that this node heard at its last tick
@@ -113,8 +116,8 @@ class Channels(BackgroundTask):
 
     # ---- subscribers
 
-    def subscribe(self, connection: RespConnection, name: bytes, *, pattern: bool) -> list[Any]:
-        """Subscribe to a channel, or to all that match a pattern. Return the answer. Raises BadRequestError."""
+    def subscribe(self, connection: RespConnection, name: bytes, token: Pass | None, *, pattern: bool) -> list[Any]:
+        """Subscribe to a channel or a pattern, while *token* is valid. Return the reply. Raises BadRequestError."""
         subscribers = self._patterns if pattern else self._channels
         if connection not in subscribers.get(name, ()):
             if len(name) > KEY_MAX or connection.subscriptions >= CHANNELS_MAX:
@@ -124,8 +127,8 @@ class Channels(BackgroundTask):
             if pattern:
                 self._matchers[name] = glob(name)
             subscribers.setdefault(name, {})[connection] = None
-            self._wishes.setdefault(connection, {})[name, pattern] = None
             connection.subscriptions += 1
+        self._wishes.setdefault(connection, {})[name, pattern] = token
         return [b"psubscribe" if pattern else b"subscribe", name, connection.subscriptions]
 
     def unsubscribe(self, connection: RespConnection, names: list[bytes], *, pattern: bool) -> tuple[list[Any], ...]:
@@ -145,6 +148,16 @@ class Channels(BackgroundTask):
                         del self._matchers[name]
             answers.append([kind, name, connection.subscriptions])
         return tuple(answers) or ([kind, None, connection.subscriptions],)
+
+    def close_if(self, has_ended: Callable[[Pass], bool]) -> None:
+        """Disconnect the subscribers that have a subscription whose token has ended, whatever token they have since."""
+        for connection, wishes in self._wishes.items():
+            if any(map(has_ended, filter(None, wishes.values()))):
+                connection.close()
+
+    def count_patterns(self, connection: RespConnection) -> int:
+        """Return how many of a connection's subscriptions are to patterns."""
+        return sum(is_pattern for _, is_pattern in self._wishes.get(connection, ()))
 
     def forget(self, connection: RespConnection) -> None:
         """A connection has ended."""

@@ -141,9 +141,25 @@ def set_info(_session: Session, args: Words) -> Reply:
 @command("CLIENT|INFO", 2, LWW, kind=Kind.NODE, shape=as_text)
 def client_info(session: Session, _args: Words) -> Reply:
     """Describe the connection."""
-    connection = session.connection
-    fields = client_id(session, []), connection.name, session.database, connection.protocol
-    return b"id=%d name=%s db=%d resp=%d\n" % fields
+    node, connection = session.node, session.connection
+    token, patterns = node.access.pass_of(connection), node.channels.count_patterns(connection)
+    fields = {
+        "id": client_id(session, []),
+        "addr": connection.endpoints[0],
+        "laddr": connection.endpoints[1],
+        "name": connection.name.decode(),
+        "age": (node.runner.now_ns - session.opened_ns) // 10**9,
+        "idle": 0,
+        "flags": "P" if connection.subscriptions else "N",
+        "db": session.database,
+        "sub": connection.subscriptions - patterns,
+        "psub": patterns,
+        "multi": -1,
+        "cmd": "client|info",
+        "user": token.name if token else "default",
+        "resp": connection.protocol,
+    }
+    return (" ".join(f"{name}={value}" for name, value in fields.items()) + "\n").encode()
 
 
 # ---- messages
@@ -159,7 +175,9 @@ def publish(session: Session, args: Words) -> Reply:
 @command("PSUBSCRIBE pattern [pattern ...]", -2, SUBSCRIBING | PATTERNS, kind=Kind.NODE, keys=ALL_KEYS, pattern=True)
 def subscribe(session: Session, args: Words, *, pattern: bool) -> Reply:
     """Receive the messages of channels."""
-    return tuple(session.node.channels.subscribe(session.connection, name, pattern=pattern) for name in args)
+    node, connection = session.node, session.connection
+    token = node.access.pass_of(connection)
+    return tuple(node.channels.subscribe(connection, name, token, pattern=pattern) for name in args)
 
 
 @command("UNSUBSCRIBE [channel ...]", -1, SUBSCRIBING, kind=Kind.NODE, pattern=False)

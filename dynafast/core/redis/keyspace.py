@@ -3,6 +3,7 @@
 from collections.abc import Generator
 from typing import Any
 
+from dynafast.core.redis.census import ORDINARY, Count
 from dynafast.core.redis.patterns import cursor_of, glob, scan_filter
 from dynafast.core.redis.replies import UnsupportedError, syntax_error
 from dynafast.core.redis.session import Session
@@ -60,9 +61,9 @@ def keys_(session: Session, args: Words) -> Steps:
 
 @command("DBSIZE", 1, READS, kind=Kind.STEPS)
 def size(session: Session, _args: Words) -> Steps:
-    """Count the keys by scanning them; where the last write wins, estimate the records of this node."""
-    if not session.connection.atomic:
-        return session.node.cluster.store.usage()[0]
+    """Count the keys by scanning them; where the last write wins, estimate them unless the token has a prefix."""
+    if not session.connection.atomic and session.connection.prefix is None:
+        return session.node.census.counts().get(ORDINARY, Count()).keys
     count, position = 0, None
     while position != 0:
         keys, position = yield Page(_prefix(session), position or 0)

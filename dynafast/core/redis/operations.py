@@ -15,12 +15,12 @@ import dynafast.core.redis.zsets  # noqa: F401 - importing the families fills th
 from dynafast._ext.data.atomic import Register
 from dynafast.core.redis.replies import CommandError, Reply, UnsupportedError, needs_upgrade, shown
 from dynafast.core.redis.table import NEW_FORMAT, OPERATIONS, RANDOM, Command, Kind, Spread, Words
-from dynafast.core.redis.value import TOO_LARGE, Value
-from dynafast.limits import MEMBERS_MAX_COUNT
+from dynafast.core.redis.value import Value
 
 WORK_MAX = 64 * 1024 * 1024  # bytes that the operations of one change may read and write
 TOO_MUCH = f"-ERR the commands on one key may read and write {WORK_MAX} bytes at most: nothing was done"
-COLLECTION_WORDS_MAX = 2 * MEMBERS_MAX_COUNT + 8  # a pair for each member, the name, the key and options
+WORDS_MAX = 100_000  # of a command
+WORD_COST = 64  # work for each word of a command on a collection
 COLLECTIONS = "hashes, sets, sorted sets and lists"
 STILL_MISSING = b"STILL-MISSING"
 
@@ -32,8 +32,8 @@ def check(row: Command, words: Words, *, upgraded: bool) -> None:
     if row.flags & NEW_FORMAT:
         if not upgraded:
             raise needs_upgrade(COLLECTIONS)
-        if len(words) > COLLECTION_WORDS_MAX:
-            raise UnsupportedError(TOO_LARGE)
+        if len(words) > WORDS_MAX:
+            raise UnsupportedError(f"a command may have at most {WORDS_MAX} words")
 
 
 def operation_of(row: Command, words: Words, random64: Callable[[], int]) -> Words:
@@ -69,6 +69,7 @@ def run_one(value: Value, operation: Words, *, upgraded: bool) -> Reply:
     try:
         if row.flags & NEW_FORMAT:
             check(row, operation, upgraded=upgraded)
+            value.work += WORD_COST * len(operation)
         reply = row.handler(value, operation[1:])
     except CommandError as error:
         return error.reply

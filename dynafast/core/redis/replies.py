@@ -8,9 +8,10 @@ from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.wire.resp import Typed
-from dynafast.errors import RefusedError
+from dynafast.errors import RefusedError, without_tokens
 
 SHOWN_MAX = 64  # characters of a client's word that an error message repeats
+ITEM_SIZE = 16  # bytes that frame an item of a reply
 
 Reply = Any  # None, an integer, bytes, a list of replies, or a ``str``: a status, or an error if it begins with a dash
 Shape = Callable[[Reply, list[bytes], int], Reply]  # (reply that is no error, words of the command, protocol)
@@ -51,7 +52,7 @@ def needs_upgrade(what: str) -> UnsupportedError:
 
 def shown(word: bytes) -> str:
     """Return a client's word as an error message may repeat it."""
-    return word[:SHOWN_MAX].decode(errors="replace").replace("\r", " ").replace("\n", " ")
+    return without_tokens(word[:SHOWN_MAX].decode(errors="replace")).replace("\r", " ").replace("\n", " ")
 
 
 def is_error(reply: Reply) -> bool:
@@ -62,6 +63,21 @@ def is_error(reply: Reply) -> bool:
 def first_error(replies: list[Reply]) -> str | None:
     """Return the first error among *replies*, if any."""
     return next(filter(is_error, replies), None)
+
+
+def from_script(reply: Reply) -> tuple[Reply, int]:
+    """Return the reply in a response to `Run` with its types, and about how many bytes it takes."""
+    if isinstance(reply, dict):
+        [(mark, inner)] = reply.items()
+        inner, size = from_script(inner)
+        return Typed(mark.encode(), inner), size
+    if not isinstance(reply, list):
+        return reply, ITEM_SIZE + (len(reply) if isinstance(reply, bytes | str) else 0)
+    total = ITEM_SIZE
+    for at, item in enumerate(reply):
+        reply[at], size = from_script(item)
+        total += size
+    return reply, total
 
 
 def time_reply(now_ms: int) -> list[bytes]:
@@ -84,7 +100,7 @@ def as_set(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:
 
 def as_text(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:
     """Text for people to read."""
-    return Typed(b"=", reply)
+    return Typed(b"=", b"txt:" + reply)
 
 
 def as_doubles(reply: Reply, _words: list[bytes], _protocol: int) -> Reply:

@@ -3,6 +3,7 @@
 The result is written only if nobody else has changed the key meanwhile; otherwise the script runs again.
 """
 
+import re
 from hashlib import sha1
 from typing import NamedTuple
 
@@ -10,7 +11,7 @@ from dynafast.core.redis.numbers import integer
 from dynafast.core.redis.operations import run_one
 from dynafast.core.redis.replies import CommandError, Reply, UnsupportedError, is_error
 from dynafast.core.redis.session import Session
-from dynafast.core.redis.steps import BEATEN, NOT_COMPILED, TRIES_MAX, Part, Run, Steps
+from dynafast.core.redis.steps import BEATEN, TRIES_MAX, Part, Run, Steps
 from dynafast.core.redis.table import NO_MULTI, READ, WRITE, Kind, Positions, Words, command
 from dynafast.core.redis.value import Value
 
@@ -18,6 +19,7 @@ SCRIPTS_MAX = 1000  # that a node remembers; clients send a forgotten one again
 SCRIPT_SIZE_MAX = 64 * 1024
 KEYS = Positions(counted=2)
 ARGUMENTS = "numkeys [key] [arg ...]"
+_NOT_COMPILED = re.compile(r"-ERR (Error compiling script|[\w ]+ shebang)")
 
 
 class Call(NamedTuple):
@@ -44,7 +46,7 @@ def evaluate(args: Words, *, by_digest: bool, mode: str) -> Call:
         raise CommandError("Number of keys can't be greater than number of args")
     if count < 0:
         raise CommandError("Number of keys can't be negative")
-    if count > 1:
+    if len(set(rest[:count])) > 1:
         raise UnsupportedError("a script takes one key at most: several keys cannot be changed atomically")
     _check_size(script)
     return Call(script, rest[:count], rest[count:], by_digest, mode)
@@ -101,7 +103,7 @@ def run_script(session: Session, call: Call, value: Value) -> Steps:
     changed, reply = yield Run(
         source, call.keys, call.arguments, *state, call.mode, node.upgrade.enabled, node.runner.random64()
     )
-    if not call.by_digest and not (isinstance(reply, str) and reply.startswith(NOT_COMPILED)):
+    if not call.by_digest and not (isinstance(reply, str) and _NOT_COMPILED.match(reply)):
         _remember(session, source)
     if changed is not None:
         value.replace(*changed)

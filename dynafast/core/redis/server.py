@@ -2,6 +2,7 @@
 
 import re
 
+from dynafast.core.redis.census import ORDINARY
 from dynafast.core.redis.connection import REDIS_VERSION
 from dynafast.core.redis.patterns import glob
 from dynafast.core.redis.replies import CommandError, Reply, as_text, time_reply
@@ -51,12 +52,9 @@ def config(session: Session, args: Words) -> Reply:
 
 def _sections(session: Session) -> dict[str, dict[str, object]]:
     node, cluster = session.node, session.node.cluster
-    keys, size = cluster.store.usage()
-    members, uptime_s, cached = (
-        cluster.members(),
-        (node.runner.now_ns - node.started_ns) // 10**9,
-        cluster.replica.hot.size,
-    )
+    members, uptime_s = cluster.members(), (node.runner.now_ns - node.started_ns) // 10**9
+    # A token with a prefix learns nothing about other keys, not even their size.
+    cached, stored = (cluster.replica.hot.size, cluster.store.usage()[1]) if _sees_all(session) else (0, 0)
     return {
         "Server": {
             "redis_version": REDIS_VERSION,
@@ -79,7 +77,12 @@ def _sections(session: Session) -> dict[str, dict[str, object]]:
             "maxmemory": 0,
             "maxmemory_policy": "noeviction",
         },
-        "Persistence": {"loading": 0, "aof_enabled": 1, "appendfsync": _settings(session)["appendfsync"]},
+        "Persistence": {
+            "loading": 0,
+            "aof_enabled": 1,
+            "appendfsync": _settings(session)["appendfsync"],
+            "stored_bytes": stored,
+        },
         "Stats": {
             "total_connections_received": node.accepted,
             "total_commands_processed": node.finished + sum(each.commands for each in node.connections),
@@ -95,7 +98,19 @@ def _sections(session: Session) -> dict[str, dict[str, object]]:
             "r": cluster.facts.read_quorum,
             "w": cluster.facts.write_quorum,
         },
-        "Keyspace": {"db0": f"keys={keys},expires=0,avg_ttl=0", "stored_bytes": size},
+    }
+
+
+def _sees_all(session: Session) -> bool:
+    return session.connection.prefix is None
+
+
+def _keyspace(session: Session) -> dict[str, object]:
+    counts = session.node.census.counts() if _sees_all(session) else {}
+    return {
+        f"db{number}": f"keys={count.keys},expires={count.expires},avg_ttl={count.ttl_ms}"
+        for number, database in enumerate(range(session.databases) if session.all_atomic else (ORDINARY, 0))
+        if (count := counts.get(database))
     }
 
 
@@ -104,9 +119,12 @@ def info(session: Session, args: Words) -> Reply:
     """Describe this node and its cluster."""
     wanted = {word.decode(errors="replace").lower() for word in args}
     every = not wanted or wanted & {"default", "all", "everything"}
+    sections = _sections(session)
+    if every or "keyspace" in wanted:
+        sections["Keyspace"] = _keyspace(session)
     return "\r\n".join(
         f"# {name}\r\n" + "".join(f"{key}:{value}\r\n" for key, value in lines.items())
-        for name, lines in _sections(session).items()
+        for name, lines in sections.items()
         if every or name.lower() in wanted
     ).encode()
 

@@ -5,6 +5,7 @@
 
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Protocol
 
 import dynafast.core.redis.keyspace
@@ -14,17 +15,18 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.access import Level
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.access import Access
+from dynafast.core.members.access import CHECK_MS, Access
 from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_lww, run_single, shaped
 from dynafast.core.redis.operations import check
-from dynafast.core.redis.replies import CommandError, Reply
+from dynafast.core.redis.replies import CommandError, Reply, from_script
 from dynafast.core.redis.session import Services, Session
 from dynafast.core.redis.steps import Page, Plan, Run
 from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
 from dynafast.core.redis.transactions import enqueue
-from dynafast.errors import AccessDeniedError, RequestError
+from dynafast.errors import AccessDeniedError, OverloadedError, RequestError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op, cursor_at, cursor_parts, meaning
 
@@ -55,11 +57,13 @@ class Redis:
         access: Access,
     ) -> None:
         self._script_runner = script_runner
+        self._check_ns = 0
         self._node = Services(
             cluster=cluster,
             runner=runner,
             access=access,
             channels=runner.task(Channels),
+            census=Census(cluster, runner),
             upgrade=runner.task(Upgrade),
             settings=settings,
         )
@@ -70,8 +74,12 @@ class Redis:
         return self._node.connections
 
     def tick(self, now_ns: int) -> None:
-        """Note when the node has started."""
-        self._node.started_ns = self._node.started_ns or now_ns
+        """Note when the node has started, and disconnect the subscribers whose tokens have ended."""
+        node = self._node
+        node.started_ns = node.started_ns or now_ns
+        if now_ns >= self._check_ns:
+            self._check_ns = now_ns + CHECK_MS * 1_000_000
+            node.channels.close_if(partial(node.access.has_ended, now_ms=node.cluster.clock.system_ms))
 
     def accept(self, *, all_atomic: bool) -> RespConnection:
         """Return the core's end of a new connection; see `Session` for *all_atomic*."""
@@ -161,6 +169,10 @@ class Redis:
 
     def _run(self, connection: RespConnection, id: int, script: Run) -> None:
         def done(response: list[Any] | RequestError) -> None:
+            if not isinstance(response, RequestError):
+                response[1], size = from_script(response[1])
+                if not connection.reserve(id, size):
+                    response = OverloadedError("too many replies of scripts wait to be read: nothing was done")
             if isinstance(response, RequestError):  # the script fails, and the rest of its transaction continues
                 response = [None, f"-{meaning(response.code).word or response.code.upper()} {response}"]
             connection.go_on(id, response)

@@ -10,6 +10,7 @@ from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.access import Access
 from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.replies import UnsupportedError
 from dynafast.core.redis.table import Command, Words
@@ -33,6 +34,7 @@ class Services:
     runner: BackgroundRunner
     access: Access
     channels: Channels
+    census: Census
     upgrade: Upgrade
     settings: Mapping[str, object]
     scripts: dict[bytes, bytes] = field(default_factory=dict)
@@ -71,12 +73,13 @@ class Session:
         queued_size: bytes of their arguments.
     """
 
-    __slots__ = ("all_atomic", "connection", "database", "node", "prefix", "queue", "queued_size", "watch")
+    __slots__ = ("all_atomic", "connection", "database", "node", "opened_ns", "prefix", "queue", "queued_size", "watch")
 
     def __init__(self, node: Services, connection: RespConnection, *, all_atomic: bool) -> None:
         self.node = node
         self.connection = connection
         self.all_atomic = all_atomic
+        self.opened_ns = node.runner.now_ns
         self.queue: list[Job] = []
         self.queued_size = 0
         self.watch: Watch | None = None

@@ -13,7 +13,6 @@ from dynafast.protocol import Op
 
 PARTS_MAX = 256  # keys that are requested at the same time
 TRIES_MAX = 100  # of a command that reads a key and then writes it, while others write it too
-NOT_COMPILED = "-ERR Error compiling script"
 BEATEN = f"-OVERLOADED others changed the key {TRIES_MAX} times meanwhile: nothing was done"
 
 
@@ -67,8 +66,10 @@ class Page(NamedTuple):
 class Run(NamedTuple):
     """Runs a Lua script. The response is [new (data, collection, end) or None if it wrote nothing, reply].
 
+    In the reply, ``{mark: value}`` stands for a `Typed` until it reaches the node.
+
     Attributes:
-        keys: no key, or one, whose value is *data*, *collection* and *end* as in `Value`.
+        keys: no key, or one, which may be repeated. Its value is *data*, *collection* and *end* as in `Value`.
         mode: ``write``, ``read`` (refuse writes), or ``compile`` (only check the syntax).
         upgraded: whether the script may use collections.
         seed: for commands with random replies.

@@ -210,6 +210,6 @@ def set_many_if_absent(args: Words) -> Spread:
     """Write a string unless the key exists; one key only."""
     if len(args) % 2:
         raise wrong_arity("msetnx")
-    if len(args) > 2:
+    if len(set(args[::2])) > 1:
         raise UnsupportedError("MSETNX takes one key: several keys cannot be changed atomically")
-    return Spread([(args[0], [b"SETNX", args[1]])], lambda replies: replies[0])
+    return Spread([(args[0], [b"SETNX", args[-1]])], lambda replies: replies[0])
