@@ -2,24 +2,34 @@
 
 A gateway uses a definition for at most `LEASE_S` after it began to read it. Whoever must be sure that a change has
 reached all gateways calls `outlast_leases`. That relies on the rate of clocks, not on their agreement.
+
+Nobody acts on the deletion of a table or an index, or reports it, while another gateway may still use what was deleted.
+A gateway therefore waits out the leases when it first sees a deletion.
 """
 
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
-from dynafast.dynamodb import integrity, layout
+from dynafast.dynamodb import integrity, layout, receipts, times
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import unknown_format
-from dynafast.dynamodb.errors import LimitExceeded, ResourceInUse
-from dynafast.dynamodb.schema import Definition, Space, Table
+from dynafast.dynamodb.errors import ApiError, LimitExceeded, ResourceNotFound, Throttling
+from dynafast.dynamodb.receipts import Receipt, Response
+from dynafast.dynamodb.schema import Definition, Index, Space, Table
 from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, ReadRange, Write
+from dynafast.errors import AccessDeniedError
 
 KEY = layout.CATALOG_KEY
 FORMAT = b"DT1"
 LEASE_S = 0.25
+READS_S = 1.0  # for so long after the end of a lease, the items of a deleted table are still whole
+DRIFT = 1.2  # allows for clocks that run at different rates
+RESPONSE_MAX = 32 * 1024  # in a receipt
+RESPONSES_MAX_COUNT = 4  # receipts of a record that keep a description
 CACHED_MAX_COUNT = 4096
 DROPPED_MAX_COUNT = 1000
 PAGE_COUNT = 101  # one more than ListTables returns
@@ -34,10 +44,12 @@ class Record:
     Attributes:
         table: the definition; None: there is no such table.
         dropped: deleted tables and indexes whose space the janitor has not finished freeing.
+        receipts: the last requests that were about a table of this name.
     """
 
     table: Definition | None = None
     dropped: list[dict[str, Any]] = field(default_factory=list)
+    receipts: list[Receipt] = field(default_factory=list)
 
     def drop(self, spaces: list[Space], registers: Space | None = None) -> None:
         """Hand spaces over to the janitor, and the transaction registers of a deleted table."""
@@ -48,9 +60,13 @@ class Record:
 
 
 class _Cached(NamedTuple):
+    """A record as this gateway knows it. Its lease lasts *until* then, and its *deletions* count from *settled* on."""
+
     table: Table | None
     version: int
     until: float
+    deletions: frozenset[str]
+    settled: float
 
 
 def name_in(name_or_arn: str) -> str:
@@ -62,39 +78,119 @@ def find(context: Context, name: str) -> Operation[Table | None]:
     """Return the table with this name or ARN, from the cache while its lease lasts."""
     name = name_in(name)
     cached: _Cached | None = context.tables.get(name)
-    if cached is not None and cached.table is not None and context.monotonic() < cached.until:
+    if cached is not None and cached.table is not None and cached.settled <= context.monotonic() < cached.until:
         return cached.table
     return (yield from load(context, name))
 
 
+def find_index(context: Context, name: str, index: str) -> Operation[Table | None]:
+    """Do as `find` for a read of an index. The cache alone never refuses it: it may have been reported ready."""
+    table = yield from find(context, name)
+    if table is None or (index in table.indexes and not table.indexes[index].backfilling):
+        return table
+    return (yield from load(context, table.name))
+
+
 def load(context: Context, name: str) -> Operation[Table | None]:
     """Return a table from the cluster, and cache it."""
+    return (yield from _fetch(context, name))[1].table
+
+
+def current(context: Context, name: str) -> Operation[Record]:
+    """Return the record of a name from the cluster, for a response that no gateway will contradict."""
+    return checked(name, (yield from _fetch(context, name))[0])
+
+
+def _fetch(context: Context, name: str) -> Operation[tuple[bytes | None, _Cached]]:
     began = context.monotonic()
     value, version = yield Read(Address(KEY, name.encode()))
+    return value, (yield from _learn(context, name, value, version, began))
+
+
+def _learn(context: Context, name: str, value: bytes | None, version: int, began: float) -> Operation[_Cached]:
+    """Cache what a read or write that *began* then has left of a record, and wait until its deletions count."""
     cached: _Cached | None = context.tables.get(name)
+    if cached is not None and cached.version == version:
+        new = cached._replace(until=max(cached.until, began + LEASE_S))
+    else:
+        record = checked(name, value)
+        table, deletions = None if record.table is None else Table(record.table), _deletions(record)
+        settled = context.monotonic() + LEASE_S * DRIFT if deletions else float("-inf")
+        if deletions and cached is not None and deletions <= cached.deletions:
+            settled = cached.settled
+        new = _Cached(table, version, began + LEASE_S, deletions, settled)
     if value is None:
         context.tables.pop(name, None)
-        return None
-    table = cached.table if cached is not None and cached.version == version else _table(checked(name, value))
-    _cache(context, name, _Cached(table, version, began + LEASE_S))
-    return table
-
-
-def _table(record: Record) -> Table | None:
-    return None if record.table is None else Table(record.table)
-
-
-def _cache(context: Context, name: str, new: _Cached) -> None:
-    cached: _Cached | None = context.tables.get(name)
-    if cached is None and len(context.tables) >= CACHED_MAX_COUNT:
-        context.tables.clear()
-    if cached is None or cached.version <= new.version:  # reads can finish out of order
+    elif cached is None or cached.version <= version:  # reads can finish out of order
+        if cached is None and len(context.tables) >= CACHED_MAX_COUNT:
+            context.tables.clear()
         context.tables[name] = new
+    yield from settle(new.settled - context.monotonic())
+    return new
+
+
+def _deletions(record: Record) -> frozenset[str]:
+    """Return the prefixes that a lease may still cover. The janitor purges only once none does."""
+    return frozenset(prefix for one in record.dropped if one["purged"] is None for prefix, _ in one["spaces"][:1])
+
+
+def settle(seconds: float) -> Operation[None]:
+    """Wait for what is left of the leases that were taken before a deletion."""
+    if seconds > 0:
+        yield Pause(seconds)
+
+
+def settle_all(context: Context, listed: dict[str, Record]) -> Operation[None]:
+    """Wait until no gateway uses the tables that these records show as deleted."""
+    for name, record in listed.items():
+        if record.table is None and (deletions := _deletions(record)):
+            cached: _Cached | None = context.tables.get(name)
+            if cached is None or not deletions <= cached.deletions or context.monotonic() < cached.settled:
+                yield from settle(LEASE_S * DRIFT)
+                return
 
 
 def outlast_leases() -> Operation[None]:
     """Wait until no gateway uses a definition that had been replaced when this began."""
-    yield Pause(LEASE_S * 1.2)
+    yield Pause(LEASE_S * DRIFT)
+
+
+def outlast_readers() -> Operation[None]:
+    """Wait until every read of what had been deleted when this began has ended, or will notice the deletion."""
+    yield Pause((LEASE_S + READS_S) * DRIFT)
+
+
+def successor(context: Context, table: Table) -> Operation[Table | None]:
+    """Return the current definition of a table; None: it has been deleted, even if another one has its name."""
+    found = yield from find(context, table.name)
+    return found if found is not None and found.space == table.space else None
+
+
+def confirm_read(context: Context, table: Table) -> Operation[None]:
+    """Raise `ResourceNotFound` if the janitor may have purged items of a table before they were read."""
+    cached: _Cached | None = context.tables.get(table.name)
+    if cached is not None and cached.table is table and context.monotonic() < cached.until:
+        return
+    if (yield from successor(context, table)) is None:
+        raise ResourceNotFound
+
+
+def has_index(context: Context, table: Table, index: Index) -> Operation[bool]:
+    """Return whether every writer has maintained an index until now. Raises `ResourceNotFound`."""
+    found = yield from successor(context, table)
+    if found is None:
+        raise ResourceNotFound
+    return index.name in found.indexes and found.indexes[index.name].id == index.id
+
+
+def check_not_newer(context: Context, table: Table) -> None:
+    """Raise `Throttling` if a stalled write has found a table that is newer than itself.
+
+    Its resend may have been answered by an earlier table of that name, or refused for the lack of one, and neither has
+    left a receipt here. The same goes for a refusal by an index that has been deleted since.
+    """
+    if context.request_id is not None and times.age(context) > LEASE_S and times.arrived_before(context, table.changed):
+        raise Throttling(f"The table was created or changed while the request was waiting: {table.name}")
 
 
 def decode(value: bytes | None) -> Record:
@@ -103,7 +199,24 @@ def decode(value: bytes | None) -> Record:
         return Record()
     if not value.startswith(FORMAT):
         raise unknown_format("The catalog's record of this name")
-    return Record(*orjson.loads(value[len(FORMAT) :]))
+    table, entries = orjson.loads(value[len(FORMAT) :])
+    listed = [[str(one[0]), float(one[1]), *one[2:]] for entry in entries for one in entry.get("receipts", ())]
+    return Record(table, [entry for entry in entries if "receipts" not in entry], listed)
+
+
+def _store(name: str, record: Record, version: int, now: float) -> Write:
+    """Return the step that stores a record if it still has *version*.
+
+    Receipts pose as a deleted table without data, which gateways that know nothing of them keep for a minute.
+    """
+    address, entries = Address(KEY, name.encode()), record.dropped
+    if needed_s := receipts.needed_s(record.receipts, now):
+        newest = max(receipt[1] for receipt in record.receipts)
+        entries = [*entries, {"spaces": [], "registers": None, "purged": newest, "receipts": record.receipts}]
+    if not record.table and not entries:
+        return Write(address, None, version)
+    ttl = None if record.table or record.dropped else needed_s
+    return Write(address, FORMAT + orjson.dumps([record.table, entries]), version, ttl)
 
 
 def checked(name: str, value: bytes | None) -> Record:
@@ -119,29 +232,63 @@ def checked(name: str, value: bytes | None) -> Record:
 
 
 def read(name: str) -> Operation[Record]:
-    """Return the record of a name from the cluster."""
+    """Return the record of a name as it is stored."""
     value, _ = yield Read(Address(KEY, name.encode()))
     return checked(name, value)
 
 
 def update(context: Context, name: str, edit: Callable[[Record], _T]) -> Operation[_T]:
     """Let *edit* change the record of a name in place, atomically, and return its result. It may run several times."""
-    address, backoff = Address(KEY, name.encode()), Backoff(context)
+    backoff = Backoff(context)
     while True:
-        value, version = yield Read(address)
+        value, cached = yield from _fetch(context, name)
         record = checked(name, value)
-        just_deleted = record.table is None and any(one["purged"] is None for one in record.dropped)
         result = edit(record)
-        new = FORMAT + orjson.dumps([record.table, record.dropped]) if record.table or record.dropped else None
-        if new == value:
+        now, began = context.time(), context.monotonic()
+        if record.table is not None and (cached.table is None or _deletions(record) - cached.deletions):
+            record.table["changed"] = round(now, 3)
+        write = _store(name, record, cached.version, now)
+        if write.value == value:
             return result
-        if just_deleted and record.table is not None:  # or other gateways would write to the deleted table
-            yield from outlast_leases()
-        began = context.monotonic()
-        if (version := (yield Write(address, new, version))) is not None:
-            _cache(context, name, _Cached(_table(record), version, began + LEASE_S))
+        if (version := (yield write)) is not None:
+            yield from _learn(context, name, write.value, version, began)
             return result
-        yield from backoff.pause(ResourceInUse(f"Table is being updated by other requests: {name}"))
+        yield from backoff.pause(Throttling(f"Table is being updated by other requests: {name}"))
+
+
+def answer(context: Context, name: str, edit: Callable[[Record], Response]) -> Operation[Response]:
+    """Do as `update` for a request, which counts once however often it is sent, even if *edit* refuses it."""
+    refusal: ApiError | None = None
+
+    def once(record: Record) -> Response:
+        nonlocal refusal
+        refusal = None
+        if (receipt := receipts.find(context, record.receipts)) is not None:
+            return receipts.replay(receipt)
+        edited = deepcopy(record)
+        try:
+            response = edit(edited)
+        except ApiError as error:
+            if context.request_id is None:
+                raise
+            refusal = error
+            record.receipts = receipts.with_refusal(context.request_id, record.receipts, error, context.time())
+            return {}
+        record.table, record.dropped = edited.table, edited.dropped
+        record.receipts = receipts.recent(record.receipts, context.time())
+        for described in [one for one in record.receipts if one[2]][: 1 - RESPONSES_MAX_COUNT]:
+            described[2] = None
+        receipts.add(context, record.receipts, response, None, RESPONSE_MAX)
+        return response
+
+    try:
+        response = yield from update(context, name, once)
+    except AccessDeniedError:
+        if refusal is None:  # otherwise it stands without a receipt, since no copy of the request can write
+            raise
+    if refusal is not None:
+        raise refusal
+    return response
 
 
 def records(

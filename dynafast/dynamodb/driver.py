@@ -1,13 +1,22 @@
 """Runs the steps of operations against a cluster, on asyncio, through the public client."""
 
 import asyncio
+import time
+from random import Random
 from typing import Any, TypeVar
 
 from dynafast import AsyncClient
-from dynafast.dynamodb.steps import Address, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write
+from dynafast.dynamodb import times
+from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write
 from dynafast.errors import RefusedError
+from dynafast.monotonic import monotonic_ns
 
 _T = TypeVar("_T")
+
+
+def monotonic_s() -> float:
+    """Return the time on the monotonic clock of contexts."""
+    return monotonic_ns() / 1e9
 
 
 class _Queue:
@@ -26,6 +35,16 @@ class Driver:
     def __init__(self, client: AsyncClient) -> None:
         self._items = client.atomic.sorted_map
         self._queues: dict[Address, _Queue] = {}
+        self._cluster_time = lambda: (client._core.time >> 16) / 1000 or None
+        self._tables: dict[str, Any] = {}
+        self._random = Random()  # noqa: S311 - for ids and pauses, which are no secrets
+
+    def context(self, **request: Any) -> Context:
+        """Return the context for one operation; *request* has the fields that come from its request."""
+        return Context(self._time, monotonic_s, self._random, self._tables, **request)
+
+    def _time(self) -> float:
+        return times.present(self._cluster_time(), time.time)
 
     async def run(self, operation: Operation[_T]) -> _T:
         """Run an operation to its end. Cancelling leaves the data as the death of the gateway would."""

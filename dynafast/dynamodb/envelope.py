@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from dynafast.dynamodb import receipts
 from dynafast.dynamodb.errors import InternalServerError
 from dynafast.dynamodb.schema import Sized
 from dynafast.dynamodb.steps import Address, Write
@@ -26,7 +27,7 @@ class State:
         epoch: that of the table definition which the writer used.
         expires: the time in the TTL attribute, if that definition has one.
         marks: by index id, the random end of the name of the one entry that counts for this item, in hexadecimal.
-        receipts: the last requests that wrote the item; see `dynafast.dynamodb.receipts`.
+        receipts: the last requests that it has answered; see `dynafast.dynamodb.receipts`.
     """
 
     item: Sized | None = None
@@ -51,7 +52,7 @@ def encode(held: State | Lock) -> bytes:
         owner = orjson.dumps([held.register.key.decode(), held.register.name.hex(), held.attempt])
         old = encode(held.old)
         return b"".join((_HEAD.pack(LOCK, len(owner), len(old)), owner, old, encode(held.new)))
-    body, size = (b"", 0) if held.item is None else (orjson.dumps(held.item.attributes), held.item.size)
+    body, size = (b"", 0) if held.item is None else (held.item.json, held.item.size)
     return (
         _HEAD.pack(STATE, len(body), size) + body + orjson.dumps([held.epoch, held.expires, held.marks, held.receipts])
     )
@@ -79,7 +80,7 @@ def _state(value: bytes) -> State:
 def item_in(value: bytes) -> Sized | None:
     """Return the item in an envelope that begins with `STATE`, without decoding the rest."""
     _, length, size = _HEAD.unpack_from(value)
-    return Sized(orjson.loads(value[_BODY : _BODY + length]), size) if length else None
+    return Sized(value[_BODY : _BODY + length], size) if length else None
 
 
 def unknown_format(what: str) -> InternalServerError:
@@ -88,9 +89,13 @@ def unknown_format(what: str) -> InternalServerError:
 
 
 def store(address: Address, state: State, version: int, now: float) -> Write:
-    """Return the step that gives an item *state*, with its expiry, if it still has *version*."""
+    """Return the step that gives an item *state*, with its expiry, if it still has *version*.
+
+    An absent item is stored as a placeholder for as long as its receipts are needed.
+    """
     if state.item is None:
-        return Write(address, None, version)
+        needed_s = receipts.needed_s(state.receipts, now)
+        return Write(address, encode(state), version, needed_s) if needed_s else Write(address, None, version)
     ttl = None if state.expires is None else max(state.expires - now, 0.0) + GRACE_S
     return Write(address, encode(state), version, ttl if ttl is None or ttl * 1000 < TTL_MAX_MS else None)
 

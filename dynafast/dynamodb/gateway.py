@@ -1,11 +1,9 @@
 """The gateway without HTTP: a session for each token, the janitor, and the cluster's errors in Amazon's terms."""
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import structlog
@@ -25,7 +23,6 @@ from dynafast.errors import (
     UnavailableError,
 )
 from dynafast.http.clients import TIMEOUT_S, Clients
-from dynafast.monotonic import monotonic_ns
 
 REQUEST_S = 30.0  # for a whole operation; boto3 waits for 60 s
 DISCOVERY_S = 10.0  # between two reads of the cluster's members
@@ -52,10 +49,6 @@ def translate(error: DynafastError) -> errors.ApiError:
     return errors.InternalServerError(str(error))
 
 
-def _monotonic_s() -> float:
-    return monotonic_ns() / 1e9
-
-
 class Session:
     """What the gateway keeps for one token. Tokens share no table definitions, since they may not see the same ones.
 
@@ -67,12 +60,7 @@ class Session:
         self.client = client
         self.driver = Driver(client)
         self.verified = False
-        self._tables: dict[str, Any] = {}
-        self._random = Random()  # noqa: S311 - for ids and pauses, which are no secrets
-
-    def context(self, **request: Any) -> Context:
-        """Return the context for one operation; *request* has the fields that come from its request."""
-        return Context(time.time, _monotonic_s, self._random, self._tables, **request)
+        self.context = self.driver.context
 
 
 class Gateway:

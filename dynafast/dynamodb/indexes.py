@@ -1,7 +1,7 @@
 """Index entries. An entry is written before the item that names its mark, and counts only while the item does.
 
 So a gateway that dies can leave a surplus entry, but never a missing one. An entry holds the name of its item, and the
-version that the write of the item requires.
+version that the write of the item requires. A transaction writes its entries between its locks and its commit.
 """
 
 from collections.abc import Iterable

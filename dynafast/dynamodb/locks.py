@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 import orjson
 
-from dynafast.dynamodb import envelope, integrity, layout
+from dynafast.dynamodb import envelope, integrity, layout, receipts
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import Lock, State
 from dynafast.dynamodb.errors import TransactionConflict
@@ -27,7 +27,7 @@ class Register:
     Attributes:
         attempt: a random id. Never the client's token: a retry would commit the locks of an aborted attempt.
         fingerprint: a hash of the request.
-        began: Unix time. It decides only who waits for whom.
+        began: the cluster's time. It decides only who waits for whom.
         locked: the items of a committed attempt, until all of them are known to be unlocked.
     """
 
@@ -93,7 +93,7 @@ def unlocked(context: Context, address: Address, backoff: Backoff) -> Operation[
             yield envelope.store(address, held.old if register is None else held.new, version, context.time())
         elif is_overdue(context, register, backoff):
             yield Write(held.register, None, register_version)
-        yield from backoff.pause(TransactionConflict())
+        yield from backoff.pause(receipts.undecided(context, TransactionConflict()))
 
 
 def is_overdue(context: Context, register: Register, backoff: Backoff) -> bool:

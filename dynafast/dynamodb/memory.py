@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, TypeVar
 
+from dynafast.dynamodb import times
 from dynafast.dynamodb.steps import (
     Address,
     Context,
@@ -32,10 +33,15 @@ class _Held:
 
 
 class Memory:
-    """The atomic items of a cluster that never fails. Time passes only by `advance` and by pauses."""
+    """The atomic items of a cluster that never fails. Time passes only by `advance` and by pauses.
+
+    Attributes:
+        clock_error_s: by how much the system clocks of the gateways are ahead.
+    """
 
     def __init__(self, seed: int = 0) -> None:
         self.now = START_S
+        self.clock_error_s = 0.0
         self._random = Random(seed)  # noqa: S311 - must be repeatable
         self._tables: dict[str, Any] = {}
         self._items: dict[Address, _Held] = {}
@@ -45,7 +51,11 @@ class Memory:
     def context(self, request_id: str | None = None, *, own_cache: bool = False) -> Context:
         """Return the context of a request. With *own_cache* it is that of a new gateway."""
         tables = {} if own_cache else self._tables
-        return Context(lambda: self.now, lambda: self.now, self._random, tables, request_id=request_id)
+        arrived = None if request_id is None else self.now
+        return Context(self._time, lambda: self.now, self._random, tables, request_id=request_id, arrived=arrived)
+
+    def _time(self) -> float:
+        return times.present(self.now, lambda: self.now + self.clock_error_s)
 
     def advance(self, seconds: float) -> None:
         """Let time pass."""

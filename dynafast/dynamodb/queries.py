@@ -2,7 +2,8 @@
 
 from typing import Any, NamedTuple
 
-from dynafast.dynamodb import envelope, keys, locks
+from dynafast.dynamodb import catalog, envelope, keys, locks
+from dynafast.dynamodb.errors import ValidationError
 from dynafast.dynamodb.indexes import Entry
 from dynafast.dynamodb.schema import Index, Sized, Table
 from dynafast.dynamodb.steps import Address, Context, Operation, Read, ReadRange, perform, together
@@ -37,6 +38,7 @@ class _Reader:
         self._limit = limit
         self._whole = whole
         self._size = 0
+        self._listed: set[Address] = set()
         self._fetch_count = FETCH_FIRST_COUNT
 
     def step(self, shard: int, start: bytes, stop: bytes | None, *, reverse: bool = False) -> ReadRange:
@@ -66,10 +68,13 @@ class _Reader:
     def _add_entries(self, index: Index, rows: Rows) -> Operation[None]:
         while rows:
             some, rows = rows[: self._fetch_count], rows[self._fetch_count :]
-            found = yield from together(
-                _fetch(index, Entry.decode(self._table, name, value)) for name, value, _ in some
-            )
-            items = [item for item in found if item is not None]
+            entries = [Entry.decode(self._table, name, value) for name, value, _ in some]
+            found = yield from together(_fetch(index, entry) for entry in entries)
+            items = [
+                item
+                for entry, item in zip(entries, found, strict=True)
+                if item is not None and is_new(self._listed, entry.item)
+            ]
             for item in items:
                 shown = index.show(item)
                 if self._add(item if self._whole else shown, shown.size):
@@ -83,12 +88,23 @@ class _Reader:
         self.full = len(self.items) == self._limit or self._size >= PAGE_SIZE
         return self.full
 
-    def page(self) -> Page:
+    def page(self, context: Context) -> Operation[Page]:
         """Return what was collected. As at Amazon, a full page has a last key even if nothing follows."""
+        if self._index is None:
+            yield from catalog.confirm_read(context, self._table)
+        elif not (yield from catalog.has_index(context, self._table, self._index)):
+            raise ValidationError(f"The table does not have the specified index: {self._index.name}")
         if not self.full:
             return Page(self.items, None)
         names = self._table.key.names + (self._index.key.names if self._index else ())
         return Page(self.items, {name: self.items[-1].attributes[name] for name in names})
+
+
+def is_new(listed: set[Address], item: Address) -> bool:
+    """Note an item of a page, and return whether it was not listed yet. Its index key may have changed since."""
+    new = item not in listed
+    listed.add(item)
+    return new
 
 
 def _fetch(index: Index, entry: Entry) -> Operation[Sized | None]:
@@ -104,7 +120,7 @@ def _place(table: Table, index: Index | None, key: Item) -> bytes:
 
 
 def query(
-    context: Context,  # noqa: ARG001 - as all operations
+    context: Context,
     table: Table,
     index: Index | None,
     partition: Value,
@@ -135,11 +151,11 @@ def query(
     reader = _Reader(table, index, limit, whole=whole)
     if start < stop:
         yield from reader.read(reader.step(keys.part_of(start, reader.space.shards), start, stop, reverse=not forward))
-    return reader.page()
+    return (yield from reader.page(context))
 
 
 def scan(
-    context: Context,  # noqa: ARG001 - as all operations
+    context: Context,
     table: Table,
     index: Index | None,
     *,
@@ -155,7 +171,7 @@ def scan(
     if start_key is not None:
         start = max(start, keys.successor(_place(table, index, start_key)))
     if stop is not None and start >= stop:
-        return reader.page()
+        return (yield from reader.page(context))
     count = reader.space.shards
     shards = range(keys.part_of(start.ljust(4, b"\0"), count), count if stop is None else keys.part_of(stop, count) + 1)
     width = 1
@@ -165,9 +181,9 @@ def scan(
         for step, first in zip(steps, (yield from together(map(perform, steps))), strict=True):
             yield from reader.read(step, first)
             if reader.full:
-                return reader.page()
+                return (yield from reader.page(context))
         width = min(width * (2 if len(reader.items) > before else 8), SHARDS_MAX_COUNT)
-    return reader.page()
+    return (yield from reader.page(context))
 
 
 def segment_of(table: Table, index: Index | None, key: Item, segments: int) -> int:

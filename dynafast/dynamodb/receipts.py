@@ -1,56 +1,180 @@
-"""Receipts: an item lists its last writes, so that a request which an SDK resends is not applied twice.
+"""Receipts: an item, or a table's catalog record, lists the requests that it has answered, so that each counts once.
 
-A receipt is ``[request, Unix time, response]``, and is stored by the same compare-and-set as its write. A response that
-is too large to keep is null. If it only repeats the item, ``true`` stands for its ``Attributes`` until the next write.
+A receipt is stored by the same compare-and-set as its write. A request that is refused or changes nothing stores one
+too, so another copy of it finds the receipt, or loses its own compare-and-set. A list holds, from old to new:
+
+- ``["*", time, null]``: receipts up to that time were dropped early, because there were too many.
+- ``["*" + names, time, null]``: a group of receipts without their responses. *time* is that of the newest.
+- ``[name, time, response]``, or ``[name, time, null, error]`` for a refusal.
+
+A response or error that is too large to keep is null. If a response only repeats the item, ``true`` stands for its
+``Attributes`` until the item changes.
 """
 
 from base64 import b64encode
+from math import ceil
 from typing import Any
 
 import orjson
 
-from dynafast.dynamodb.envelope import State
-from dynafast.dynamodb.errors import InternalServerError
+from dynafast.dynamodb import times
+from dynafast.dynamodb.errors import ApiError, InternalServerError, Throttling
 from dynafast.dynamodb.keys import digest
+from dynafast.dynamodb.sized import Sized
+from dynafast.dynamodb.steps import Context
 
-KEPT_MAX_COUNT = 64
+KEPT_MAX_COUNT = 64  # with their responses
 KEPT_S = 300
+REMEMBERED_S = 60.0  # how long the name of a request is kept at least, even by a deleted item
+GROUP_COUNT = 64  # names in a group
+GROUPS_MAX_COUNT = 8
 RESPONSE_MAX = 200  # bytes of JSON
+ERROR_MAX = 400
+
+_GROUP = "*"
+_NAME_LENGTH = 12
 
 Response = dict[str, Any]
+Receipt = list[Any]
 
 
 def name_of(request_id: str) -> str:
     """Return the short name under which a request is listed."""
-    return b64encode(digest(request_id.encode(), 9)).decode()
+    return b64encode(digest(request_id.encode(), _NAME_LENGTH * 3 // 4)).decode()
 
 
-def response_to(state: State, request: str) -> Response | None:
-    """Return the response to a request that has written the item, or None if no receipt lists it."""
-    for receipt in state.receipts:
-        if receipt[0] != request:
-            continue
-        response: Response | None = receipt[2]
-        if response is None:
-            raise InternalServerError("This request has been applied, but its response was too large to keep")
-        if response.get("Attributes") is True and state.item is not None:
-            return {**response, "Attributes": state.item.attributes}
-        return response
+def find(context: Context, listed: list[Receipt]) -> Receipt | None:
+    """Return the receipt of a request. None: it may write, if it does so with its next step.
+
+    Raises:
+        Throttling: the request has waited for so long that its receipt may be gone.
+    """
+    if context.request_id is not None and listed:
+        name = name_of(context.request_id)
+        for receipt in listed:
+            if name in receipt[0]:
+                return receipt
+        if may_be_dropped(context, listed):
+            raise Throttling("Too many requests are writing the same item or table")
+    times.check_age(context)
     return None
 
 
-def inherited(state: State, now: float) -> list[list[Any]]:
-    """Return the receipts that the next state of an item keeps."""
-    kept = [receipt for receipt in state.receipts[1 - KEPT_MAX_COUNT :] if receipt[1] > now - KEPT_S]
-    if kept and kept[-1][2] and kept[-1][2].get("Attributes") is True:
+def may_be_dropped(context: Context, listed: list[Receipt]) -> bool:
+    """Whether a list has dropped receipts that were issued after the request arrived."""
+    return bool(listed[0][0] == _GROUP) and times.arrived_before(context, listed[0][1])
+
+
+def is_refusal(receipt: Receipt) -> bool:
+    """Whether a receipt is known to be that of a refused request."""
+    return len(receipt) > 3
+
+
+def replay(receipt: Receipt, item: Sized | None = None) -> Response:
+    """Return the response in a receipt, or raise its error. *item* is the one that lists the receipt."""
+    response: Response | None = receipt[2]
+    if response is None:
+        raise error_in(receipt)
+    return (
+        {**response, "Attributes": item.shown} if item is not None and response.get("Attributes") is True else response
+    )
+
+
+def error_in(receipt: Receipt) -> ApiError:
+    """Return the error for a request whose receipt has no response."""
+    if is_refusal(receipt):
+        return _unpacked(receipt[3]) or InternalServerError(
+            "This request has been refused before, but the reason was too large to keep"
+        )
+    if receipt[0].startswith(_GROUP):
+        return InternalServerError("This request has been answered before, but its response is no longer known")
+    return InternalServerError("This request has been applied, but its response was too large to keep")
+
+
+def _unpacked(packed: list[Any] | None) -> ApiError | None:
+    if packed is None:
+        return None
+    code, message, fields = packed
+    kinds = [ApiError]
+    for kind in kinds:
+        if kind.code == code:
+            error = kind.__new__(kind)
+            ApiError.__init__(error, message, **fields)
+            return error
+        kinds += kind.__subclasses__()
+    return None
+
+
+def undecided(context: Context, conflict: ApiError) -> ApiError:
+    """Return the error for a write that gave up. Without a receipt it must not be final, or a copy could belie it."""
+    return conflict if context.request_id is None else Throttling(conflict.message)
+
+
+def recent(listed: list[Receipt], now: float) -> list[Receipt]:
+    """Return what is left of a list once it has room for one more receipt."""
+    if not listed:
+        return []
+    first = next((at for at, receipt in enumerate(listed) if not receipt[0].startswith(_GROUP)), len(listed))
+    groups = [[names, min(time, now), None] for names, time, _ in listed[:first] if time > now - REMEMBERED_S]
+    whole = [receipt for receipt in listed[first:] if receipt[1] > now - KEPT_S]
+    for name, time, *_ in whole[: 1 - KEPT_MAX_COUNT]:
+        if time > now - REMEMBERED_S:
+            fold(groups, name, min(time, now))
+    if dropped := groups[:-GROUPS_MAX_COUNT]:
+        groups[:-GROUPS_MAX_COUNT] = [[_GROUP, max(group[1] for group in dropped), None]]
+    return groups + whole[1 - KEPT_MAX_COUNT :]
+
+
+def fold(groups: list[Receipt], name: str, time: float) -> None:
+    """Add a request to the last group, or to a new one."""
+    if groups and len(_GROUP) < len(groups[-1][0]) < GROUP_COUNT * _NAME_LENGTH:
+        groups[-1] = [groups[-1][0] + name, max(groups[-1][1], time), None]
+    else:
+        groups.append([_GROUP + name, time, None])
+
+
+def _repeats_item(listed: list[Receipt]) -> bool:
+    """Whether the last receipt refers to the item. No other one does."""
+    return bool(listed and listed[-1][2]) and listed[-1][2].get("Attributes") is True
+
+
+def inherited(listed: list[Receipt], now: float) -> list[Receipt]:
+    """Return the receipts that an item keeps when it changes."""
+    kept = recent(listed, now)
+    if _repeats_item(kept):
         kept[-1] = [*kept[-1][:2], None]
     return kept
 
 
-def add(state: State, request: str, response: Response, now: float) -> None:
-    """List the request that makes *state*."""
+def add(
+    context: Context, listed: list[Receipt], response: Response, item: Sized | None = None, size_max: int = RESPONSE_MAX
+) -> None:
+    """List a request, if it has an id, with its response. *item* is the one that it has written."""
+    if context.request_id is None:
+        return
     kept: Response | None = response
-    if response and len(orjson.dumps(response)) > RESPONSE_MAX:
-        repeats = state.item is not None and response.get("Attributes") == state.item.attributes
+    if response and len(orjson.dumps(response)) > size_max:
+        repeats = item is not None and orjson.dumps(response.get("Attributes")) == item.json
         kept = {**response, "Attributes": True} if repeats else None
-    state.receipts.append([request, int(now), kept])
+    listed.append([name_of(context.request_id), round(context.time(), 2), kept])
+
+
+def with_refusal(request_id: str, listed: list[Receipt], error: ApiError, now: float) -> list[Receipt]:
+    """Return the receipts of something that stays as it is, because it refuses a request."""
+    packed = [error.code, error.message, error.fields]
+    receipt = [name_of(request_id), round(now, 2), None, packed if len(orjson.dumps(packed)) <= ERROR_MAX else None]
+    kept = recent(listed, now)
+    kept.insert(len(kept) - _repeats_item(kept), receipt)
+    return kept
+
+
+def last_write(listed: list[Receipt]) -> float:
+    """Return the time of the last request that is known to have been applied, or 0."""
+    applied = (receipt for receipt in listed if not is_refusal(receipt) and not receipt[0].startswith(_GROUP))
+    return float(max((receipt[1] for receipt in applied), default=0))
+
+
+def needed_s(listed: list[Receipt], now: float) -> int:
+    """Return for how many more seconds a list must be kept if nothing is stored with it; 0: not at all."""
+    newest = min(max((receipt[1] for receipt in listed), default=0), now)
+    return max(ceil(newest + REMEMBERED_S - now), 0)

@@ -19,7 +19,7 @@ import uvloop
 from dynafast.address import Address
 from dynafast.dynamodb import errors
 from dynafast.dynamodb.bodies import BODY_MAX, VALUES_MAX, Body, Inflater, too_large
-from dynafast.dynamodb.connections import IDLE_S, Connection
+from dynafast.dynamodb.connections import ARRIVED, IDLE_S, Connection
 from dynafast.dynamodb.gateway import Gateway
 from dynafast.http.origins import is_foreign, is_local
 from dynafast.http.server import Listener
@@ -135,7 +135,8 @@ class Application:
             if self._values > VALUES_IN_FLIGHT_MAX and body.values > SMALL_VALUES_MAX:
                 raise errors.Throttling(f"The gateway has {VALUES_IN_FLIGHT_MAX} values of requests in flight")
             host = _endpoint(scope, headers) if operation == "DescribeEndpoints" else ""
-            context = session.context(region=region, request_id=_request_id(headers, text), host=host)
+            request_id = _request_id(headers, text)
+            context = session.context(region=region, request_id=request_id, host=host, arrived=scope.get(ARRIVED))
             return orjson.dumps(await self._gateway.perform(session, context, operation, body.parse()))
         finally:
             self._bodies -= len(text)

@@ -101,13 +101,14 @@ class Context:
     """What an operation knows of its gateway and its request.
 
     Attributes:
-        time: returns Unix time in seconds.
+        time: returns the cluster's time, as Unix seconds.
         monotonic: returns seconds on a clock that is never set, and keeps running while the machine is suspended.
         random: the source of ids and pauses. No two gateways may share a seed.
         tables: the cache of table definitions, which outlives the request. Each token has its own.
         region: the region in the ARN of a new table.
         request_id: the same for an SDK's resends of a request, and for no other request; None: unknown.
         host: the request's ``Host`` header.
+        arrived: when the request reached the gateway's host, on the monotonic clock; None: it may take any time.
     """
 
     time: Callable[[], float]
@@ -117,6 +118,7 @@ class Context:
     region: str = "us-east-1"
     request_id: str | None = None
     host: str = "localhost"
+    arrived: float | None = None
 
 
 def perform(step: Step) -> Operation[Any]:

@@ -1,6 +1,7 @@
 """Single items. A change reads the item, computes the new state, and writes it if the version is unchanged."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import NamedTuple
 
 from dynafast.dynamodb import catalog, envelope, indexes, locks, receipts
@@ -11,7 +12,7 @@ from dynafast.dynamodb.receipts import Response
 from dynafast.dynamodb.schema import Sized, Table
 from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Read
 from dynafast.dynamodb.values import Item
-from dynafast.errors import DynafastError, WriteUncertainError
+from dynafast.errors import AccessDeniedError, DynafastError, WriteUncertainError
 
 Decide = Callable[[Sized | None], tuple[Sized | None, Response]]
 
@@ -24,13 +25,16 @@ class Change(NamedTuple):
     obsolete: list[Address]
 
 
-def get(context: Context, table: Table, key: Item) -> Operation[Sized | None]:  # noqa: ARG001 - as all operations
+def get(context: Context, table: Table, key: Item) -> Operation[Sized | None]:
     """Return the item with these key attributes. The read is linearizable."""
     address = table.address(key)
     value, version = yield Read(address)
     if value is not None and value.startswith(envelope.STATE):
-        return envelope.item_in(value)
-    return (yield from locks.visible(address, value, version)).item
+        item = envelope.item_in(value)
+    else:
+        item = (yield from locks.visible(address, value, version)).item
+    yield from catalog.confirm_read(context, table)
+    return item
 
 
 def change(context: Context, table: Table, key: Item, decide: Decide) -> Operation[Response]:
@@ -40,33 +44,61 @@ def change(context: Context, table: Table, key: Item, decide: Decide) -> Operati
     error to refuse. It may be called several times, or not at all for a request that is recognised as a resend.
     """
     address = table.address(key)
-    request = None if context.request_id is None else receipts.name_of(context.request_id)
-    done: tuple[Response, int] = yield InTurn(address, _change(context, table, address, decide, request))
+    catalog.check_not_newer(context, table)
+    try:
+        done: tuple[Response, int] = yield InTurn(address, _change(context, table, address, decide))
+    except ApiError:
+        yield from catalog.confirm_read(context, table)
+        raise
     response, epoch = done
-    yield from confirm(context, table, address, epoch)
+    if not (yield from confirm(context, table, address, epoch)):
+        raise ResourceNotFound
     return response
 
 
-def _change(
-    context: Context, table: Table, address: Address, decide: Decide, request: str | None
-) -> Operation[tuple[Response, int]]:
+def _change(context: Context, table: Table, address: Address, decide: Decide) -> Operation[tuple[Response, int]]:
     """Return the response, and the epoch under which the item was written."""
     backoff = Backoff(context)
     while True:
         old, version = yield from locks.unlocked(context, address, backoff)
-        if request is not None and (response := receipts.response_to(old, request)) is not None:
-            return response, old.epoch
         if old.epoch > table.epoch:
             table = yield from reloaded(context, table)
-        item, response = decide(old.item)
-        if item is None and old.item is None:
-            return response, table.epoch
-        planned = plan(context, table, address, old, item)
-        if request is not None:
-            receipts.add(planned.state, request, response, context.time())
-        if (yield from _apply(context, address, planned, version)):
-            return response, table.epoch
+        if (receipt := receipts.find(context, old.receipts)) is not None:
+            if receipts.is_refusal(receipt):
+                decide(old.item)  # if it still refuses, its error needs no receipt to be complete
+            return receipts.replay(receipt, old.item), old.epoch
+        try:
+            item, response = decide(old.item)
+        except ApiError as error:
+            if (yield from refuse(context, address, old, version, error)):
+                raise
+        else:
+            if is_needless(context, old.item, item):
+                return response, table.epoch
+            planned = plan(context, table, address, old, item)
+            receipts.add(context, planned.state.receipts, response, item)
+            if (yield from _apply(context, address, planned, version)):
+                return response, table.epoch
         yield from backoff.pause(_contended())
+
+
+def is_needless(context: Context, old: Sized | None, new: Sized | None) -> bool:
+    """Whether a write has nothing to store: neither a change nor a receipt."""
+    return old is None and new is None and context.request_id is None
+
+
+def refuse(context: Context, address: Address, old: State, version: int, error: ApiError) -> Operation[bool]:
+    """Store the receipt of a request that the state *old* refuses. Return False if the item has changed since."""
+    if context.request_id is None:
+        return True
+    now = context.time()
+    new = replace(old, receipts=receipts.with_refusal(context.request_id, old.receipts, error, now))
+    if old.expires is not None and now > max(old.expires, receipts.last_write(old.receipts)) + envelope.GRACE_S:
+        new = State(receipts=receipts.inherited(new.receipts, now))  # or refusals would keep an expired item alive
+    try:
+        return (yield envelope.store(address, new, version, now)) is not None
+    except AccessDeniedError:  # then no copy of the request can write
+        return True
 
 
 def _contended() -> Throttling:
@@ -76,7 +108,7 @@ def _contended() -> Throttling:
 def reloaded(context: Context, table: Table) -> Operation[Table]:
     """Return the current definition. A writer needs it for an item of a later epoch, or it would drop new marks."""
     current = yield from catalog.load(context, table.name)
-    if current is None or current.id != table.id:
+    if current is None or current.space != table.space:
         raise ResourceNotFound
     return current
 
@@ -84,9 +116,9 @@ def reloaded(context: Context, table: Table) -> Operation[Table]:
 def plan(context: Context, table: Table, address: Address, old: State, item: Sized | None) -> Change:
     """Return what it takes to replace the state *old* by *item*."""
     now = context.time()
-    new = State()
+    new = State(receipts=receipts.inherited(old.receipts, now))
     if item is not None:
-        new = State(item, table.epoch, table.expiry(item.attributes, now), {}, receipts.inherited(old, now))
+        new.item, new.epoch, new.expires = item, table.epoch, table.expiry(item.attributes, now)
     return Change(new, *indexes.mark(context, table, address.name, old, new))
 
 
@@ -99,17 +131,19 @@ def _apply(context: Context, address: Address, planned: Change, version: int) ->
     return True
 
 
-def confirm(context: Context, table: Table, address: Address, epoch: int) -> Operation[None]:
+def confirm(context: Context, table: Table, address: Address, epoch: int) -> Operation[bool]:
     """Make sure that an item which was just written under *epoch* is not missed by a rewrite of its table.
 
-    If the definition's lease still lasts, any rewrite begins later and finds the item.
+    If the definition's lease still lasts, any rewrite begins later and finds the item. Return False if the table has
+    been deleted.
     """
     try:
-        current = yield from catalog.find(context, table.name)
-        if current is not None and current.id == table.id and current.epoch > epoch:
+        current = yield from catalog.successor(context, table)
+        if current is not None and current.epoch > epoch:
             yield from refresh(context, current, address)
     except (DynafastError, ApiError) as error:
-        raise WriteUncertainError(f"the item was written, but perhaps not to a new index: {error}") from error
+        raise WriteUncertainError(f"the item was written, but its table may have changed: {error}") from error
+    return current is not None
 
 
 def refresh(context: Context, table: Table, address: Address) -> Operation[None]:

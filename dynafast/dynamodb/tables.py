@@ -1,7 +1,8 @@
 """The operations on tables, their tags and their TTL setting. They get requests whose shapes have been checked.
 
 A table is usable as soon as CreateTable responds, and gone as soon as DeleteTable does. Only these responses themselves
-say ``CREATING`` and ``DELETING``, as Amazon's do.
+say ``CREATING`` and ``DELETING``, as Amazon's do. A change of indexes or TTL holds at every gateway once its response
+is sent.
 """
 
 import re
@@ -43,12 +44,12 @@ def _existing(record: Record, name: str) -> Definition:
     return record.table
 
 
-def _read(name: str) -> Operation[Definition]:
-    return _existing((yield from catalog.read(name)), name)
+def _read(context: Context, name: str) -> Operation[Definition]:
+    return _existing((yield from catalog.current(context, name)), name)
 
 
 def _edit(context: Context, name: str, edit: Callable[[Record, Definition], Json]) -> Operation[Json]:
-    return catalog.update(context, name, lambda record: edit(record, _existing(record, name)))
+    return catalog.answer(context, name, lambda record: edit(record, _existing(record, name)))
 
 
 def create_table(context: Context, request: Json) -> Operation[Json]:
@@ -63,19 +64,20 @@ def create_table(context: Context, request: Json) -> Operation[Json]:
             raise ResourceInUse(f"Table already exists: {name}")
         return {"TableDescription": definitions.describe(record.table, "CREATING")}
 
-    return catalog.update(context, name, create)
+    return catalog.answer(context, name, create)
 
 
-def describe_table(_context: Context, request: Json) -> Operation[Json]:
+def describe_table(context: Context, request: Json) -> Operation[Json]:
     """DescribeTable."""
-    return {"Table": definitions.describe((yield from _read(_name(request))))}
+    return {"Table": definitions.describe((yield from _read(context, _name(request))))}
 
 
-def list_tables(_context: Context, request: Json) -> Operation[Json]:
+def list_tables(context: Context, request: Json) -> Operation[Json]:
     """ListTables."""
     limit, after = request.get("Limit", LISTED_MAX_COUNT), request.get("ExclusiveStartTableName")
     records = yield from catalog.records(b"" if after is None else after.encode() + b"\0", tables_max=limit + 1)
     names = [name for name, record in records.items() if record.table is not None]
+    yield from catalog.settle_all(context, records)
     if len(names) > limit:
         return {"TableNames": names[:limit], "LastEvaluatedTableName": names[limit - 1]}
     return {"TableNames": names}
@@ -84,11 +86,14 @@ def list_tables(_context: Context, request: Json) -> Operation[Json]:
 def update_table(context: Context, request: Json) -> Operation[Json]:
     """UpdateTable. The janitor fills a new index, and frees a deleted one."""
     table_rules.check_update(request)
-    return _edit(
+    response = yield from _edit(
         context,
         _name(request),
         lambda record, definition: {"TableDescription": definitions.update(context, record, definition, request)},
     )
+    if any("Create" in one for one in request.get("GlobalSecondaryIndexUpdates", ())):
+        yield from catalog.outlast_leases()
+    return response
 
 
 def delete_table(context: Context, request: Json) -> Operation[Json]:
@@ -135,9 +140,9 @@ def untag_resource(context: Context, request: Json) -> Operation[Json]:
     return _edit(context, name, untag)
 
 
-def list_tags_of_resource(_context: Context, request: Json) -> Operation[Json]:
+def list_tags_of_resource(context: Context, request: Json) -> Operation[Json]:
     """ListTagsOfResource. All tags fit on one page."""
-    definition = yield from _read(_name_in_arn(request["ResourceArn"]))
+    definition = yield from _read(context, _name_in_arn(request["ResourceArn"]))
     return {"Tags": [{"Key": key, "Value": value} for key, value in definition["tags"].items()]}
 
 
@@ -157,12 +162,14 @@ def update_time_to_live(context: Context, request: Json) -> Operation[Json]:
         definition["epoch"] = definition["ttl_epoch"] = definition["epoch"] + 1
         return {"TimeToLiveSpecification": wanted}
 
-    return _edit(context, _name(request), switch)
+    response = yield from _edit(context, _name(request), switch)
+    yield from catalog.outlast_leases()
+    return response
 
 
-def describe_time_to_live(_context: Context, request: Json) -> Operation[Json]:
+def describe_time_to_live(context: Context, request: Json) -> Operation[Json]:
     """DescribeTimeToLive. Items can still expire while the status is ``DISABLING``."""
-    definition = yield from _read(_name(request))
+    definition = yield from _read(context, _name(request))
     if definition["ttl"] is not None:
         return {"TimeToLiveDescription": {"TimeToLiveStatus": "ENABLED", "AttributeName": definition["ttl"]}}
     status = "DISABLING" if definition["applied"] < definition["ttl_epoch"] else "DISABLED"
@@ -172,10 +179,10 @@ def describe_time_to_live(_context: Context, request: Json) -> Operation[Json]:
 # Tools such as Terraform ask for the following after creating a table. All say that the feature is off.
 
 
-def describe_continuous_backups(_context: Context, request: Json) -> Operation[Json]:
+def describe_continuous_backups(context: Context, request: Json) -> Operation[Json]:
     """DescribeContinuousBackups."""
     name = _name(request)
-    if (yield from catalog.read(name)).table is None:
+    if (yield from catalog.current(context, name)).table is None:
         raise TableNotFound(f"Table not found: {name}")
     return {
         "ContinuousBackupsDescription": {
@@ -185,16 +192,16 @@ def describe_continuous_backups(_context: Context, request: Json) -> Operation[J
     }
 
 
-def describe_contributor_insights(_context: Context, request: Json) -> Operation[Json]:
+def describe_contributor_insights(context: Context, request: Json) -> Operation[Json]:
     """DescribeContributorInsights."""
-    yield from _read(name := _name(request))
+    yield from _read(context, name := _name(request))
     index = {"IndexName": request["IndexName"]} if "IndexName" in request else {}
     return {"TableName": name, **index, "ContributorInsightsStatus": "DISABLED"}
 
 
-def describe_kinesis_streaming_destination(_context: Context, request: Json) -> Operation[Json]:
+def describe_kinesis_streaming_destination(context: Context, request: Json) -> Operation[Json]:
     """DescribeKinesisStreamingDestination."""
-    yield from _read(name := _name(request))
+    yield from _read(context, name := _name(request))
     return {"TableName": name, "KinesisDataStreamDestinations": []}
 
 

@@ -1,24 +1,26 @@
 """Transactions, which are serializable with each other and with operations on single items.
 
 A write transaction reads its items and checks its conditions, creates a pending register, locks each item by
-compare-and-set, commits by changing the register, and unlocks. It never waits while it holds a lock: if an item has
-changed, it rolls back and starts over. `dynafast.dynamodb.locks` has the side of those who meet its locks.
+compare-and-set, writes index entries, commits by changing the register, and unlocks. It never waits for a lock while it
+holds one: it rolls back and starts over. `dynafast.dynamodb.locks` has the side of those who meet its locks.
 """
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from dynafast.dynamodb import envelope, indexes, keys, locks, storage
+from dynafast.dynamodb import catalog, envelope, indexes, keys, locks, receipts, storage, times
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import Lock, State
 from dynafast.dynamodb.errors import (
     ApiError,
     IdempotentParameterMismatch,
+    ResourceNotFound,
     TransactionCanceled,
     TransactionConflict,
     TransactionInProgress,
+    ValidationError,
 )
 from dynafast.dynamodb.locks import Register
 from dynafast.dynamodb.schema import Sized, Table
@@ -27,6 +29,8 @@ from dynafast.dynamodb.values import Item
 from dynafast.errors import AccessDeniedError, DynafastError
 
 ID_SIZE = 16
+SIZE_MAX = 4 * 1024 * 1024  # of the items that are read together
+LOCKING_S = locks.OVERDUE_S / 2  # for so long, an attempt competes for an item that others keep writing
 
 Outcome = list[tuple[Sized | None, Sized | None]]
 
@@ -41,14 +45,37 @@ class Action(NamedTuple):
 
 @dataclass(slots=True)
 class _Part:
-    """An action in one attempt. *version* is the one that was read, and *locked* that of the lock."""
+    """An action in one attempt.
 
+    Attributes:
+        old: the state that was read.
+        version: that of *old*.
+        change: what the action makes of *old*.
+        reason: why it cancels the transaction instead.
+        receipt: that of another copy of this request, which was canceled.
+        locked: the version of the lock.
+    """
+
+    action: Action
     address: Address
-    epoch: int
-    old: State
-    version: int
-    change: storage.Change
+    old: State = field(default_factory=State)
+    version: int = 0
+    change: storage.Change = field(default_factory=lambda: storage.Change(State(), [], []))
+    reason: ApiError | None = None
+    receipt: receipts.Receipt | None = None
     locked: int = 0
+
+    def plan(self, context: Context, old: State, version: int) -> Operation[bool]:
+        """Decide on a state of the item, and return whether the action may lock it."""
+        self.old, self.version = old, version
+        if old.epoch > self.action.table.epoch:
+            self.action = self.action._replace(table=(yield from storage.reloaded(context, self.action.table)))
+        self.receipt = receipts.find(context, old.receipts)
+        try:
+            self.change = storage.plan(context, self.action.table, self.address, old, self.action.decide(old.item))
+        except ApiError as error:
+            self.reason = error
+        return self.reason is None and self.receipt is None
 
 
 def write(
@@ -69,12 +96,23 @@ def write(
     name = context.random.randbytes(ID_SIZE) if token is None else keys.digest(token.encode())
     register = min((action.table for action in actions), key=lambda table: table.name).registers.address(name)
     addresses = [action.table.address(action.key) for action in actions]
-    parts: list[_Part] | None = yield InTurn(
-        min(addresses), _write(context, actions, addresses, register, keys.digest(fingerprint).hex())
-    )
-    epochs = [0] * len(actions) if parts is None else [part.epoch for part in parts]
+    tables = list({action.table.name: action.table for action in actions}.values())
+    for table in tables:
+        catalog.check_not_newer(context, table)
+    writing = _write(context, actions, addresses, register, keys.digest(fingerprint).hex())
+    for address in sorted(addresses, reverse=True):  # all take their turns in one order, so none waits in a circle
+        writing = perform(InTurn(address, writing))
+    try:
+        parts = yield from writing
+    except TransactionCanceled:
+        yield from together(catalog.confirm_read(context, table) for table in tables)
+        raise
+    epochs = [0] * len(actions) if parts is None else [part.action.table.epoch for part in parts]
+    lasts = False
     for action, address, epoch in zip(actions, addresses, epochs, strict=True):
-        yield from storage.confirm(context, action.table, address, epoch)
+        lasts |= yield from storage.confirm(context, action.table, address, epoch)
+    if not lasts:
+        raise ResourceNotFound
     return None if parts is None else [(part.old.item, part.change.state.item) for part in parts]
 
 
@@ -83,21 +121,21 @@ def _write(
 ) -> Operation[list[_Part] | None]:
     backoff = Backoff(context)
     while True:
-        prepared = yield from together(
-            _prepare(context, action, address, backoff) for action, address in zip(actions, addresses, strict=True)
-        )
-        parts = [part for part in prepared if isinstance(part, _Part)]
-        register = Register(new_attempt(context), fingerprint, context.time())
-        version = (yield register.store(at, 0)) if len(parts) == len(actions) else None
-        if version is not None:
-            if (yield from _attempt(context, parts, at, register, version)):
+        parts = [_Part(action, address) for action, address in zip(actions, addresses, strict=True)]
+        if all((yield from together(_prepare(context, part, backoff) for part in parts))):
+            times.check_age(context)
+            register = Register(new_attempt(context), fingerprint, context.time())
+            if (version := (yield register.store(at, 0))) is None:
+                if (yield from _committed_before(context, at, fingerprint, backoff)):
+                    return None
+            elif (yield from _attempt(context, parts, at, register, version)):
                 return parts
-        elif (yield from _committed_before(context, at, fingerprint, backoff)):  # which may be why a condition fails
-            return None
-        elif len(parts) < len(actions):
-            raise TransactionCanceled([None if isinstance(part, _Part) else part for part in prepared])
+        elif (canceled := (yield from _cancel(context, parts))) is not None:
+            if (yield from _committed_before(context, at, fingerprint, backoff)):  # which may be why a condition fails
+                return None
+            raise canceled
         lost = [not part.locked for part in parts]
-        yield from backoff.pause(_conflict(lost if any(lost) else [True] * len(parts)))
+        yield from backoff.pause(receipts.undecided(context, _conflict(lost if any(lost) else [True] * len(parts))))
 
 
 def new_attempt(context: Context) -> str:
@@ -109,20 +147,27 @@ def _conflict(items: list[bool]) -> TransactionCanceled:
     return TransactionCanceled([TransactionConflict() if lost else None for lost in items])
 
 
-def _prepare(context: Context, action: Action, address: Address, backoff: Backoff) -> Operation[_Part | ApiError]:
-    """Read an item and plan its change, or return the reason for canceling."""
+def _prepare(context: Context, part: _Part, backoff: Backoff) -> Operation[bool]:
+    """Read an item and plan its change. Return False if that cancels the transaction."""
     try:
-        old, version = yield from locks.unlocked(context, address, backoff)
+        old, version = yield from locks.unlocked(context, part.address, backoff)
     except TransactionConflict as error:
-        return error
-    table = action.table
-    if old.epoch > table.epoch:
-        table = yield from storage.reloaded(context, table)
-    try:
-        item = action.decide(old.item)
-    except ApiError as error:
-        return error
-    return _Part(address, table.epoch, old, version, storage.plan(context, table, address, old, item))
+        part.reason = error
+        return False
+    return (yield from part.plan(context, old, version))
+
+
+def _cancel(context: Context, parts: list[_Part]) -> Operation[ApiError | None]:
+    """Make sure that no copy of the request commits from now on, and return its error; None: an item has changed.
+
+    A receipt on any one item does that, since a copy must lock them all. The token stays free for other requests.
+    """
+    reasons = [part.reason for part in parts]
+    for part in parts:
+        if part.receipt is not None:
+            return TransactionCanceled(reasons) if any(reasons) else receipts.error_in(part.receipt)
+    part, error = context.random.choice(parts), TransactionCanceled(reasons)
+    return error if (yield from storage.refuse(context, part.address, part.old, part.version, error)) else None
 
 
 def _committed_before(context: Context, at: Address, fingerprint: str, backoff: Backoff) -> Operation[bool]:
@@ -146,12 +191,17 @@ def _committed_before(context: Context, at: Address, fingerprint: str, backoff: 
 def _attempt(context: Context, parts: list[_Part], at: Address, register: Register, version: int) -> Operation[bool]:
     """Lock, commit and unlock, or roll back and return False. If the commit is uncertain, the locks stay."""
     try:
-        yield from together(_lock(part, at, register.attempt) for part in parts)
-    except DynafastError:
+        ready = all((yield from together(_lock(context, part, at, register.attempt) for part in parts)))
+        if ready:
+            yield from together(
+                indexes.add(part.change.added, part.address, part.locked) for part in parts if part.change.added
+            )
+            yield from check_tables(context, [part.action.table for part in parts])
+    except (DynafastError, ApiError):
         yield from _roll_back(context, parts, at, version)
         raise
     committed = replace(register, committed=True, locked=tuple(part.address for part in parts))
-    decided = (yield from commit(at, committed, version)) if all(part.locked for part in parts) else None
+    decided = (yield from commit(at, committed, version)) if ready else None
     if decided is None:
         yield from _roll_back(context, parts, at, version)
         return False
@@ -170,9 +220,39 @@ def commit(at: Address, register: Register, version: int) -> Operation[int | Non
     return perform(register.store(at, version))
 
 
-def _lock(part: _Part, register: Address, attempt: str) -> Operation[None]:
-    value = envelope.encode(Lock(register, attempt, part.old, part.change.state))
-    part.locked = (yield from indexes.write_indexed(Write(part.address, value, part.version), part.change.added)) or 0
+def check_tables(context: Context, tables: list[Table]) -> Operation[None]:
+    """Raise `ResourceNotFound` if one of several tables is gone: its purged items must not decide about the others."""
+    distinct = {table.name: table for table in tables}.values()
+    while len(distinct) > 1:
+        began = context.monotonic()
+        if None in (yield from together(catalog.successor(context, table) for table in distinct)):
+            raise ResourceNotFound
+        if context.monotonic() - began < catalog.READS_S:  # or the gateway has stalled, and what it read is stale
+            return
+        times.check_age(context)
+
+
+def _lock(context: Context, part: _Part, register: Address, attempt: str) -> Operation[bool]:
+    """Lock an item, and return whether that has succeeded.
+
+    If a plain write has changed the item, decide again at once. Starting over would put the register's write between
+    the read and the compare-and-set, and so lose against plain writes every time.
+    """
+    began = context.monotonic()
+    while True:
+        value = envelope.encode(Lock(register, attempt, part.old, part.change.state))
+        part.locked = (yield Write(part.address, value, part.version)) or 0
+        if part.locked or not competes(context.monotonic() - began):
+            return bool(part.locked)
+        value, version = yield Read(part.address)
+        held = envelope.decode(value)
+        if isinstance(held, Lock) or not (yield from part.plan(context, held, version)):
+            return False
+
+
+def competes(seconds: float) -> bool:
+    """Whether an attempt that has tried to lock an item for so long tries again."""
+    return seconds < LOCKING_S
 
 
 def _roll_back(context: Context, parts: list[_Part], at: Address, version: int) -> Operation[None]:
@@ -187,15 +267,33 @@ def read(context: Context, items: Sequence[tuple[Table, Item]]) -> Operation[lis
 
     Raises:
         TransactionCanceled: the items kept changing.
+        ValidationError: they are larger than `SIZE_MAX`.
     """
     addresses = [table.address(key) for table, key in items]
     backoff = Backoff(context)
     while True:
-        seen = dict(zip(addresses, (yield from together(map(_observe, addresses))), strict=True))
+        seen = dict(zip(addresses, (yield from _first_round(addresses)), strict=True))
         changed = (yield from changed_since(seen)) if len(seen) > 1 else set()
         if not changed:
+            distinct = {table.name: table for table, _ in items}.values()
+            yield from together(catalog.confirm_read(context, table) for table in distinct)
             return [seen[address][0].item for address in addresses]
         yield from backoff.pause(_conflict([address in changed for address in addresses]))
+
+
+def _first_round(addresses: list[Address]) -> Operation[list[tuple[State, int]]]:
+    size = 0
+
+    def observe(address: Address) -> Operation[tuple[State, int]]:
+        nonlocal size
+        state, version = yield from _observe(address)
+        size += state.item.size if state.item else 0
+        if size > SIZE_MAX:
+            del state  # which the traceback would keep until all items have arrived
+            raise ValidationError("Transaction request cannot be larger than 4 MB")
+        return state, version
+
+    return together(map(observe, addresses))
 
 
 def _observe(address: Address) -> Operation[tuple[State, int]]:

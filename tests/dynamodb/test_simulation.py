@@ -18,13 +18,19 @@ def test_scenario_passes_wherever_its_requests_stall(name: str) -> None:
 def test_injected_bug_is_caught(name: str) -> None:
     violation = catch(name)
     assert violation is not None
-    assert violation.invariant in ("serializable", "backfilled")
+    assert violation.invariant in (
+        "serializable",
+        "backfilled",
+        "listed-once",
+        "active-is-readable",
+        "transactions-progress",
+    )
 
 
 def test_a_seed_passes_while_gateways_and_nodes_die_and_repeats_exactly() -> None:
     result = simulate(1, nodes=3, ops=100, faults=frozenset({"kill", "power"}))
     assert result.violation is None
-    assert {"gateway_dies", "gateway_stalls", "response_lost", "kill"} <= result.faults.keys()
+    assert {"gateway_dies", "gateway_stalls", "gateway_clock_steps", "response_lost", "kill"} <= result.faults.keys()
     assert result.outcomes["transact ok"] > 5
     assert simulate(1, nodes=3, ops=100, faults=frozenset({"kill", "power"})).digest == result.digest
 
@@ -33,7 +39,7 @@ def test_the_command_finds_an_injected_bug_on_a_cluster_and_says_how_to_repeat_i
     options = [
         "--dynamodb",
         "--seed",
-        "1",
+        "2",
         "--nodes",
         "3",
         "--ops",

@@ -200,7 +200,9 @@ def test_deleting_frees_everything_even_after_a_straggler(shop: Shop) -> None:
     shop.call("DeleteTable")
     shop.run(janitor.purge)
     assert len(shop.memory.contents()) == 1
-    shop.run(storage.change, table, item("late", 1), lambda _: (sized(item("late", 1)), {}))
+    with pytest.raises(errors.ResourceNotFound):
+        shop.run(storage.change, table, item("late", 1), lambda _: (sized(item("late", 1)), {}))
+    assert table.address(item("late", 1)) in shop.memory.contents()
     shop.memory.advance(janitor.STRAGGLERS_S + 1)
     shop.run(janitor.purge)
     assert shop.memory.contents() == {}

@@ -135,7 +135,7 @@ def query(context: Context, request: Json) -> Operation[Json]:
     conditions = key_conditions.split(tree) if tree else legacy.key_condition(request["KeyConditions"])
     if len(conditions) > 2:
         raise ValidationError("Conditions can be of length 1 or 2 only")
-    table = yield from rules.find_table(context, request["TableName"])
+    table = yield from rules.find_table(context, request["TableName"], request.get("IndexName"))
     key = read.open(table)
     partition, on_sort = _match_schema(table, key, conditions)
     for name in key.names:
@@ -198,7 +198,7 @@ def scan(context: Context, request: Json) -> Operation[Json]:
     scope = Scope(request, _EXPRESSIONS[:-1], ("AttributesToGet", "ScanFilter", "ConditionalOperator"))
     read = _Read(request, scope, "ScanFilter")
     segment, segments = _segment(request)
-    table = yield from rules.find_table(context, request["TableName"])
+    table = yield from rules.find_table(context, request["TableName"], request.get("IndexName"))
     read.open(table)
     if read.start is not None and queries.segment_of(table, read.index, read.start, segments) != segment:
         raise ValidationError(

@@ -19,9 +19,9 @@ class SchemaMismatch(ValidationError):
     default_message = "The provided key element does not match the schema"
 
 
-def find_table(context: Context, name: str) -> Operation[Table]:
-    """The table with this name or ARN."""
-    table = yield from catalog.find(context, name)
+def find_table(context: Context, name: str, index: str | None = None) -> Operation[Table]:
+    """The table with this name or ARN. *index*: the one that the request reads."""
+    table = yield from catalog.find(context, name) if index is None else catalog.find_index(context, name, index)
     if table is None:
         raise ResourceNotFound
     return table

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from dynafast.dynamodb import catalog, envelope, indexes, locks, receipts, storage, transactions
+from dynafast.dynamodb import catalog, envelope, indexes, locks, queries, receipts, storage, times, transactions
 from dynafast.dynamodb.envelope import Lock
 from dynafast.dynamodb.steps import Address, Operation, Read, Write, perform
 from dynafast.sim.dynamodb.scenarios import play
@@ -102,9 +102,34 @@ BUGS = {
         "transactions-during-a-read", transactions, "second_round", lambda *given: _second_round(*given)[::-1]
     ),
     "absent-unpinned": Bug("item-evades-a-read", transactions, "pin", _skipped(0)),
-    "unconfirmed-definition": Bug("creation-during-a-backfill", storage, "confirm", _skipped()),
+    "unconfirmed-definition": Bug("creation-during-a-backfill", storage, "confirm", _skipped(result=True)),
     "backfill-within-lease": Bug("creation-during-a-backfill", catalog, "outlast_leases", _skipped()),
     "ignore-epoch": Bug("update-during-a-backfill", storage, "reloaded", lambda _, table: _skipped(table)()),
+    "deletion-drops-receipts": Bug("late-delete", receipts, "needed_s", lambda *_: 0),
+    "no-op-without-receipt": Bug("late-delete-of-nothing", storage, "is_needless", lambda _, *items: not any(items)),
+    "refusal-without-receipt": Bug("late-refused-write", storage, "refuse", _skipped(result=True)),
+    "cancellation-without-receipt": Bug("late-canceled-transaction", storage, "refuse", _skipped(result=True)),
+    "copies-never-age": Bug("copy-outlasts-its-receipt", times, "check_age", lambda _: None),
+    "receipts-by-count": Bug("copy-arrives-after-many-writes", receipts, "fold", lambda *_: None),
+    "dropped-receipts-unnoticed": Bug("late-copy-on-a-hot-item", receipts, "may_be_dropped", lambda *_: False),
+    "tables-without-receipts": Bug("late-delete-table", catalog, "answer", catalog.update),
+    "table-refusal-without-receipt": Bug(
+        "late-refused-table-operations", receipts, "with_refusal", lambda _, listed, *__: listed
+    ),
+    "copy-enters-a-new-table": Bug("late-write-to-a-new-table", catalog, "check_not_newer", lambda *_: None),
+    "deletion-within-lease": Bug("requests-after-a-deletion", catalog, "settle", _skipped()),
+    "listing-within-lease": Bug("requests-after-a-deletion", catalog, "settle_all", _skipped()),
+    "write-to-a-deleted-table": Bug("creation-during-a-purge", catalog, "successor", lambda _, one: _skipped(one)()),
+    "purged-fails-a-condition": Bug("refusal-during-a-purge", catalog, "confirm_read", _skipped()),
+    "purged-is-absent": Bug("query-during-a-purge", catalog, "confirm_read", _skipped()),
+    "commit-despite-deletion": Bug("transaction-across-a-deleted-table", transactions, "check_tables", _skipped()),
+    "cached-backfilling": Bug(
+        "index-becomes-active", catalog, "find_index", lambda context, name, _: catalog.find(context, name)
+    ),
+    "deleted-index-is-read": Bug("index-deleted-during-a-query", catalog, "has_index", _skipped(result=True)),
+    "listed-twice": Bug("item-moves-during-a-scan", queries, "is_new", lambda *_: True),
+    "own-clock": Bug("clock-far-ahead", times, "present", lambda _, system_clock: system_clock()),
+    "transactions-start-over": Bug("transaction-among-plain-writes", transactions, "competes", lambda _: False),
 }
 
 

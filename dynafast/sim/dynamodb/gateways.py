@@ -5,20 +5,23 @@ from dataclasses import dataclass
 from typing import Any
 
 from dynafast._ext.client.exchange import Wait, advance
+from dynafast._ext.clock import to_seconds
 from dynafast.client import changes
 from dynafast.client.calls import Call, CallSteps
 from dynafast.client.calls.items import Items
 from dynafast.client.results import lww
+from dynafast.dynamodb import envelope, times
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.steps import Context, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write, interpret
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
 from dynafast.sim.clients import Library, Sleep
+from dynafast.sim.history import ViolationError
 from dynafast.sim.run import Simulation
 from dynafast.sim.world import EPOCH_MS, SECOND
 
-DEATHS, STALLS, LOST_RESPONSES = 0.01, 0.01, 0.02  # shares of all steps, while faults strike
+DEATHS, STALLS, LOST_RESPONSES, CLOCK_STEPS = 0.01, 0.02, 0.02, 0.02  # shares of all steps, while faults strike
 STALL_MAX_S = 4.0
-SKEW_MAX_S = 5.0
+CLOCK_ERRORS_S = (0, 5, 600, 7200, 2 * 86_400)  # in either direction
 
 
 @dataclass(slots=True, eq=False)
@@ -37,13 +40,26 @@ Script = Generator[Wait | Sleep | list[Task], None, Any]
 
 
 class Gateway:
-    """One process. *died* is called if it dies; its tasks then never end."""
+    """One process.
 
-    def __init__(self, sim: Simulation, name: str, died: Callable[[], None]) -> None:
+    Args:
+        sim: the cluster.
+        name: unique in the run.
+        died: called if it dies; its tasks then never end.
+        stalled: called with the seconds for which a task begins to stall.
+    """
+
+    def __init__(
+        self,
+        sim: Simulation,
+        name: str,
+        died: Callable[[], None],
+        stalled: Callable[[float], None] = lambda _seconds: None,
+    ) -> None:
         self.alive = True
-        self._sim, self._world, self._died = sim, sim.world, died
+        self._sim, self._world, self._died, self._stalled = sim, sim.world, died, stalled
         self._random = sim.world.random(f"gateway/{name}")
-        self._skew_s = EPOCH_MS / 1000 + self._random.uniform(-SKEW_MAX_S, SKEW_MAX_S)
+        self._clock_error_s = 0
         self._tables: dict[str, Any] = {}
         self._waiting: dict[Task, Wait | list[Task]] = {}
         timeout_ms = sim.options.habits.timeout_ms
@@ -52,7 +68,13 @@ class Gateway:
 
     def context(self) -> Context:
         """Return the context of a new request."""
-        return Context(lambda: self._now() + self._skew_s, self._now, self._random, self._tables)
+        return Context(self._time, self._now, self._random, self._tables)
+
+    def _time(self) -> float:
+        return times.present(to_seconds(self._library.core.time) or None, lambda: self._unix() + self._clock_error_s)
+
+    def _unix(self) -> float:
+        return EPOCH_MS / 1000 + self._now()
 
     def _now(self) -> float:
         return self._world.now / SECOND
@@ -113,7 +135,10 @@ class Gateway:
             self._died()
             yield []
         if self._strikes("gateway_stalls", STALLS):
-            yield Sleep(int(self._random.uniform(0, STALL_MAX_S) * SECOND))
+            self._stalled(seconds := self._random.uniform(0, STALL_MAX_S))
+            yield Sleep(int(seconds * SECOND))
+        if self._strikes("gateway_clock_steps", CLOCK_STEPS):
+            self._clock_error_s = self._random.choice(CLOCK_ERRORS_S) * self._random.choice((-1, 1))
         match step:
             case Pause(seconds):
                 return (yield Sleep(int(seconds * SECOND) + 1))
@@ -125,10 +150,19 @@ class Gateway:
                     if task.error is not None:
                         raise task.error
                 return [task.result for task in tasks]
+        if isinstance(step, Write):
+            self._check_expiry(step)
         result = yield from self._request(step)
         if isinstance(step, Write) and self._strikes("response_lost", LOST_RESPONSES):
             raise WriteUncertainError("the response was lost")
         return result
+
+    def _check_expiry(self, step: Write) -> None:
+        if step.ttl is not None and step.value is not None and step.value.startswith(envelope.STATE):
+            state = envelope.decode(step.value)
+            assert isinstance(state, envelope.State)
+            if state.expires is not None and self._unix() + step.ttl < state.expires:
+                raise ViolationError("expires-on-time", f"an item that lives until {state.expires} gets {step.ttl} s")
 
     def _request(self, step: Read | Write | ReadRange) -> Script:
         call = Call(self._library.core, self, lww)

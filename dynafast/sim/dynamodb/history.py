@@ -1,6 +1,7 @@
 """What the users of a group of items asked and were told, and the check that this is strictly serializable.
 
-An item's value lists the requests that have written it. The items of a group are checked as one register.
+An item's value lists the requests that have written it. The items of a group, and whether their table exists, are
+checked as one register.
 """
 
 from collections.abc import Callable, Iterator
@@ -11,34 +12,59 @@ from dynafast.sim.history import ViolationError
 
 ITEMS = range(3)  # of a group
 
-Values = tuple[str, ...]  # of all items of a group; "" is an absent item
+GONE, DOOMED = "gone", "doomed"  # a table that does not exist; one that must be deleted before the end
+
+Values = tuple[str, ...]  # of all items of a group, with "" for an absent one, and then the state of their table
 Effect = Callable[[Values], Values | None]  # the values after a request; None: it cannot have had its outcome on these
+
+
+def is_gone(values: Values) -> bool:
+    """Whether the table of a group does not exist."""
+    return values[-1] == GONE
+
+
+def exists(values: Values) -> bool:
+    """Whether the table of a group exists."""
+    return values[-1] != GONE
 
 
 @dataclass(slots=True, eq=False)
 class Event(Operation):
-    """A request with all its resends. Its times count events. Until it has ended, it may or may not take effect."""
+    """A request with all its resends. Its times count events. Until it has ended, it may or may not take effect.
+
+    Attributes:
+        optional: it may have had no effect, even once it has ended.
+    """
 
     effect: Effect = tuple
+    optional: bool = False
 
     def after(self, value: bytes | None) -> tuple[bytes | None, ...]:
         """See `Operation`."""
-        values = self.effect(tuple(value.decode().split("|")) if value else ("",) * len(ITEMS))
-        return () if values is None else ("|".join(values).encode(),)
+        values = self.effect(tuple(value.decode().split("|")) if value else ("",) * (len(ITEMS) + 1))
+        after = () if values is None else ("|".join(values).encode(),)
+        return (*after, value) if self.optional else after
 
 
 class Group:
     """The items of one partition key, and their history.
 
     Attributes:
-        deleting: whether its items get deleted. That deletes their receipts, so users resend only transactions.
+        table: the name of their table.
+        deleting: whether its items get deleted.
+        volatile: whether it has a table of its own, which users create and delete.
     """
 
-    def __init__(self, name: str, ticks: Iterator[int], *, deleting: bool) -> None:
+    def __init__(self, name: str, ticks: Iterator[int], table: str, *, deleting: bool, volatile: bool) -> None:
         self.name = name
+        self.table = table
         self.deleting = deleting
+        self.volatile = volatile
         self.events: list[Event] = []
         self._ticks = ticks
+        if volatile:
+            absence = self.begin("no table yet", lambda values: (*values[:-1], GONE))
+            absence.ended_ns = self.now()
 
     def now(self) -> int:
         """Return a number that is larger than all before."""

@@ -11,15 +11,17 @@ from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.bugs import injected
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Task
 from dynafast.sim.dynamodb.history import ITEMS
-from dynafast.sim.dynamodb.workload import Request, Workload, Write
+from dynafast.sim.dynamodb.workload import Request, Workload
+from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.run import LIVENESS_NS, Result, Simulation, seldom_collected
-from dynafast.sim.world import MS, SECOND, Sink, World
+from dynafast.sim.world import EPOCH_MS, MS, SECOND, Sink, World
 
 USERS_COUNT = 5
 EVENTS_MAX_COUNT = 40  # of a group, after which users move on
 RESENDS_MAX_COUNT = 3
+PATIENCE_S = (0.01, 0.3, 2.5)  # with a stalled gateway, after which an SDK resends to another one
 KINDS = {
     "write": 10,
     "transact": 8,
@@ -28,15 +30,20 @@ KINDS = {
     "query": 1,
     "query index": 3,
     "sweep": 0.5,
-    "alter": 0.3,
+    "alter": 0.5,
 }
+VOLATILE_KINDS = {**KINDS, "create table": 8, "delete table": 3, "describe": 2, "list": 1, "purge": 2}
 
 
 class User:
-    """Sends one request at a time through a gateway of its own, and resends writes as an SDK does."""
+    """Sends one request at a time through a gateway of its own, and resends writes as an SDK does.
+
+    If the gateway stalls for too long, the user moves to another one. The copy that is left behind continues later.
+    """
 
     def __init__(self, sim: Simulation, load: Workload, name: str) -> None:
-        self.done = False
+        self._stopped = False
+        self._left: dict[Gateway, Task] = {}
         self._sim, self._load, self._name = sim, load, name
         self._random = sim.world.random(f"user/{name}")
         self._starts = 0
@@ -46,26 +53,52 @@ class User:
         self._resends = 0
         sim.world.after(0, self._send)
 
+    @property
+    def done(self) -> bool:
+        """Whether the user has stopped, and so has every copy that it has left behind."""
+        return self._stopped and all(task.done or not gateway.alive for gateway, task in self._left.items())
+
     def _new_gateway(self) -> Gateway:
         self._starts += 1
-        return Gateway(self._sim, f"{self._name}.{self._starts}", self._ended)
+        gateway: Gateway = Gateway(self._sim, f"{self._name}.{self._starts}", lambda: self._ended(gateway), self._wait)
+        return gateway
+
+    def _wait(self, stall_s: float) -> None:
+        if isinstance(self._request, Resendable) and self._task is not None:
+            # Whether a table is newer than a request is a matter of clocks, which are up to two seconds apart here.
+            patience_s = PATIENCE_S[-1] if self._request.group.volatile else self._random.choice(PATIENCE_S)
+            if patience_s < stall_s:
+                self._sim.world.after(int(patience_s * SECOND), self._time_out, self._task)
+
+    def _time_out(self, task: Task) -> None:
+        if task is self._task and isinstance(self._request, Resendable):
+            self._request.abandon()
+            self._left[self._gateway] = task
+            self._gateway = self._new_gateway()
+            self._continue("timeout")
 
     def _draw(self) -> tuple[str, Request]:
         random, load = self._random, self._load
         if not load.groups or len(load.groups[-1].events) >= EVENTS_MAX_COUNT:
-            load.new_group(deleting=len(load.groups) % 2 == 1)
+            load.new_group(deleting=len(load.groups) % 3 > 0, volatile=len(load.groups) % 3 == 1)
         group, items = load.groups[-1], random.sample(ITEMS, random.randint(2, len(ITEMS)))
-        actions = ["append", "toggle" if group.deleting else "append"]
-        kind = random.choices(list(KINDS), list(KINDS.values()))[0]
+        actions = ["append", "append", *(["toggle", "delete", "create"] if group.deleting else [])]
+        kinds = VOLATILE_KINDS if group.volatile else KINDS
+        kind = random.choices(list(kinds), list(kinds.values()))[0]
         requests: dict[str, Request] = {
-            "write": Write(load, group, {items[0]: random.choice(actions)}),
+            "write": Write(load, group, {items[0]: random.choice([*actions, "require"])}),
             "transact": Write(load, group, {item: random.choice([*actions, *actions, "require"]) for item in items}),
             "get": partial(workload.get, group, items[0]),
             "get together": partial(workload.get_together, group, items),
             "query": partial(workload.query, group),
             "query index": partial(workload.query_index, group, random.choice(workload.COLORS)),
             "sweep": random.choice([janitor.sweep, janitor.rewrite]),
-            "alter": workload.add_index,
+            "alter": random.choice([workload.add_index, workload.add_index, workload.delete_index]),
+            "create table": Alter(group, create=True),
+            "delete table": Alter(group, create=False),
+            "describe": partial(workload.describe, group),
+            "list": partial(workload.list_tables, group),
+            "purge": janitor.purge,
         }
         return kind, requests[kind]
 
@@ -73,18 +106,24 @@ class User:
         if not self._gateway.alive:
             self._gateway = self._new_gateway()
         if self._sim.may_go_on():
-            self._task = self._gateway.start(self._request(self._gateway.context()), self._ended)
+            self._task = self._gateway.start(
+                self._request(self._gateway.context()), partial(self._ended, self._gateway)
+            )
         else:
             self._gateway.stop()
-            self.done = True
+            self._stopped = True
 
-    def _ended(self) -> None:
-        assert self._task is not None
-        error = self._task.error
-        outcome = "died" if not self._task.done else "ok" if error is None else type(error).__name__
-        self._sim.finished(self._kind, "conflict" if self._kind == "alter" and error else outcome)  # two may add it
-        resendable = isinstance(self._request, Write) and self._request.resendable
-        if outcome != "ok" and resendable and self._resends < RESENDS_MAX_COUNT:
+    def _ended(self, gateway: Gateway) -> None:
+        if gateway is not self._gateway:
+            gateway.stop()
+        elif self._task is not None:
+            error = self._task.error
+            self._continue("died" if not self._task.done else "ok" if error is None else type(error).__name__)
+
+    def _continue(self, outcome: str) -> None:
+        self._task = None
+        self._sim.finished(self._kind, "conflict" if self._kind == "alter" and outcome != "ok" else outcome)
+        if outcome != "ok" and isinstance(self._request, Resendable) and self._resends < RESENDS_MAX_COUNT:
             self._resends += 1
         else:
             self._resends = 0
@@ -104,7 +143,7 @@ def _complete(sim: Simulation, name: str, request: Request) -> None:
 
 
 def _run(sim: Simulation) -> None:
-    load = Workload()
+    load = Workload(EPOCH_MS / 1000)
     sim.set_up()
     _complete(sim, "setup", workload.create_table)
     users = [User(sim, load, f"u{number}") for number in range(USERS_COUNT)]
@@ -140,7 +179,7 @@ def simulate(
     if film is not None:
         film.watch(sim)
     violation = None
-    with injected(broken_rules):
+    with injected(broken_rules), workload.few_shards():
         try:
             _run(sim)
         except ViolationError as error:

@@ -5,14 +5,18 @@ A request that a scenario does not finish belongs to a gateway that has died.
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from dynafast.dynamodb import janitor, locks
-from dynafast.dynamodb.errors import ApiError
+from dynafast.dynamodb import envelope, janitor, locks, receipts, storage, transactions
+from dynafast.dynamodb.errors import ApiError, ConditionalCheckFailed
 from dynafast.dynamodb.memory import Memory, sequential
+from dynafast.dynamodb.schema import Sized
+from dynafast.dynamodb.steps import Context, Operation
 from dynafast.sim.dynamodb import workload
-from dynafast.sim.dynamodb.workload import Actions, Request, Workload, Write
+from dynafast.sim.dynamodb.workload import Request, Workload
+from dynafast.sim.dynamodb.writes import Actions, Alter, Write
 from dynafast.sim.history import ViolationError
 
 BOTH = {0: "append", 1: "append"}
@@ -22,10 +26,10 @@ STEPS_MAX_COUNT = 20  # between two stalls; requests take more only while they w
 class _Running:
     """A request that advances one step at a time."""
 
-    def __init__(self, memory: Memory, request: Request) -> None:
+    def __init__(self, memory: Memory, request: Request, *, elsewhere: bool = False) -> None:
         self.done = False
         self._memory = memory
-        self._steps = sequential(request(memory.context()))
+        self._steps = sequential(request(memory.context(own_cache=elsewhere)))
         self._result: Any = None
 
     def step(self) -> None:
@@ -47,9 +51,22 @@ class Script:
     def __init__(self, counts: list[int]) -> None:
         self.counts = counts
         self.exhausted: list[bool] = []  # for each count: whether a larger one would change nothing
-        self.memory, self.workload = Memory(), Workload()
+        self.memory = Memory()
+        self.workload = Workload(self.memory.now)
         self.group = self.workload.new_group(deleting=False)
         self.memory.run(workload.create_table(self.memory.context()))
+
+    def own_table(self) -> None:
+        """Continue with items of a table that may be deleted, and does not exist yet."""
+        self.group = self.workload.new_group(deleting=True, volatile=True)
+
+    def create(self) -> Alter:
+        """Return a new CreateTable."""
+        return Alter(self.group, create=True)
+
+    def delete(self) -> Alter:
+        """Return a new DeleteTable."""
+        return Alter(self.group, create=False)
 
     def write(self, actions: Actions) -> Write:
         """Return a new write."""
@@ -67,9 +84,9 @@ class Script:
             except ApiError as error:
                 raise ViolationError("healthy-serves", f"a stalled request has made another fail: {error!r}") from error
 
-    def begin(self, request: Request) -> _Running:
+    def begin(self, request: Request, *, elsewhere: bool = False) -> _Running:
         """Begin a request, and let it stall."""
-        return self.advance(_Running(self.memory, request))
+        return self.advance(_Running(self.memory, request, elsewhere=elsewhere))
 
     def advance(self, running: _Running) -> _Running:
         """Let a request take some more steps, and stall again."""
@@ -97,7 +114,8 @@ def play(name: str) -> ViolationError | None:
     while True:
         script = Script(counts)
         try:
-            SCENARIOS[name](script)
+            with workload.few_shards():
+                SCENARIOS[name](script)
             script.memory.run(script.workload.audit(script.memory.context()))
         except ViolationError as violation:
             return violation
@@ -195,6 +213,7 @@ def transactions_during_a_read(script: Script) -> None:
 def item_evades_a_read(script: Script) -> None:
     """Exactly one of two items exists, but never the one that a reader of both is looking at."""
     script.do(script.write({1: "append"}))
+    script.memory.advance(receipts.KEPT_S)  # or its receipt would leave a placeholder
     reader = _Running(script.memory, partial(workload.get_together, script.group, [0, 1]))
     for _ in range(STEPS_MAX_COUNT):
         reader.step()
@@ -217,3 +236,240 @@ def update_during_a_backfill(script: Script) -> None:
     stalled = script.begin(script.write({0: "append"}))
     script.do(workload.add_index, janitor.rewrite, elsewhere=True)
     script.advance(stalled)
+
+
+def _late_copy(script: Script, request: Request, *meanwhile: Request, stall_s: float = 0.0) -> None:
+    """Let a request stall, answer its resend, run other requests, and let the first copy continue."""
+    stalled = script.begin(request)
+    script.memory.advance(1)
+    script.do(request, *meanwhile, elsewhere=True)
+    script.memory.advance(stall_s)
+    stalled.finish()
+
+
+@scenario
+def late_delete(script: Script) -> None:
+    """The late copy of a DeleteItem meets a newer item."""
+    script.do(script.write({0: "append"}))
+    _late_copy(script, script.write({0: "delete"}), script.write({0: "append"}))
+
+
+@scenario
+def late_delete_of_nothing(script: Script) -> None:
+    """The late copy of a DeleteItem that has found no item meets one."""
+    _late_copy(script, script.write({0: "delete"}), script.write({0: "append"}))
+
+
+@scenario
+def late_refused_write(script: Script) -> None:
+    """The condition of a write fails for its resend, and holds for its late copy."""
+    script.do(script.write({0: "append"}))
+    _late_copy(script, script.write({0: "create"}), script.write({0: "delete", 1: "append"}))
+
+
+@scenario
+def late_canceled_transaction(script: Script) -> None:
+    """A transaction is canceled for its resend, and could commit for its late copy."""
+    _late_copy(script, script.write({0: "require", 1: "append"}), script.write({0: "append"}))
+
+
+@scenario
+def transaction_canceled_behind_its_back(script: Script) -> None:
+    """Two copies of a transaction run at once, while its condition comes and goes."""
+    script.do(script.write({0: "append"}))
+    first = script.begin(transaction := script.write({0: "require", 1: "append"}))
+    script.do(script.write({0: "delete"}))
+    second = script.begin(transaction)
+    script.do(script.write({0: "append"}))
+    first.finish()
+    second.finish()
+
+
+@scenario
+def copy_outlasts_its_receipt(script: Script) -> None:
+    """An item is created by a resend and deleted, and the first copy sleeps until all receipts have expired."""
+    _late_copy(script, script.write({0: "append"}), script.write({0: "delete"}), stall_s=2 * receipts.KEPT_S)
+
+
+def _crowd(script: Script, count: int) -> Request:
+    """Return so many requests that leave item 0 as it is, apart from its receipts. The history is spared them."""
+
+    def crowd(context: Context) -> Operation[None]:
+        table, key = (yield from workload.table_of(script.group, context)), workload.key_of(script.group, 0)
+        for _ in range(count):
+            yield from storage.change(
+                replace(context, request_id=f"crowd {script.group.now()}"), table, key, lambda old: (old, {})
+            )
+
+    return crowd
+
+
+@scenario
+def copy_arrives_after_many_writes(script: Script) -> None:
+    """A copy is delayed on its way to a gateway, while the item gives more responses than it keeps."""
+    script.do(update := script.write({0: "append"}), _crowd(script, 2 * receipts.KEPT_MAX_COUNT))
+    _Running(script.memory, update).finish()
+
+
+@scenario
+def late_copy_on_a_hot_item(script: Script) -> None:
+    """A copy stalls while the item answers more requests than it remembers."""
+    count = receipts.KEPT_MAX_COUNT + (receipts.GROUPS_MAX_COUNT + 1) * receipts.GROUP_COUNT
+    _late_copy(script, script.write({0: "append"}), _crowd(script, count))
+
+
+@scenario
+def late_delete_table(script: Script) -> None:
+    """The late copy of a DeleteTable meets the table that has replaced the deleted one."""
+    script.own_table()
+    script.do(script.create())
+    _late_copy(script, script.delete(), script.create(), script.write({0: "append"}))
+
+
+@scenario
+def late_refused_table_operations(script: Script) -> None:
+    """DeleteTable and CreateTable are refused for their resends, and would succeed for their late copies."""
+    script.own_table()
+    _late_copy(script, script.delete(), script.create())
+    _late_copy(script, script.create(), script.delete())
+
+
+@scenario
+def late_write_to_a_new_table(script: Script) -> None:
+    """A write is answered while there is no table, another by a table that is then replaced."""
+    script.own_table()
+    _late_copy(script, script.write({0: "append"}), script.create())
+    _late_copy(script, script.write({0: "append"}), script.delete(), script.create())
+
+
+@scenario
+def requests_after_a_deletion(script: Script) -> None:
+    """A gateway uses its cached definition while others report that the table is gone."""
+    script.own_table()
+    script.do(script.create(), script.write({0: "append"}))
+    script.begin(script.delete(), elsewhere=True)
+    for look in (workload.list_tables, workload.describe):
+        script.begin(partial(look, script.group), elsewhere=True)
+    script.do(script.write({0: "append"}))
+
+
+def _overlap_a_purge(script: Script, request: Callable[[], Request]) -> None:
+    """Delete and purge a table with two items while a request on it is stalled."""
+    script.own_table()
+    script.do(script.create(), script.write(BOTH))
+    stalled = script.begin(request(), elsewhere=True)
+    script.do(script.delete(), janitor.purge, elsewhere=True)
+    stalled.finish()
+
+
+@scenario
+def creation_during_a_purge(script: Script) -> None:
+    """A write that needs an absent item overlaps the purge of that item."""
+    _overlap_a_purge(script, lambda: script.write({0: "create"}))
+
+
+@scenario
+def refusal_during_a_purge(script: Script) -> None:
+    """A transaction that needs a present item overlaps the purge of that item."""
+    _overlap_a_purge(script, lambda: script.write({0: "require", 1: "append"}))
+
+
+@scenario
+def get_during_a_purge(script: Script) -> None:
+    """A GetItem overlaps the purge of its table."""
+    _overlap_a_purge(script, lambda: script.get(0))
+
+
+@scenario
+def get_together_during_a_purge(script: Script) -> None:
+    """A TransactGetItems overlaps the purge of its table."""
+    _overlap_a_purge(script, lambda: partial(workload.get_together, script.group, [0, 1]))
+
+
+@scenario
+def query_during_a_purge(script: Script) -> None:
+    """A Query overlaps the purge of its table."""
+    _overlap_a_purge(script, lambda: partial(workload.query, script.group))
+
+
+@scenario
+def index_query_during_a_purge(script: Script) -> None:
+    """A Query of an index overlaps the purge of its table."""
+    _overlap_a_purge(script, lambda: partial(workload.query_index, script.group, 0))
+
+
+@scenario
+def transaction_across_a_deleted_table(script: Script) -> None:
+    """A transaction writes one table if an item of another is absent. That item is there until its table is purged."""
+    lasting = script.group
+    script.own_table()
+    script.do(script.create(), script.write({0: "append"}))
+
+    def absent(old: Sized | None) -> None:
+        if old is not None:
+            raise ConditionalCheckFailed
+
+    def transact(context: Context) -> Operation[None]:
+        actions = []
+        for group, decide in ((script.group, absent), (lasting, lambda _: script.workload.item(lasting, 0, "wrong,"))):
+            table = yield from workload.table_of(group, context)
+            actions.append(transactions.Action(table, workload.key_of(group, 0), decide))
+        yield from transactions.write(context, actions, token=None, fingerprint=b"")
+
+    stalled = script.begin(transact, elsewhere=True)
+    script.do(script.delete(), janitor.purge, elsewhere=True)
+    stalled.finish()
+
+
+@scenario
+def index_becomes_active(script: Script) -> None:
+    """A gateway caches a definition just before the backfill of an index ends."""
+    script.do(workload.add_index, elsewhere=True)
+    backfill = script.begin(janitor.rewrite, elsewhere=True)
+    script.do(script.get(0))
+    backfill.finish()
+    script.do(workload.read_active_indexes)
+
+
+@scenario
+def index_deleted_during_a_query(script: Script) -> None:
+    """An index is deleted while it is queried, and a write stops maintaining it."""
+    script.do(script.write({0: "append"}), script.write({0: "append"}), workload.add_index, janitor.rewrite)
+    stalled = script.begin(partial(workload.query_index, script.group, 1, index=workload.LATE_INDEX))
+    script.begin(workload.delete_index, elsewhere=True)
+    script.do(script.write({0: "append"}), elsewhere=True)
+    stalled.finish()
+
+
+@scenario
+def item_moves_during_a_scan(script: Script) -> None:
+    """An item changes its index key, back and forth, while the index is scanned."""
+    for _ in workload.COLORS:
+        script.do(script.write({0: "append"}))
+        stalled = script.begin(workload.scan_index)
+        script.do(script.write({0: "append"}))
+        stalled.finish()
+
+
+@scenario
+def clock_far_ahead(script: Script) -> None:
+    """A gateway whose clock is past the TTL of an item writes it."""
+    script.memory.clock_error_s = 2 * workload.LIFETIME_S
+    script.do(script.write({0: "append"}), script.write({1: "append", 2: "append"}))
+    script.memory.advance(2 * envelope.GRACE_S)
+
+
+@scenario
+def transaction_among_plain_writes(script: Script) -> None:
+    """Another gateway writes an item of a transaction in less time than that takes to read and make its register."""
+    script.do(script.write({0: "append"}))
+    table = script.memory.run(workload.table_of(script.group, script.memory.context()))
+    address = table.address(workload.key_of(script.group, 0))
+    running = _Running(script.memory, transaction := script.write(BOTH))
+    for _ in range(STEPS_MAX_COUNT):
+        for _ in range(3):
+            running.step()
+        if not script.memory.contents()[address].startswith(envelope.LOCK):
+            script.do(_crowd(script, 1))
+    if transaction.id not in script.workload.acknowledged:
+        raise ViolationError("transactions-progress", "plain writes have starved a transaction")

@@ -1,31 +1,37 @@
-"""The requests of simulated users, as operations that report to the history, and the audit at the end of a run."""
+"""The tables and reads of simulated users, as operations that report to the history, and the audit after a run."""
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import replace
 from functools import partial
 from itertools import count
+from typing import TypeVar
+from unittest.mock import patch
 
-from dynafast.dynamodb import catalog, envelope, janitor, locks, queries, storage, tables, transactions
-from dynafast.dynamodb.errors import ConditionalCheckFailed, ServiceUnavailable, TransactionCanceled
+from dynafast.dynamodb import catalog, definitions, envelope, janitor, locks, queries, storage, tables, transactions
+from dynafast.dynamodb.errors import ResourceNotFound, ValidationError
+from dynafast.dynamodb.requests import pages
 from dynafast.dynamodb.schema import Sized, Space, Table
 from dynafast.dynamodb.steps import Context, Operation, ReadRange
 from dynafast.dynamodb.table_rules import Json
 from dynafast.dynamodb.values import Item
-from dynafast.sim.dynamodb.history import ITEMS, Event, Group, Values
+from dynafast.sim.dynamodb.history import DOOMED, ITEMS, Group, Values, exists, is_gone
 from dynafast.sim.history import ViolationError
 
 TABLE = "simulated"
 SHARDS = 2
-INDEX, LATE_INDEX = "first", "late"  # on the same attribute; the second one is added while users write
+INDEX, LATE_INDEX = "first", "late"  # on the same attribute; the second one is added and deleted while users write
 COLORS = range(2)
+LIFETIME_S = 86_400  # of items, by their TTL attribute: longer than any run
 
 Request = Callable[[Context], Operation[object]]  # calling it again is a resend
-Actions = dict[int, str]  # by item: "append"; "toggle" creates or deletes; "require" is the condition that it exists
+
+_T = TypeVar("_T")
 
 
-def _after(action: str, old: str, id: str) -> str | None:
-    if action == "require":
-        return old or None
-    return "" if action == "toggle" and old else f"{old}{id},"
+def few_shards() -> AbstractContextManager[object]:
+    """Give the tables that are created in a ``with`` block few shards, which makes scans and sweeps short."""
+    return patch.object(definitions, "SHARDS", SHARDS)
 
 
 def _color(value: str) -> int | None:
@@ -33,11 +39,13 @@ def _color(value: str) -> int | None:
     return value.count(",") // 2 % len(COLORS) if value else None
 
 
-def _value(item: Sized | None) -> str:
+def value_of(item: Sized | None) -> str:
+    """Return the value of an item, as the history has it."""
     return "" if item is None else str(item.attributes["value"]["S"])
 
 
-def _key(group: Group, item: int) -> Item:
+def key_of(group: Group, item: int) -> Item:
+    """Return the primary key of an item."""
     return {"group": {"S": group.name}, "item": {"N": str(item)}}
 
 
@@ -57,17 +65,29 @@ def _table(context: Context) -> Operation[Table]:
     return table
 
 
-def create_table(context: Context) -> Operation[None]:
-    """Create the table, with few shards."""
-    request = {
-        "TableName": TABLE,
+def table_of(group: Group, context: Context) -> Operation[Table]:
+    """Return the table of a group, as the first step of a request does."""
+    table = yield from catalog.find(context, group.table)
+    if table is None:
+        raise ResourceNotFound
+    return table
+
+
+def definition(name: str) -> Json:
+    """Return a CreateTable request."""
+    return {
+        "TableName": name,
         "BillingMode": "PAY_PER_REQUEST",
         "AttributeDefinitions": _attributes(group="S", item="N", color="S"),
         "KeySchema": [{"AttributeName": "group", "KeyType": "HASH"}, {"AttributeName": "item", "KeyType": "RANGE"}],
         "GlobalSecondaryIndexes": [_index(INDEX)],
     }
-    yield from tables.create_table(context, request)
-    yield from catalog.update(context, TABLE, lambda record: (record.table or {}).update(shards=SHARDS))
+
+
+def create_table(context: Context) -> Operation[None]:
+    """Create the table of the groups that are not volatile, with TTL."""
+    yield from tables.create_table(context, definition(TABLE))
+    yield from catalog.update(context, TABLE, lambda record: (record.table or {}).update(shards=SHARDS, ttl="until"))
 
 
 def add_index(context: Context) -> Operation[None]:
@@ -78,116 +98,119 @@ def add_index(context: Context) -> Operation[None]:
         yield from tables.update_table(context, {"TableName": TABLE, **request})
 
 
-class Write:
-    """A write of one item, or a transaction on several. Calling it sends it."""
-
-    def __init__(self, workload: "Workload", group: Group, actions: Actions) -> None:
-        self.resendable = len(actions) > 1 or not group.deleting
-        self._workload, self._group, self._actions = workload, group, actions
-        self._id = str(group.now())
-        self._event: Event | None = None
-        self._sent = 0
-        self._old: dict[int, str] = {}  # what the response says that the items had before
-
-    def _effect(self, values: Values) -> Values | None:
-        new = [
-            _after(self._actions[item], old, self._id) if item in self._actions else old
-            for item, old in enumerate(values)
-        ]
-        if None in new or any(values[item] != old for item, old in self._old.items()):
-            return None
-        return tuple(map(str, new))
-
-    def _decide(self, item: int, old: Sized | None) -> Sized | None:
-        value = _after(self._actions[item], _value(old), self._id)
-        if value is None:
-            raise ConditionalCheckFailed
-        color = {"S": f"{self._group.name}/{_color(value)}"}
-        return Sized({**_key(self._group, item), "value": {"S": value}, "color": color}, len(value)) if value else None
-
-    def __call__(self, context: Context) -> Operation[None]:
-        """Send the request, and report its outcome."""
-        event = self._event = self._event or self._group.begin(f"write {self._id} {self._actions}", self._effect)
-        self._sent += 1
-        began, context.request_id = self._group.now(), self._id
-        try:
-            self._old = yield from self._send(context, (yield from _table(context)))
-        except TransactionCanceled as error:
-            for item, reason in zip(self._actions, error.fields["CancellationReasons"], strict=True):
-                if reason["Code"] == "ConditionalCheckFailed":
-                    self._group.observed(began, f"{item} is absent", partial(_has, {item: ""}))
-            if self._sent == 1:  # an earlier copy may still commit
-                self._group.events.remove(event)
-            return
-        event.kind += f" after {self._old}"
-        event.ended_ns = min(event.ended_ns, self._group.now())
-        self._workload.acknowledged.add(self._id)
-
-    def _send(self, context: Context, table: Table) -> Operation[dict[int, str]]:
-        actions = [
-            transactions.Action(table, _key(self._group, item), partial(self._decide, item)) for item in self._actions
-        ]
-        if len(actions) > 1:
-            outcome = yield from transactions.write(context, actions, token=self._id, fingerprint=b"")
-            return {item: _value(old) for item, (old, _) in zip(self._actions, outcome or (), strict=False)}
-        _, key, decide = actions[0]
-        response = yield from storage.change(context, table, key, lambda old: (decide(old), {"old": _value(old)}))
-        return dict.fromkeys(self._actions, str(response["old"]))
+def delete_index(context: Context) -> Operation[None]:
+    """Delete the second index, if the table has it."""
+    if LATE_INDEX in (yield from _table(context)).indexes:
+        updates = [{"Delete": {"IndexName": LATE_INDEX}}]
+        yield from tables.update_table(context, {"TableName": TABLE, "GlobalSecondaryIndexUpdates": updates})
 
 
-def _has(found: dict[int, str], values: Values) -> bool:
-    return all(values[item] == value for item, value in found.items())
+def read_active_indexes(context: Context) -> Operation[None]:
+    """Scan each index that another gateway reports as ready. Nobody may delete one meanwhile."""
+    described = yield from tables.describe_table(replace(context, tables={}), {"TableName": TABLE})
+    for index in described["Table"]["GlobalSecondaryIndexes"]:
+        if index["IndexStatus"] == "ACTIVE":
+            try:
+                yield from pages.scan(context, {"TableName": TABLE, "IndexName": index["IndexName"]})
+            except ValidationError as error:
+                raise ViolationError("active-is-readable", error.message) from error
+
+
+def has(found: dict[int, str], values: Values) -> bool:
+    """Whether the table exists, and items have these values."""
+    return exists(values) and all(values[item] == value for item, value in found.items())
+
+
+def _read(group: Group, context: Context, read: Callable[[Table], Operation[_T]]) -> Operation[_T | None]:
+    """Read from the table of a group. If it is not found, report that, and return None."""
+    began = group.now()
+    try:
+        return (yield from read((yield from table_of(group, context))))
+    except ResourceNotFound:
+        group.observed(began, "no table", is_gone)
+        return None
 
 
 def _by_item(page: queries.Page) -> dict[int, str]:
-    found = {int(item.attributes["item"]["N"]): _value(item) for item in page.items}
+    found = {int(item.attributes["item"]["N"]): value_of(item) for item in page.items}
     if len(found) < len(page.items):
         raise ViolationError("listed-once", f"a page has an item twice: {page.items}")
     return found
 
 
+def describe(group: Group, context: Context) -> Operation[None]:
+    """DescribeTable."""
+    began = group.now()
+    try:
+        yield from tables.describe_table(context, {"TableName": group.table})
+    except ResourceNotFound:
+        group.observed(began, "not described", is_gone)
+    else:
+        group.observed(began, "described", exists)
+
+
+def list_tables(group: Group, context: Context) -> Operation[None]:
+    """ListTables, from just before the table of a group."""
+    began = group.now()
+    names = (yield from tables.list_tables(context, {"ExclusiveStartTableName": group.table[:-1]}))["TableNames"]
+    group.observed(began, f"listed: {group.table in names}", exists if group.table in names else is_gone)
+
+
 def get(group: Group, item: int, context: Context) -> Operation[None]:
     """GetItem."""
+
+    def read(table: Table) -> Operation[dict[int, str]]:
+        return {item: value_of((yield from storage.get(context, table, key_of(group, item))))}
+
     began = group.now()
-    found = {item: _value((yield from storage.get(context, (yield from _table(context)), _key(group, item))))}
-    group.observed(began, f"get {found}", partial(_has, found))
+    if found := (yield from _read(group, context, read)):
+        group.observed(began, f"get {found}", partial(has, found))
 
 
 def get_together(group: Group, items: list[int], context: Context) -> Operation[None]:
     """TransactGetItems."""
-    began, table = group.now(), (yield from _table(context))
-    read = yield from transactions.read(context, [(table, _key(group, item)) for item in items])
-    found = dict(zip(items, map(_value, read), strict=True))
-    group.observed(began, f"get together {found}", partial(_has, found))
+    began, keys = group.now(), [key_of(group, item) for item in items]
+    if read := (yield from _read(group, context, lambda table: transactions.read(context, [(table, k) for k in keys]))):
+        found = dict(zip(items, map(value_of, read), strict=True))
+        group.observed(began, f"get together {found}", partial(has, found))
 
 
 def query(group: Group, context: Context) -> Operation[dict[int, str]]:
     """Query the table. Each item is a read of its own."""
-    began, table = group.now(), (yield from _table(context))
-    found = _by_item((yield from queries.query(context, table, None, {"S": group.name}, None)))
+    began = group.now()
+    page = yield from _read(group, context, lambda table: queries.query(context, table, None, {"S": group.name}, None))
+    if page is None:
+        return {}
+    found = _by_item(page)
     for item in ITEMS:
-        group.observed(began, f"query {item}: {found.get(item)}", partial(_has, {item: found.get(item, "")}))
+        group.observed(began, f"query {item}: {found.get(item)}", partial(has, {item: found.get(item, "")}))
     return found
 
 
-def _colored(group: Group, color: int, index: str, context: Context) -> Operation[dict[int, str]]:
-    table = yield from _table(context)
-    if table.indexes[index].backfilling:
-        raise ServiceUnavailable("the index is not ready")
+def _colored(group: Group, color: int, index: str, context: Context, table: Table) -> Operation[dict[int, str]]:
+    if index not in table.indexes or table.indexes[index].backfilling:
+        raise ValidationError("the index is not ready")
     partition = {"S": f"{group.name}/{color}"}
     return _by_item((yield from queries.query(context, table, table.indexes[index], partition, None)))
 
 
-def query_index(group: Group, color: int, context: Context) -> Operation[None]:
-    """Query the first index. An item may be missing only if it has had another index key meanwhile."""
+def query_index(group: Group, color: int, context: Context, index: str = INDEX) -> Operation[None]:
+    """Query an index. An item may be missing only if it has had another index key meanwhile."""
 
-    def holds(item: int, values: Values) -> bool:
-        return found.get(item) == (values[item] if _color(values[item]) == color else None)
+    def holds(item: int, value: str | None, values: Values) -> bool:
+        return exists(values) and value == (values[item] if _color(values[item]) == color else None)
 
     began = group.now()
-    found = yield from _colored(group, color, INDEX, context)
-    for item in ITEMS:
-        group.observed(began, f"color {color} has {item}: {found.get(item)}", partial(holds, item))
+    found = yield from _read(group, context, partial(_colored, group, color, index, context))
+    if found is not None:
+        for item in ITEMS:
+            group.observed(began, f"color {color} has {item}: {found.get(item)}", partial(holds, item, found.get(item)))
+
+
+def scan_index(context: Context) -> Operation[None]:
+    """Scan the first index of a table that has one group."""
+    table = yield from _table(context)
+    _by_item((yield from queries.scan(context, table, table.indexes[INDEX])))
 
 
 def _stored(space: Space) -> Operation[list[bytes]]:
@@ -203,29 +226,39 @@ def _stored(space: Space) -> Operation[list[bytes]]:
 
 
 class Workload:
-    """The groups of one run."""
+    """The groups of one run, which begins at the Unix time *now*."""
 
-    def __init__(self) -> None:
+    def __init__(self, now: float) -> None:
         self.groups: list[Group] = []
         self.acknowledged: set[str] = set()
+        self._until = {"N": str(int(now) + LIFETIME_S)}
         self._ticks = count()
 
-    def new_group(self, *, deleting: bool) -> Group:
+    def new_group(self, *, deleting: bool, volatile: bool = False) -> Group:
         """Begin to use other items."""
-        self.groups.append(Group(f"g{len(self.groups)}", self._ticks, deleting=deleting))
+        name = f"g{len(self.groups)}"
+        table = f"volatile-{name}" if volatile else TABLE
+        self.groups.append(Group(name, self._ticks, table, deleting=deleting, volatile=volatile))
         return self.groups[-1]
+
+    def item(self, group: Group, item: int, value: str) -> Sized | None:
+        """Return the item that has a value."""
+        attributes: Item = {"value": {"S": value}, "color": {"S": f"{group.name}/{_color(value)}"}}
+        return Sized({**key_of(group, item), **attributes, "until": self._until}, len(value)) if value else None
 
     def audit(self, context: Context) -> Operation[None]:
         """Once users have stopped: check the histories and the indexes, and that the janitor leaves nothing behind."""
         yield from janitor.rewrite(context)
+        yield from janitor.purge(context)
         context.tables.clear()
         table = yield from _table(context)
         for group in self.groups:
             found = yield from query(group, context)
             for color in COLORS:
                 yield from query_index(group, color, context)
-                if LATE_INDEX in table.indexes:
-                    self._check_backfill(found, color, (yield from _colored(group, color, LATE_INDEX, context)))
+                if LATE_INDEX in table.indexes and not group.volatile:
+                    self._check_backfill(found, color, (yield from _colored(group, color, LATE_INDEX, context, table)))
+            group.observed(group.now(), "the end", lambda values: values[-1] != DOOMED)
             group.check()
         yield from janitor.sweep(context)
         held = [envelope.decode(value) for value in (yield from _stored(table.space))]
