@@ -1,5 +1,6 @@
 """Checks of catalog records, so that whoever follows one stays within the keys of the table that it is named after."""
 
+import struct
 from typing import Any
 
 from dynafast.dynamodb import layout
@@ -8,8 +9,8 @@ from dynafast.dynamodb.schema import Definition, Space, Table
 
 SPACES_MAX_COUNT = 64  # of one deleted table
 
-# What parsing stored JSON of the wrong shape raises.
-MALFORMED = (AttributeError, LookupError, TypeError, ValueError)
+# What parsing stored data of the wrong shape raises.
+MALFORMED = (AttributeError, LookupError, TypeError, ValueError, struct.error)
 
 
 class Malformed(InternalServerError):

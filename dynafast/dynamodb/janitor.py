@@ -3,32 +3,37 @@
 Chores follow a change in the catalog within a second: freeing deleted tables and indexes, and rewriting a table for a
 new index or TTL setting. Sweeps are slow passes over everything, which clean up after gateways that died, and count
 items. Every step is safe to repeat or to do twice at once, so the lease only saves work.
+
+The janitor has more rights than the authors of what it reads. It follows only checked records, and whatever goes wrong
+in one table does not keep it from the others.
 """
 
-from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import structlog
 
-from dynafast.dynamodb import catalog, envelope, indexes, locks, storage
+from dynafast.dynamodb import catalog, envelope, indexes, layout, locks, passes, storage
 from dynafast.dynamodb.catalog import Record
-from dynafast.dynamodb.envelope import Lock
+from dynafast.dynamodb.envelope import Lock, State
 from dynafast.dynamodb.errors import ApiError
+from dynafast.dynamodb.integrity import Malformed
+from dynafast.dynamodb.passes import Bookmark, Rows, each_row
 from dynafast.dynamodb.schema import Index, Space, Table
-from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, ReadRange, Together, Write, together
+from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, Together, Write, perform, together
 from dynafast.errors import DynafastError
 
-LEASE = Address(b"dynamodb janitor", b"lease")  # no table name has a space
+LEASE = Address(layout.JANITOR_KEY, b"lease")
+SWEEP = Address(layout.JANITOR_KEY, b"sweep")  # a bookmark, or `SWEPT` until the next sweep is due
+SWEPT = b"swept"
 LEASE_S = 10.0
 CHORES_S = 1.0  # pause between two looks at the catalog
 SWEEPS_S = 600.0  # pause between two sweeps
 SWEEP_REST = 19  # a sweep rests so many times as long as it has worked
 STRAGGLERS_S = 60.0  # deleted tables are purged again after so long, for writes that were delayed
-BATCH_COUNT = 64
-
-Visit = Callable[[Address, bytes, int], Operation[Any]]
+PURGE_TURN_S = 2.0  # after so long, the further deleted tables of one name wait for those of other names
 
 log = structlog.get_logger()
 
@@ -46,23 +51,28 @@ def run(context: Context) -> Operation[None]:
         if held:
             yield from work(context)
 
-    duties = ((rewrite, CHORES_S), (purge, CHORES_S), (sweep, SWEEPS_S))
-    yield Together([_repeat(renew, LEASE_S / 4), *(_repeat(partial(if_held, work), pause) for work, pause in duties)])
+    duties = (_repeat(partial(if_held, work), CHORES_S) for work in (rewrite, purge, sweep_if_due))
+    yield Together([_repeat(renew, LEASE_S / 4), *duties])
 
 
 def _repeat(work: Callable[[], Operation[None]], pause_s: float) -> Operation[None]:
-    failing = False  # an outage is logged once, not every second
+    failing = False  # a lasting failure is logged once, not every second
     while True:
         try:
             yield from work()
             failing = False
-        except (DynafastError, ApiError) as error:
+        except Exception as error:  # noqa: BLE001 - the janitor continues, whatever happens
             if not failing:
-                log.warning("janitor.retrying", error=str(error))
+                _report(error)
             failing = True
-        except Exception:
-            log.exception("janitor.failed")
         yield Pause(pause_s)
+
+
+def _report(error: Exception) -> None:
+    if isinstance(error, DynafastError | ApiError):
+        log.warning("janitor.retrying", error=str(error))
+    else:
+        log.error("janitor.failed", exc_info=error)
 
 
 def _each(chores: list[Operation[None]]) -> Operation[None]:
@@ -73,72 +83,91 @@ def _each(chores: list[Operation[None]]) -> Operation[None]:
     for chore in chores:
         try:
             yield from chore
-        except (DynafastError, ApiError) as error:
+        except Exception as error:  # noqa: BLE001 - malformed data can cause any
             failure = error
     if failure is not None:
         raise failure
 
 
-def _visit(context: Context, space: Space, visit: Visit, *, rest: float = 0.0) -> Operation[None]:
-    """Call *visit* for everything in a space. Shards come in random order, so that restarts starve none."""
-    for shard in context.random.sample(range(space.shards), space.shards):
-        step = ReadRange(space.key(shard), b"", None, BATCH_COUNT)
-        while True:
-            began = context.monotonic()
-            rows, step.cursor = yield step
-            yield from together(visit(Address(step.key, name), value, version) for name, value, version in rows)
-            if rest:
-                yield Pause((context.monotonic() - began) * rest)
-            if step.cursor is None:
-                break
-
-
 def rewrite(context: Context) -> Operation[None]:
     """Bring the items of tables that have a new index or TTL setting to their epoch."""
+
+    def resume(table: Table) -> Operation[None]:
+        address = Address(layout.JANITOR_KEY, b"rewrite " + table.name.encode())
+        yield from rewrite_table(context, table, (yield from Bookmark.load(address)))
+        yield Write(address, None, None)
+
     tables = [record.table for record in (yield from catalog.records()).values() if record.table is not None]
-    yield from _each([_rewrite(context, Table(table)) for table in tables if table["applied"] < table["epoch"]])
+    yield from _each([resume(Table(table)) for table in tables if table["applied"] < table["epoch"]])
 
 
-def purge(context: Context) -> Operation[None]:
-    """Free the space of deleted tables and indexes."""
-    records = yield from catalog.records()
-    yield from _each(
-        [
-            _purge(context, name, dropped)
-            for name, record in records.items()
-            for dropped in record.dropped
-            if dropped["purged"] is None or abs(context.time() - dropped["purged"]) > STRAGGLERS_S
-        ]
-    )
+def rewrite_table(context: Context, table: Table, bookmark: Bookmark) -> Operation[None]:
+    """Bring the items of a table to its epoch. No gateway may still use an earlier one."""
 
-
-def _rewrite(context: Context, table: Table) -> Operation[None]:
     def done(record: Record) -> None:
         if record.table is not None and record.table["description"]["TableId"] == table.id:
             record.table["applied"] = max(record.table["applied"], table.epoch)
 
-    yield from _visit(context, table.space, partial(_refresh, context, table, Counter()))
+    bookmark.turn_to(table)
+    yield from passes.run(context, table.space, each_row(partial(_refresh, context, table, {})), bookmark)
     yield from catalog.update(context, table.name, done)
 
 
 def _refresh(
-    context: Context, table: Table, counts: Counter[tuple[str, str]], address: Address, value: bytes, _version: int
+    context: Context, table: Table, counts: dict[str, list[int]], address: Address, value: bytes, _version: int
 ) -> Operation[None]:
-    """Count an item by index id, with "" for the table, and refresh it if it is locked or of an earlier epoch."""
+    """Count an item as `Bookmark.counts` does, and refresh it if it is locked or does not follow the definition."""
     held = envelope.decode(value)
     state = held.old if isinstance(held, Lock) else held
-    if state.item is not None:
-        counts.update({("", "count"): 1, ("", "size"): state.item.size})
-        for index in table.indexes.values():
-            if index.id in state.marks:
-                counts.update({(index.id, "count"): 1, (index.id, "size"): index.show(state.item).size})
-    if isinstance(held, Lock) or (state.item is not None and state.epoch < table.epoch):
+    if (item := state.item) is not None:
+        sizes = {index.id: index.show(item).size for index in table.indexes.values() if index.id in state.marks}
+        for id, size in {"": item.size, **sizes}.items():
+            count, total = counts.get(id, (0, 0))
+            counts[id] = [count + 1, total + size]
+    if isinstance(held, Lock) or (item is not None and state.epoch < table.epoch):
         yield from storage.refresh(context, table, address)
+    elif item is not None and contradicts(context, table, state):
+        current = yield from catalog.find(context, table.name)
+        if current is not None and current.id == table.id and contradicts(context, current, state):
+            yield from storage.change(context, current, item.attributes, lambda old: (old, {}))
+
+
+def contradicts(context: Context, table: Table, state: State) -> bool:
+    """Whether an item lacks an index entry or has the wrong expiry, whatever its epoch says.
+
+    That happens when an old catalog record is written back as a plain key, so that the table's epochs recur.
+    """
+    attributes = {} if state.item is None else state.item.attributes
+    if state.expires != table.expiry(attributes, context.time()):
+        return True
+    return any(index.id not in state.marks and index.covers(attributes) for index in table.indexes.values())
+
+
+def purge(context: Context) -> Operation[None]:
+    """Free the space of deleted tables and indexes."""
+
+    def is_due(dropped: dict[str, Any]) -> bool:
+        return dropped["purged"] is None or abs(context.time() - dropped["purged"]) > STRAGGLERS_S
+
+    def take_turn(name: str, due: list[dict[str, Any]]) -> Operation[None]:
+        began = context.monotonic()
+        for dropped in due:
+            if context.monotonic() - began < PURGE_TURN_S:
+                yield from _purge(context, name, dropped)
+
+    records = yield from catalog.records()
+    due = {name: list(filter(is_due, record.dropped)) for name, record in records.items()}
+    yield from _each([take_turn(name, listed) for name, listed in due.items() if listed])
 
 
 def _purge(context: Context, name: str, dropped: dict[str, Any]) -> Operation[None]:
-    def delete(address: Address, _value: bytes, _version: int) -> Operation[None]:
-        yield Write(address, None, None)
+    def finish(address: Address, value: bytes, version: int) -> Operation[None]:
+        with suppress(Malformed):  # it decides nothing
+            yield from _finish(context, address, value, version)
+
+    def delete(space: Space, rows: Rows) -> Operation[None]:
+        if not (yield from in_use(name, space)):
+            yield from together(perform(deletion(address, version)) for address, _, version in rows)
 
     def done(record: Record) -> None:
         if dropped in record.dropped:
@@ -147,10 +176,24 @@ def _purge(context: Context, name: str, dropped: dict[str, Any]) -> Operation[No
                 record.dropped.append({**dropped, "purged": context.time()})
 
     if dropped["registers"] is not None:  # they may decide locks in other tables. Once finished, they expire.
-        yield from _visit(context, Space(*dropped["registers"]), partial(_finish, context))
-    for space in dropped["spaces"]:
-        yield from _visit(context, Space(*space), delete)
+        yield from passes.run(context, Space(*dropped["registers"]), each_row(finish))
+    for space in map(Space._make, dropped["spaces"]):
+        yield from passes.run(context, space, partial(delete, space))
     yield from catalog.update(context, name, done)
+
+
+def in_use(name: str, space: Space) -> Operation[bool]:
+    """Whether the table of this name uses a space. One that was deleted does if its record has been written back."""
+    definition = (yield from catalog.read(name)).table
+    if definition is None:
+        return False
+    table = Table(definition)
+    return space.prefix in (table.space.prefix, *(index.space.prefix for index in table.indexes.values()))
+
+
+def deletion(address: Address, version: int) -> Write:
+    """Return the step that purges what was read before the catalog was, and spares what has been written since."""
+    return Write(address, None, version)
 
 
 def _finish(context: Context, address: Address, value: bytes, version: int) -> Operation[None]:
@@ -160,22 +203,43 @@ def _finish(context: Context, address: Address, value: bytes, version: int) -> O
 def sweep(context: Context) -> Operation[None]:
     """Finish transactions, remove stale locks and surplus index entries, and count items, in all tables."""
     tables = [Table(record.table) for record in (yield from catalog.records()).values() if record.table is not None]
-    context.random.shuffle(tables)
-    yield from _each([_sweep_table(context, table) for table in tables])
+    yield from _each([_sweep_table(context, table, Bookmark()) for table in tables])
 
 
-def _sweep_table(context: Context, table: Table) -> Operation[None]:
-    counts: Counter[tuple[str, str]] = Counter()
+def sweep_if_due(context: Context) -> Operation[None]:
+    """Continue the sweep that any gateway has begun, or begin one if the last has ended `SWEEPS_S` ago."""
+    if (yield Read(SWEEP))[0] == SWEPT:
+        return
+    bookmark = yield from Bookmark.load(SWEEP)
+    malformed: list[Malformed] = []
+    records = yield from catalog.records(bookmark.table[0].encode(), malformed=malformed)
+    if malformed:
+        log.warning("janitor.skipped", records=len(malformed), error=str(malformed[0]))
+    for name in records:
+        try:
+            if (table := (yield from catalog.load(context, name))) is not None:  # hours may have passed
+                yield from catalog.outlast_leases()
+                yield from _sweep_table(context, table, bookmark)
+        except Exception as error:  # noqa: BLE001 - malformed data can cause any
+            yield Read(SWEEP)  # in an outage this fails too, and the sweep continues later from its bookmark
+            _report(error)
+    yield Write(SWEEP, SWEPT, None, SWEEPS_S)
 
+
+def _sweep_table(context: Context, table: Table, bookmark: Bookmark) -> Operation[None]:
     def sweep_entry(index: Index, address: Address, value: bytes, _version: int) -> Operation[None]:
         return indexes.sweep(context, index, address, indexes.Entry.decode(table, address.name, value))
 
     def done(record: Record) -> None:
         if record.table is not None and record.table["description"]["TableId"] == table.id:
-            record.table["counts"] = {id: [counts[id, "count"], counts[id, "size"]] for id, _ in sorted(counts)}
+            record.table["counts"] = dict(sorted(bookmark.counts.items()))
 
-    yield from _visit(context, table.registers, partial(_finish, context), rest=SWEEP_REST)
-    yield from _visit(context, table.space, partial(_refresh, context, table, counts), rest=SWEEP_REST)
-    for index in table.indexes.values():
-        yield from _visit(context, index.space, partial(sweep_entry, index), rest=SWEEP_REST)
+    bookmark.turn_to(table)
+    visits = {
+        table.registers: partial(_finish, context),
+        table.space: partial(_refresh, context, table, bookmark.counts),
+        **{index.space: partial(sweep_entry, index) for index in table.indexes.values()},
+    }
+    for space, visit in visits.items():
+        yield from passes.run(context, space, each_row(visit), bookmark, rest=SWEEP_REST)
     yield from catalog.update(context, table.name, done)

@@ -11,10 +11,11 @@ from typing import NamedTuple
 CATALOG_KEY = b""
 JANITOR_KEY = b"\0dynamodb janitor"  # beyond the prefix of any token that is meant for tables
 ITEMS, REGISTERS = "items", "transactions"
-SHARDS_MAX = 1024
+SHARDS_MAX = 128
 
 is_table_name = re.compile(r"[a-zA-Z0-9_.-]{3,255}").fullmatch
 is_id = re.compile(r"[0-9a-f]{12}").fullmatch
+_has_format = re.compile(rb"D[A-Z][0-9]").match
 _split = re.compile(rb"(([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/)([0-9a-z]+)/[0-9]{1,4}").fullmatch
 
 
@@ -36,6 +37,13 @@ def shard_of(key: bytes) -> Shard | None:
     """Return the shard that has this key; None if no table can have it."""
     parts = _split(key)
     return None if parts is None else Shard(parts[2].decode(), parts[1].decode(), parts[3].decode())
+
+
+def is_stored_by_gateways(key: bytes, value: bytes) -> bool:
+    """Whether an atomic item of *key* is a catalog record, a part of a table, or a note of the janitor."""
+    if key == CATALOG_KEY:
+        return value.startswith(b"DT") and bool(_has_format(value))
+    return key == JANITOR_KEY or bool(_split(key) and _has_format(value))
 
 
 def is_shard(key: bytes, kind: str) -> bool:
