@@ -3,23 +3,28 @@
 import fcntl
 import os
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 
-from dynafast import Client, GetResult
+from dynafast import AccessDeniedError, Client, GetResult, Receipt, UnavailableError
+from dynafast._ext.keys import item_key
 from dynafast.cli.formats import lines
+from dynafast.cli.formats.rows import ITEMS_FORMAT, version_of
 from dynafast.cli.formats.source import FORMATS
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import Show, count_text, print_json, progress, warn
 from dynafast.cli.salvage import readable_pages
 from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
+from dynafast.dynamodb import layout
 from dynafast.errors import ExportFileError
+from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.wording import size_text
 
 Page = list[tuple[bytes, GetResult]]
@@ -69,6 +74,8 @@ def export(
     with open_client(at, timeout) as client, progress("export") as show:
         salvage = partial(readable_pages, client, start, skipped=skipped)
         pages: Pages = salvage if skip_unreadable else partial(client.pages, start, atomic=True)
+        if start:
+            pages = partial(_with_definitions, client, start, pages)
         try:
             count = write(client, pages, file, start, show)
         except FileExistsError:
@@ -83,6 +90,24 @@ def export(
         print_json({"keys": count, "bytes": size})
     else:
         click.echo(summary)
+
+
+def _with_definitions(
+    client: Client, prefix: bytes, pages: Pages, *, cursor: bytes | None
+) -> Iterator[tuple[Page, bytes | None]]:
+    """Add the catalog records of the DynamoDB tables with a prefix to the first page: they have the empty key."""
+    records: Page = []
+    if cursor is None and client.status().get("format", 0) >= ITEMS_FORMAT:
+        name, slash, _ = prefix.partition(b"/")
+        receipt = Receipt(0, 0, 0, 0, 0, sloppy=False, forwarded=False)
+        with suppress(AccessDeniedError, UnavailableError):  # an import says so if it misses a definition
+            for table, value in client.atomic.sorted_map(layout.CATALOG_KEY).items(prefix=name):
+                if layout.is_stored_by_gateways(layout.CATALOG_KEY, value) and (not slash or table == name):
+                    key = ATOMIC_PREFIX + item_key(layout.CATALOG_KEY, table)
+                    records.append((key, GetResult([version_of(value)], None, receipt)))
+    for page, following in pages(cursor=cursor):
+        yield records + page, following
+        records = []
 
 
 def _export_lines(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:

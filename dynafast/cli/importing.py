@@ -7,23 +7,28 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from itertools import groupby
 from pathlib import Path
+from typing import Any
 
 import click
 
 from dynafast import BadRequestError, Client, DynafastError, Version
-from dynafast._ext.keys import item_start
+from dynafast._ext.keys import item_start, split_item
 from dynafast.cli.formats import lines
-from dynafast.cli.formats.rows import Row, Warnings, check
+from dynafast.cli.formats.rows import ITEMS_FORMAT, Row, Warnings, check
 from dynafast.cli.formats.source import Source
 from dynafast.cli.formats.table import DELIMITERS, Table
+from dynafast.cli.http import needing
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import JSON, Show, count_text, print_json, print_text, progress, warn
 from dynafast.client.archive import ArchiveReader
 from dynafast.client.calls import batches
+from dynafast.dynamodb import layout
+from dynafast.dynamodb.steps import Address
 from dynafast.errors import ExportFileError
+from dynafast.protocol import ATOMIC_PREFIX
 
 BATCHES_MAX = 4  # in flight at once
-ITEMS_FORMAT = 3  # the first data format that has items
+TABLE_PACKAGES = "botocore lark orjson"
 
 
 def _delimiter(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
@@ -39,6 +44,12 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
             b"\xff".decode(codecs.lookup(value).name, errors="replace")  # fails for codecs such as hex and idna
     except (LookupError, ValueError):
         raise click.BadParameter(f"{value!r} is not a text encoding, such as cp1252, shift_jis or utf-16") from None
+    return value
+
+
+def _table_name(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
+    if value is not None and not layout.is_table_name(value):
+        raise click.BadParameter(f"a table's name has 3 to 255 letters, digits, '_', '-' or '.'; got {value!r}")
     return value
 
 
@@ -59,6 +70,8 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     "--encoding", metavar="NAME", callback=_encoding, help="Such as cp1252. Default: UTF-8, or UTF-16 if detected."
 )
 @click.option("--as-new", is_flag=True, help="Bring back the exported state, also of keys changed or deleted since.")
+@click.option("--table", "table_name", metavar="NAME", callback=_table_name, help="Only this DynamoDB table.")
+@click.option("--as", "new_name", metavar="NEW", callback=_table_name, help="With --table: restore it under this name.")
 @json_option
 @node_options()
 def import_(
@@ -70,6 +83,8 @@ def import_(
     delimiter: str | None,
     encoding: str | None,
     as_new: bool,
+    table_name: str | None,
+    new_name: str | None,
     as_json: bool,
     at: str,
     timeout: float,
@@ -77,13 +92,18 @@ def import_(
     """Load an export, or a CSV, TSV or JSON file.
 
     An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, a binary
-    export leaves alone the keys that exist or were deleted there.
+    export leaves alone the keys that exist or were deleted there. --table brings back one table of the DynamoDB
+    gateway, also in its own cluster.
 
     Rows of a text file replace the values of their keys. With --key, each value is the whole row, as JSON. The file
     may be gzipped. It is checked completely first: if a row is refused, nothing is written.
     """
     if item_field is not None and field is None:
         raise click.UsageError("--item names the items under a key: add --key FIELD")
+    if new_name is not None and table_name is None:
+        raise click.UsageError("--as renames a table: add --table NAME. To overwrite newer values, use --as-new")
+    if table_name is not None and (field is not None or delimiter is not None or kind in ("csv", "tsv")):
+        raise click.UsageError("--table reads no CSV or TSV, and takes the key from the table: leave out one of them")
     try:
         with file.open("rb") as opened:
             if not opened.seekable():
@@ -91,13 +111,15 @@ def import_(
             source = Source(opened, file, encoding)
             if source.is_export and field is not None:
                 raise click.UsageError("--key is for CSV and JSON files, and this file is an export")
-            table = None if source.is_export else _table(source, kind, field, delimiter)
+            table = None if source.is_export or table_name else _table(source, kind, field, delimiter)
             with open_client(at, timeout) as client:
                 task = _Import(client, source)
-                if source.is_export:
+                if table_name is None and source.is_export:
                     task.load_records(as_new=as_new)
-                else:
+                elif table_name is None:
                     task.load_text(table, field, item_field, as_new=as_new)
+                if table_name is not None or task.has_tables:
+                    task.load_tables(at, timeout, table_name, new_name, as_new=as_new)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -118,6 +140,14 @@ def _table(source: Source, kind: str | None, field: str | None, delimiter: str |
     return Table(source, field, delimiter or likely + DELIMITERS.replace(likely, ""))
 
 
+def _table_row(key: bytes, versions: Sequence[Version]) -> tuple[Address, bytes] | None:
+    """Return the address and value of an exported key if it belongs to the DynamoDB gateway."""
+    names = split_item(key) if key.startswith(ATOMIC_PREFIX) and versions else None
+    if names is None or not layout.is_stored_by_gateways(names[0], versions[-1].value):
+        return None
+    return Address(*names), versions[-1].value
+
+
 class _Import:
     """Counts what becomes of each key of *source*."""
 
@@ -125,6 +155,11 @@ class _Import:
         self._client, self._source = client, source
         self.counts = {"written": 0, "left": 0, "deleted": 0, "failed": 0}
         self.failure: DynafastError | None = None
+        self.has_tables = False
+        self._tables: dict[str, dict[str, Any]] = {}  # the counts and the error of each
+        self._summaries: list[str] = []
+        self._own = False  # whether the file's tables come from this cluster
+        self._has_gaps = False
         self._protected = False  # whether keys of the cluster took precedence over the file
 
     def load_text(self, table: Table | None, field: str | None, item_field: str | None, *, as_new: bool) -> None:
@@ -172,6 +207,64 @@ class _Import:
             self._load(items, show, origin=origin, replace=as_new)
         if reader.has_gaps:
             warn("this export lacks keys that were unreadable: it was written with --skip-unreadable")
+        self._check_whole(reader)
+
+    def load_tables(self, at: str, timeout: float, table: str | None, name: str | None, *, as_new: bool) -> None:
+        """Restore one table of an export, perhaps under another *name*; None: all its tables."""
+        with needing(TABLE_PACKAGES):
+            from dynafast.cli import restoring
+            from dynafast.dynamodb.saved import SavedTables
+
+        status = self._client.status()
+        if status.get("format", 0) < ITEMS_FORMAT:
+            raise BadRequestError("tables need the new data format: run dynafast upgrade")
+        saved = SavedTables(partial(self._table_rows, status["cluster"]["id"]))
+        if table is not None and table not in saved.tables and self.failure is not None:
+            return
+        choice = restoring.Choice(table, name, as_new, self._own, overwrite=not self._source.is_export)
+        with progress("import tables") as show:
+            work = partial(restoring.restore_export, saved, choice)
+            jobs = restoring.run_loader(at, timeout, partial(self._show, show), work)
+        for job in jobs:
+            counts, failure = job.counts(), job.failure()
+            self.counts = {outcome: count + counts[outcome] for outcome, count in self.counts.items()}
+            self._tables[job.restore.name] = {**counts, "error": failure and str(failure)}
+            self._summaries.append(job.summary())
+            if failure is not None and self.failure is not None:
+                warn(str(failure))
+            self.failure = self.failure or failure
+        self._protected |= table is None and not as_new and (self._own or self._source.is_export)
+        if jobs and self._has_gaps:
+            text = "tables may be incomplete, because the export was written with --skip-unreadable and lacks keys"
+            self.failure = self.failure or ExportFileError(text)
+
+    def _table_rows(self, cluster: str) -> Iterator[tuple[Address, bytes]]:
+        """Read the file from its start, and yield what belongs to the DynamoDB gateway."""
+        if not self._source.is_export:
+            for row in lines.read_rows(self._source, None, cluster):
+                if (found := _table_row(row.key, row.versions)) is not None:
+                    self._own |= row.own
+                    yield found
+            return
+        with self._source.binary() as content:
+            reader = ArchiveReader(content)
+            self._own = reader.header is not None and reader.header.cluster == cluster
+            for page in reader.pages():
+                yield from filter(None, (_table_row(key, versions) for key, versions, _ in page))
+        self._has_gaps = reader.has_gaps
+        self._check_whole(reader)
+
+    def _without_tables(
+        self, items: Iterable[tuple[bytes, Sequence[Version]]]
+    ) -> Iterator[tuple[bytes, Sequence[Version]]]:
+        """Leave out what `load_tables` restores. Written back as it is, it could be purged or lack its table."""
+        for item in items:
+            if (row := _table_row(*item)) is None:
+                yield item
+            elif row[0].key != layout.JANITOR_KEY:
+                self.has_tables = True
+
+    def _check_whole(self, reader: ArchiveReader) -> None:
         if reader.damaged:
             text = f"the file is corrupt in {count_text(reader.damaged, 'place')}: the keys there are missing"
             self.failure = self.failure or ExportFileError(text)
@@ -195,7 +288,9 @@ class _Import:
         try:
             with ThreadPoolExecutor(BATCHES_MAX) as threads:
                 try:
-                    for batch, _ in batches(items, lambda item: [version.value for version in item[1]]):
+                    for batch, _ in batches(
+                        self._without_tables(items), lambda item: [version.value for version in item[1]]
+                    ):
                         keys = {key for key, _ in batch}
                         # Of two rows with one key the later counts, so the earlier must be written first.
                         while len(under_way) == BATCHES_MAX or any(keys & others for others, _ in under_way):
@@ -220,7 +315,8 @@ class _Import:
     def report(self, *, as_json: bool) -> None:
         """Print what became of the keys. Raises the first error."""
         if as_json:
-            print_json({**self.counts, "error": None if self.failure is None else str(self.failure)})
+            tables = {"tables": self._tables} if self._tables else {}
+            print_json({**self.counts, **tables, "error": None if self.failure is None else str(self.failure)})
             click.get_current_context().meta[JSON] = False  # the error has been printed: there is one object
         else:
             counts = self.counts
@@ -234,6 +330,7 @@ class _Import:
                 text += f", {counts['failed']:,} failed"
             if self._protected and (counts["left"] or counts["deleted"]):
                 text += ". --as-new brings back the exported state"
-            print_text(text)
+            for line in [text, *self._summaries]:
+                print_text(line)
         if self.failure is not None:
             raise self.failure

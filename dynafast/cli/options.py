@@ -99,7 +99,7 @@ def _key_option(name: str, form: str, what: str) -> Callable[[Function], Functio
     )
 
 
-def _secrets() -> tuple[str | None, str | None]:
+def secrets() -> tuple[str | None, str | None]:
     """Return the options ``--ca`` and ``--token`` of the present command."""
     ctx = click.get_current_context()
     return ctx.meta.get("dynafast.ca"), read_token(ctx.meta.get("dynafast.token"))
@@ -121,7 +121,7 @@ def open_client(at: str, timeout: float) -> Iterator[Client]:
         NotReachedError: no node answers there. The message says what the user can do.
     """
     parse_address(at.removeprefix(SCHEME), setting="--at")
-    ca, token = _secrets()
+    ca, token = secrets()
     with Client(at, timeout=timeout, ca=ca, token=token) as client:
         try:
             yield client

@@ -5,6 +5,7 @@ files.
 """
 
 import lzma
+import os
 import pickle
 import subprocess
 import sys
@@ -50,6 +51,67 @@ def write_atomic(client: dynafast.Client) -> dict[bytes, bytes | None]:
     return {b"name": b"Ada", b"counter": b"41", b"deleted": None}
 
 
+def write_items(client: dynafast.Client) -> dict[bytes, dict[bytes, bytes]]:
+    """Write ordinary and atomic items, and return those of each key that remain."""
+    for items in (client.sorted_map(b"cart"), client.atomic.sorted_map(b"seats")):
+        items.put(b"kept", b"1")
+        items.put(b"\x00\xff", b"2", ttl=FIFTY_YEARS_S)
+        items.put(b"deleted", b"3")
+        items.delete(b"deleted")
+    return {key: {b"kept": b"1", b"\x00\xff": b"2"} for key in (b"cart", b"seats")}
+
+
+def write_tables(cluster: Cluster) -> dict[str, list[dict]]:
+    """Write DynamoDB tables with indexes, TTL, tags and a transaction. Return the items of those that remain."""
+    import boto3
+
+    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+    gateway = cluster.dynamodb()
+    db = boto3.client("dynamodb", **gateway.boto3_options)
+
+    def key(*names: str) -> list[dict[str, str]]:
+        return [{"AttributeName": name, "KeyType": kind} for name, kind in zip(names, ("HASH", "RANGE"), strict=False)]
+
+    def defined(**types: str) -> list[dict[str, str]]:
+        return [{"AttributeName": name, "AttributeType": kind} for name, kind in types.items()]
+
+    def index(name: str, *names: str) -> dict:
+        return {"IndexName": name, "KeySchema": key(*names), "Projection": {"ProjectionType": "ALL"}}
+
+    db.create_table(
+        TableName="orders",
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=key("customer", "number"),
+        AttributeDefinitions=defined(customer="S", number="N", town="S"),
+        LocalSecondaryIndexes=[index("local", "customer", "town")],
+        Tags=[{"Key": "team", "Value": "shop"}],
+    )
+    for name in ("blobs", "dropped"):
+        capacity = {"ReadCapacityUnits": 5, "WriteCapacityUnits": 7}
+        db.create_table(
+            TableName=name, KeySchema=key("id"), AttributeDefinitions=defined(id="B"), ProvisionedThroughput=capacity
+        )
+    db.update_time_to_live(TableName="orders", TimeToLiveSpecification={"Enabled": True, "AttributeName": "until"})
+    others = {
+        "town": {"S": "Oslo"},
+        "until": {"N": str(int(time.time()) + FIFTY_YEARS_S)},
+        "nested": {"M": {"list": {"L": [{"N": "1." + "23" * 18 + "4"}, {"NULL": True}]}, "set": {"SS": ["a", "b"]}}},
+    }
+    orders = [{"customer": {"S": f"c{number % 5}"}, "number": {"N": str(number)}, **others} for number in range(20)]
+    blob = {"id": {"B": b"\x00\xff"}}
+    for item in orders[1:]:
+        db.put_item(TableName="orders", Item=item)
+    puts = {"orders": orders[0], "blobs": blob, "dropped": blob}
+    db.transact_write_items(TransactItems=[{"Put": {"TableName": name, "Item": item}} for name, item in puts.items()])
+    updates = [{"Create": index("by_town", "town")}]
+    db.update_table(TableName="orders", AttributeDefinitions=defined(town="S"), GlobalSecondaryIndexUpdates=updates)
+    while db.describe_table(TableName="orders")["Table"]["GlobalSecondaryIndexes"][0]["IndexStatus"] != "ACTIVE":
+        time.sleep(0.2)
+    db.delete_table(TableName="dropped")
+    gateway.kill()  # before its janitor has freed the table
+    return {"orders": orders, "blobs": [blob]}
+
+
 def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Leave out RocksDB's diagnostic logs and file owners, which describe the machine."""
     member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
@@ -66,12 +128,14 @@ def save(target: Path) -> None:
         with cluster.client() as client:
             values |= write(client, b"wal/")
             atomic = write_atomic(client) if hasattr(client, "atomic") else {}
+            items = write_items(client) if hasattr(client, "sorted_map") else {}
             put = client.put(b"saved", b"seen")
             got = client.get(b"saved")
             client.put(b"saved", b"unseen")
             values[b"saved"] = [b"seen", b"unseen"]
         with redis.Redis.from_url(f"redis://{node.resp}", protocol=2) as other:
             other.set("redis", "set by Redis")
+        tables = write_tables(cluster) if hasattr(cluster, "dynamodb") else {}
         if atomic:
             export = [sys.executable, "-m", "dynafast", "export", "--at", node.address]
             subprocess.run([*export, target / "export.dynafast"], check=True)
@@ -80,7 +144,8 @@ def save(target: Path) -> None:
         with tarfile.open(target / "data.tar.xz", "w:xz") as archive:
             archive.add(node.folder / "data", "data", filter=anonymous)
     (target / "results.pickle").write_bytes(pickle.dumps({"get": got, "put": put}))
-    (target / "expected.pickle.xz").write_bytes(lzma.compress(pickle.dumps({"values": values, "atomic": atomic})))
+    expected = {"values": values, "atomic": atomic, "items": items, "tables": tables}
+    (target / "expected.pickle.xz").write_bytes(lzma.compress(pickle.dumps(expected)))
 
 
 if __name__ == "__main__":

@@ -6,12 +6,14 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
+import boto3
 import pytest
 import redis
 
 import dynafast
 from dynafast.testing import Cluster, Node
 from tests.cluster.command import run
+from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
 
 SAVED = Path(__file__).with_name("saved")
 COMMITS = sorted(path.parent for path in SAVED.glob("*/data.tar.xz"))
@@ -27,6 +29,30 @@ def assert_holds_all(client: dynafast.Client, commit: Path) -> None:
     assert set(client.scan()) - {b"redis"} == {key for key in values if values[key]}
     assert {key: client.atomic.get(key).value for key in atomic} == atomic
     assert all(client.get(key).expires for key in values if key.endswith(b"expiring"))
+    if items := expected(commit).get("items"):
+        assert dict(client.sorted_map(b"cart").items()) == items[b"cart"]
+        assert dict(client.atomic.sorted_map(b"seats").items()) == items[b"seats"]
+
+
+def assert_has_tables(cluster: Cluster, commit: Path) -> None:
+    if not (tables := expected(commit).get("tables")):
+        return
+    db = boto3.client("dynamodb", **cluster.dynamodb().boto3_options)
+
+    def scan(name: str, **index: str) -> list[dict[str, Any]]:
+        return sorted(db.scan(TableName=name, **index)["Items"], key=lambda item: int(item["number"]["N"]))
+
+    assert db.list_tables()["TableNames"] == sorted(tables)
+    assert db.scan(TableName="blobs")["Items"] == tables["blobs"]
+    assert db.describe_table(TableName="blobs")["Table"]["ProvisionedThroughput"]["WriteCapacityUnits"] == 7
+    assert db.describe_time_to_live(TableName="orders")["TimeToLiveDescription"]["AttributeName"] == "until"
+    arn = db.describe_table(TableName="orders")["Table"]["TableArn"]
+    assert db.list_tags_of_resource(ResourceArn=arn)["Tags"] == [{"Key": "team", "Value": "shop"}]
+    for index in ({}, {"IndexName": "local"}, {"IndexName": "by_town"}):
+        assert scan("orders", **index) == tables["orders"]
+    moved = {**tables["orders"][0], "town": {"S": "Bergen"}}
+    db.transact_write_items(TransactItems=[{"Put": {"TableName": "orders", "Item": moved}}])
+    assert scan("orders", IndexName="by_town") == [moved, *tables["orders"][1:]]
 
 
 def assert_saved_results_work(client: dynafast.Client, commit: Path) -> None:
@@ -59,6 +85,7 @@ def test_a_saved_data_directory_opens_whole_and_takes_saved_contexts(commit: Pat
             assert client.atomic.increment(b"counter") == int(expected(commit)["atomic"].get(b"counter", 0)) + 1
         with redis.Redis.from_url(f"redis://{node.resp}") as other:
             assert other.get("redis") == b"set by Redis"
+        assert_has_tables(cluster, commit)
 
 
 def test_a_file_with_items_is_refused_whole_before_the_format_switch(tmp_path: Path) -> None:
@@ -80,3 +107,4 @@ def test_a_saved_export_imports_whole(export: Path) -> None:
         assert imported.returncode == 0, imported.stderr
         assert "warning" not in imported.stderr
         assert_holds_all(client, export.parent)
+        assert_has_tables(cluster, export.parent)

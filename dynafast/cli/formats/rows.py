@@ -9,6 +9,7 @@ from dynafast import BadRequestError, DynafastError, Version
 from dynafast._ext.keys import split_item
 from dynafast.limits import KEY_MAX, VALUE_MAX
 
+ITEMS_FORMAT = 3  # the first data format that has items
 WARNINGS_MAX = 10  # shown of each kind; the rest are counted
 EXCERPT_MAX = 60  # characters of the user's text in a message
 NAMES_MAX = 20  # columns or fields in a message

@@ -1,0 +1,277 @@
+"""Restores a table from its description and its items, wherever those come from.
+
+Nothing that was stored is written back as it was. A missing table is created under a new prefix, which the janitor has
+never been told to purge. A table that exists keeps its prefix, and its epoch only rises. Items are written as PutItem
+writes them, so they get index entries, and no locks. Every step can be repeated, and needs no gateway.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from typing import Any, TypeVar
+
+from dynafast.dynamodb import catalog, definitions, envelope, janitor, queries, storage
+from dynafast.dynamodb.catalog import Record
+from dynafast.dynamodb.envelope import State
+from dynafast.dynamodb.errors import ApiError, ConditionalCheckFailed, ResourceNotFound, Throttling, TransactionConflict
+from dynafast.dynamodb.passes import Bookmark
+from dynafast.dynamodb.schema import Definition, Index, KeySchema, Sized, Table
+from dynafast.dynamodb.steps import Context, Operation, Pause, together
+from dynafast.dynamodb.table_rules import GLOBAL, LOCAL, ON_DEMAND, UNITS, Json
+from dynafast.errors import OverloadedError, RequestTimeoutError, UnavailableError, WriteUncertainError
+
+ATTEMPTS_COUNT = 4  # of one item
+RETRY_S = 0.5
+_TRANSIENT = (
+    OverloadedError,
+    RequestTimeoutError,
+    Throttling,
+    TransactionConflict,
+    UnavailableError,
+    WriteUncertainError,
+)
+
+_T = TypeVar("_T")
+
+
+class Refused(ApiError):
+    """A table cannot be restored, or not completely."""
+
+
+class Mode(Enum):
+    """What a restore does to a table that exists. None deletes an item."""
+
+    COMPARE = auto()  # write nothing, and count what is missing
+    FILL = auto()  # write the items that are missing
+    OVERWRITE = auto()  # write all items
+    RESET = auto()  # write all items, and give the table its saved indexes and settings
+
+
+@dataclass(frozen=True, slots=True)
+class Blueprint:
+    """A saved table without its items.
+
+    Attributes:
+        request: the CreateTable request that makes it, with any ``TableName``.
+        ttl: its TTL attribute.
+        region: that of its ARN.
+        shards: the number of keys over which it is spread.
+    """
+
+    request: Json
+    ttl: str | None = None
+    region: str = "us-east-1"
+    shards: int = definitions.SHARDS
+
+    @classmethod
+    def described(cls, description: Json) -> "Blueprint":
+        """Return the blueprint for a ``TableDescription``, without the features that the gateway lacks."""
+        mode = description.get("BillingModeSummary", description).get("BillingMode")
+        provisioned = mode != ON_DEMAND and description.get("ProvisionedThroughput", {}).get(UNITS[0], 0) > 0
+
+        def copied(described: Json, *members: str) -> Json:
+            return {member: described[member] for member in members if member in described}
+
+        def capacity(described: Json) -> Json:
+            found = copied(described, "OnDemandThroughput")
+            if provisioned:
+                found = {"ProvisionedThroughput": copied(described.get("ProvisionedThroughput", {}), *UNITS)}
+            if warm := copied(described.get("WarmThroughput", {}), *definitions.WARM_DEFAULT):
+                found["WarmThroughput"] = warm
+            return found
+
+        request = copied(description, "TableName", "AttributeDefinitions", "KeySchema", "DeletionProtectionEnabled")
+        request |= capacity(description) | copied(description.get("TableClassSummary", description), "TableClass")
+        request["BillingMode"] = "PROVISIONED" if provisioned else ON_DEMAND
+        for kind in (LOCAL, GLOBAL):
+            for index in description.get(kind) or ():
+                one = copied(index, "IndexName", "KeySchema", "Projection")
+                request.setdefault(kind, []).append(one | capacity(index) if kind == GLOBAL else one)
+        return cls(request)
+
+    @classmethod
+    def defined(cls, definition: Definition) -> "Blueprint":
+        """Return the blueprint for a definition from a catalog."""
+        request = cls.described(definition["description"]).request
+        request["Tags"] = [{"Key": key, "Value": value} for key, value in definition["tags"].items()]
+        return cls(request, definition["ttl"], _region(definition), definition["shards"])
+
+    def define(self, context: Context, name: str) -> Definition:
+        """Return the definition of a new table."""
+        definition = definitions.create(replace(context, region=self.region), name, self.request)
+        return definition | {"ttl": self.ttl, "shards": self.shards}
+
+
+def _region(definition: Definition) -> str:
+    return str(definition["description"]["TableArn"].split(":")[3])
+
+
+def _key_text(table: Table, key: KeySchema) -> str:
+    return ", ".join(f"{name!r} ({table.types[name]})" for name in key.names)
+
+
+def _shape(table: Table, index: Index) -> tuple[Any, ...]:
+    return index.local, _key_text(table, index.key), index.projection, index.attributes
+
+
+def _unmatched(table: Table, other: Table) -> list[str]:
+    """Return the indexes of a table that another one lacks, or defines differently."""
+    shapes = {name: _shape(other, index) for name, index in other.indexes.items()}
+    return [name for name, index in table.indexes.items() if shapes.get(name) != _shape(table, index)]
+
+
+def redefine(record: Record, live: Definition, wanted: Definition) -> None:
+    """Give the *live* definition of a record the indexes and settings of a new one. Unchanged indexes are kept."""
+    old, new = Table(live), Table(wanted)
+    if gone := _unmatched(old, new):
+        record.drop([old.indexes[name].space for name in gone])
+    added = _unmatched(new, old)
+    if added or live["ttl"] != wanted["ttl"]:
+        live["epoch"] += 1
+    if live["ttl"] != wanted["ttl"]:
+        live["ttl"], live["ttl_epoch"] = wanted["ttl"], live["epoch"]
+    live["indexes"] = {
+        name: {**index, "epoch": live["epoch"]} if name in added else live["indexes"][name]
+        for name, index in wanted["indexes"].items()
+    }
+    kept = {member: live["description"][member] for member in ("TableId", "CreationDateTime")}
+    live["description"], live["tags"] = wanted["description"] | kept, wanted["tags"]
+
+
+@dataclass(slots=True)
+class Restore:
+    """The restore of one table: `begin`, `add` for each batch of items, and `finish`. Each may raise `Refused`.
+
+    Attributes:
+        name: the table to write.
+        origin: the prefix of the saved table, by which it is recognised; None: it is from elsewhere.
+        counts: items by outcome: "written", "left" (the table has them), "expired" or "deleted" (only compared).
+        warnings: how the table differs from the saved one.
+        created: whether `begin` has created the table.
+    """
+
+    context: Context
+    name: str
+    mode: Mode
+    origin: str | None = None
+    counts: Counter[str] = field(default_factory=Counter)
+    warnings: list[str] = field(default_factory=list)
+    created: bool = False
+    table: Table = field(init=False)
+
+    def is_original(self) -> Operation[bool]:
+        """Whether the live table is the very one that was saved."""
+        live = (yield from catalog.read(self.name)).table
+        return live is not None and live["prefix"] == self.origin
+
+    def is_unrelated(self) -> Operation[bool]:
+        """Whether the live table has items, and no restore of the saved table has made it."""
+        live = (yield from catalog.read(self.name)).table
+        if live is None or live.get("restored", "") == self.origin:
+            return False
+        return bool((yield from queries.scan(self.context, Table(live), None, limit=1)).items)
+
+    def begin(self, blueprint: Blueprint | None) -> Operation[None]:
+        """Create the table, or check that it can take the items. Without a blueprint, it must exist."""
+        definition = yield from catalog.update(self.context, self.name, lambda record: self._define(record, blueprint))
+        self.table = Table(definition)
+
+    def _define(self, record: Record, blueprint: Blueprint | None) -> Definition:
+        live, self.created, self.warnings = record.table, record.table is None, []
+        if live is None and self.mode is Mode.COMPARE:
+            raise Refused(f"it was deleted since the export. --as-new or --table {self.name} brings it back")
+        if live is None:
+            if blueprint is None:
+                raise ResourceNotFound
+            live = record.table = blueprint.define(self.context, self.name)
+        elif blueprint is not None:
+            self._match(record, live, replace(blueprint, region=_region(live)).define(self.context, self.name))
+        if self.mode is not Mode.COMPARE and self.origin is not None:
+            live["restored"] = self.origin
+        return live
+
+    def _match(self, record: Record, live: Definition, wanted: Definition) -> None:
+        old, new = Table(live), Table(wanted)
+        if (has := _key_text(old, old.key)) != (needs := _key_text(new, new.key)):
+            raise Refused(
+                f"the live table has the key {has}, and the saved one {needs}."
+                " Delete it, or restore beside it with --table and --as"
+            )
+        if self.mode is Mode.RESET:
+            extra = [name for name in old.indexes if name not in new.indexes]
+            self.warnings = [f"the index {name} is not in the saved table, and is deleted" for name in extra]
+            redefine(record, live, wanted)
+        elif self.mode is not Mode.COMPARE:
+            differing = [f"index {name}" for name in _unmatched(new, old)]
+            differing += ["TTL setting"] * (new.ttl_attribute not in (None, old.ttl_attribute))
+            self.warnings = [f"the live table lacks the saved {what}: --as-new brings it back" for what in differing]
+
+    def add(self, items: Iterable[Sized]) -> Operation[None]:
+        """Write valid items, whose keys fit the table and differ from each other."""
+        current = yield from catalog.find(self.context, self.name)
+        if current is None or current.id != self.table.id:
+            raise _deleted()
+        self.table = current
+        try:
+            self.counts.update((yield from together(_retried(self._put, item) for item in items)))
+        except ResourceNotFound:
+            raise _deleted() from None
+
+    def _put(self, item: Sized) -> Operation[str]:
+        def decide(old: Sized | None) -> tuple[Sized, Json]:
+            if old is not None and self.mode is Mode.FILL:
+                raise ConditionalCheckFailed
+            return item, {}
+
+        context, table = self.context, self.table
+        expiry = table.expiry(item.attributes, context.time())
+        if expiry is not None and expiry <= context.time():
+            return "expired"
+        if self.mode is Mode.COMPARE:
+            return "left" if (yield from storage.get(context, table, item.attributes)) else "deleted"
+        if self.created and not table.indexes:  # the item is probably absent, so try without reading it
+            address = table.address(item.attributes)
+            state = storage.plan(context, table, address, State(), item).state
+            if (yield envelope.store(address, state, 0, context.time())) is not None:
+                yield from storage.confirm(context, table, address, table.epoch)
+                return "written"
+        try:
+            yield from storage.change(context, table, item.attributes, decide)
+        except ConditionalCheckFailed:
+            return "left"
+        return "written"
+
+    def finish(self) -> Operation[None]:
+        """Fill the indexes that other items of the table are missing from, and check that it is still there."""
+        live = yield from self.still_there()
+        if self.mode is Mode.COMPARE:
+            if self.counts["deleted"] and live["prefix"] != self.origin:
+                raise Refused(
+                    f"it was deleted and created again since the export, and lacks {self.counts['deleted']:,} of its"
+                    f" items. --as-new or --table {self.name} brings them back"
+                )
+        elif live["applied"] < live["epoch"]:
+            yield from catalog.outlast_leases()
+            yield from _retried(lambda table: janitor.rewrite_table(self.context, table, Bookmark()), Table(live))
+            yield from self.still_there()
+
+    def still_there(self) -> Operation[Definition]:
+        """Return the table's definition, unless it has been deleted since `begin`."""
+        live = (yield from catalog.read(self.name)).table
+        if live is None or live["description"]["TableId"] != self.table.id:
+            raise _deleted()
+        return live
+
+
+def _deleted() -> Refused:
+    return Refused("it was deleted during the import")
+
+
+def _retried(attempt: Callable[[Any], Operation[_T]], argument: Any) -> Operation[_T]:
+    for _ in range(ATTEMPTS_COUNT - 1):
+        try:
+            return (yield from attempt(argument))
+        except _TRANSIENT:
+            yield Pause(RETRY_S)
+    return (yield from attempt(argument))
