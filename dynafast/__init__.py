@@ -11,6 +11,9 @@ from dynafast.client.blocking import Client
 from dynafast.client.maps.aio import AsyncAtomicSortedMap, AsyncSortedMap
 from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult, Receipt, Version, lww
+from dynafast.client.typed.aio import AsyncTypedAtomic, AsyncTypedAtomicMap, AsyncTypedMap, AsyncTypedView
+from dynafast.client.typed.blocking import TypedAtomic, TypedAtomicMap, TypedMap, TypedView
+from dynafast.client.typed.values import TypedAtomicValue, TypedResult
 from dynafast.errors import (
     AccessDeniedError,
     BadContextError,
@@ -18,6 +21,7 @@ from dynafast.errors import (
     ConfigError,
     Conflict,
     ConflictError,
+    DecodeError,
     DynafastError,
     NotReachedError,
     OverloadedError,
@@ -39,6 +43,10 @@ __all__ = [
     "AsyncAtomicSortedMap",
     "AsyncClient",
     "AsyncSortedMap",
+    "AsyncTypedAtomic",
+    "AsyncTypedAtomicMap",
+    "AsyncTypedMap",
+    "AsyncTypedView",
     "AtomicSortedMap",
     "AtomicValue",
     "BadContextError",
@@ -47,6 +55,7 @@ __all__ = [
     "ConfigError",
     "Conflict",
     "ConflictError",
+    "DecodeError",
     "DynafastError",
     "GetResult",
     "NotReachedError",
@@ -59,6 +68,12 @@ __all__ = [
     "RequestTimeoutError",
     "SortedMap",
     "TooLargeError",
+    "TypedAtomic",
+    "TypedAtomicMap",
+    "TypedAtomicValue",
+    "TypedMap",
+    "TypedResult",
+    "TypedView",
     "UnavailableError",
     "Version",
     "WriteUncertainError",

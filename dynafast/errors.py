@@ -7,6 +7,7 @@ May not: import anything of the package.
 
 import re
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 
 def without_tokens(text: str) -> str:
@@ -155,16 +156,33 @@ class ConflictError(DynafastError):
     """The key has several values, and the client was given no resolver that makes one of them.
 
     Attributes:
-        values: all values of the key, the oldest first.
+        values: all values of the key, the oldest first; decoded, if a typed view has read them.
     """
 
-    def __init__(self, values: Sequence[bytes]) -> None:
+    def __init__(self, values: Sequence[Any]) -> None:
         super().__init__(f"{len(values)} versions survive: give a resolver, or resolve .values yourself")
         self.values = list(values)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Copy and pickle the error by its values. The default would pass the message in their place."""
         return type(self), (self.values,), vars(self)
+
+
+class DecodeError(DynafastError, ValueError):
+    """The codec of a typed view could not decode a stored value. The codec's own error is the ``__cause__``.
+
+    Attributes:
+        key: the key, with the view's prefix.
+        item: the name of the item, or None if the value is the key's own.
+    """
+
+    def __init__(self, reason: str, key: str, item: str | None = None) -> None:
+        super().__init__(reason, key, item)
+        self.key, self.item = key, item
+
+    def __str__(self) -> str:
+        where = f"key {self.key!r}" if self.item is None else f"item {self.item!r} of key {self.key!r}"
+        return f"cannot decode the value of {where}: {self.args[0]}"
 
 
 Conflict = ConflictError  # the short name

@@ -1,6 +1,8 @@
 """Checks of arguments, at the level of C. See ``_ext/client/arguments.pyx``."""
 
 
-cpdef check_key(key)
-cpdef check_value(value)
+cpdef as_bytes(data, what)
+cpdef as_key(key)
+cpdef as_value(value)
+cpdef as_seconds(duration)
 cpdef check_context(context)

@@ -1,6 +1,12 @@
+from datetime import timedelta
+
 __all__ = [
+    "as_bytes",
+    "as_key",
+    "as_pair",
+    "as_seconds",
+    "as_value",
     "check_context",
-    "check_key",
     "check_name",
     "check_value",
     "check_weight",
@@ -9,7 +15,11 @@ __all__ = [
     "write_options",
 ]
 
-def check_key(key: object) -> None: ...
+def as_bytes(data: object, what: str) -> bytes: ...
+def as_key(key: object) -> bytes: ...
+def as_value(value: object) -> bytes: ...
+def as_pair(pair: object, what: str) -> tuple[bytes, bytes]: ...
+def as_seconds(duration: float | timedelta) -> float: ...
 def check_value(value: object) -> int: ...
 def check_context(context: object) -> None: ...
 def check_weight(weight: object) -> int: ...
@@ -22,5 +32,5 @@ def write_options(
     dw: int | None,
     sloppy: bool | None,
     overwrite: bool = False,
-    ttl: float | None = None,
+    ttl: float | timedelta | None = None,
 ) -> dict[str, object]: ...

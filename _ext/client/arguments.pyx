@@ -1,4 +1,7 @@
-"""Checks the arguments of calls before anything is sent, and raises the errors that a node would answer."""
+"""Checks the arguments of calls before anything is sent, and raises the errors that a node would answer.
+
+Text becomes UTF-8 here, and a `timedelta` becomes seconds.
+"""
 
 from dynafast.errors import BadRequestError, TooLargeError
 from dynafast.limits import KEY_MAX, REPLICAS_MAX_COUNT, TTL_MAX_MS, VALUE_MAX, WEIGHT_MAX
@@ -8,8 +11,12 @@ cdef Py_ssize_t _KEY_MAX = KEY_MAX
 cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
 
 __all__ = [
+    "as_bytes",
+    "as_key",
+    "as_pair",
+    "as_seconds",
+    "as_value",
     "check_context",
-    "check_key",
     "check_name",
     "check_value",
     "check_weight",
@@ -19,23 +26,51 @@ __all__ = [
 ]
 
 
-cpdef check_key(key):
-    """Raise an error unless *key* can be a key."""
-    if not isinstance(key, bytes):
-        raise TypeError(f"a key must be bytes, not {type(key).__name__}")
+cpdef as_bytes(data, what):
+    """Return bytes as they are, and text as UTF-8. *what* names the argument in the error for any other type."""
+    if isinstance(data, bytes):
+        return data
+    if isinstance(data, str):
+        return str.encode(data)
+    raise TypeError(f"{what} must be bytes or str, not {type(data).__name__}")
+
+
+cpdef as_key(key):
+    """Return *key* as bytes. Raises an error unless it can be a key."""
+    key = as_bytes(key, "a key")
     if not key:
         raise BadRequestError("the key must not be empty")
     if len(<bytes>key) > _KEY_MAX:
         raise TooLargeError(f"the key must have at most {KEY_MAX} bytes, got {len(key)}")
+    return key
 
 
-cpdef check_value(value):
-    """Raise an error unless *value* can be a value. Return its size in bytes."""
-    if not isinstance(value, bytes):
-        raise TypeError(f"a value must be bytes, not {type(value).__name__}")
+cpdef as_value(value):
+    """Return *value* as bytes. Raises an error unless it can be a value."""
+    value = as_bytes(value, "a value")
     if len(<bytes>value) > _VALUE_MAX:
         raise TooLargeError(f"the value must have at most {VALUE_MAX} bytes, got {len(value)}")
-    return len(<bytes>value)
+    return value
+
+
+def check_value(value):
+    """Raise an error unless *value* can be a value. Return its size in bytes."""
+    return len(<bytes>as_value(value))
+
+
+def as_pair(pair, what):
+    """Return a key and its value as bytes, whatever their sizes. *what* names the key, as for `as_bytes`."""
+    if isinstance(pair, (str, bytes)):      # two characters would pass for a pair
+        raise TypeError(f"expected a mapping or (key, value) pairs, but an element is {type(pair).__name__}")
+    key, value = pair
+    return as_bytes(key, what), as_bytes(value, "a value")
+
+
+cpdef as_seconds(duration):
+    """Return a `timedelta` as seconds, and anything else as it is."""
+    if isinstance(duration, (int, float)) or not hasattr(duration, "total_seconds"):
+        return duration
+    return duration.total_seconds()
 
 
 cpdef check_context(context):
@@ -59,9 +94,10 @@ def check_name(name):
 
 
 def ttl_ms(ttl):
-    """Return a time to live in milliseconds. Raises `BadRequestError` or `TypeError` if it is none in seconds."""
+    """Return a time to live in milliseconds. Raises `BadRequestError` or `TypeError` if it is invalid."""
+    ttl = as_seconds(ttl)
     if not isinstance(ttl, (int, float)) or isinstance(ttl, bool):
-        raise TypeError(f"ttl must be a number of seconds, not {type(ttl).__name__}")
+        raise TypeError(f"ttl must be a number of seconds or a timedelta, not {type(ttl).__name__}")
     if not 0 < ttl <= TTL_MAX_MS / 1000:
         raise BadRequestError(f"ttl must be more than 0 and at most {TTL_MAX_MS // 1000} seconds, got {ttl}")
     return max(1, round(ttl * 1000))

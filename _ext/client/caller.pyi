@@ -1,4 +1,5 @@
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from typing import Any, TypeVar
 
 from typing_extensions import disjoint_base
@@ -20,13 +21,13 @@ class Caller:
     _owner: Any
     _resolver: Callable[[list[bytes]], bytes] | None
     def __init__(self, core: Core, owner: Any, resolver: Callable[[list[bytes]], bytes] | None = None) -> None: ...
-    def _limit(self, timeout: float | None) -> None: ...
-    def _reading(self, result: type[_F], key: bytes, options: dict[str, object]) -> Exchange[_F]: ...
+    def _limit(self, timeout: float | timedelta | None) -> None: ...
+    def _reading(self, result: type[_F], key: bytes | str, options: dict[str, object]) -> Exchange[_F]: ...
     def _writing(
         self,
         result: type[_W],
-        key: bytes,
-        value: bytes | None,
+        key: bytes | str,
+        value: bytes | str | None,
         context: bytes | None,
         options: dict[str, object],
         id: bytes | None,

@@ -5,7 +5,7 @@ May not: touch a socket, a clock or a random source other than those of the core
 
 from dynafast.errors import DynafastError
 
-from dynafast._ext.client.arguments cimport check_context, check_key, check_value
+from dynafast._ext.client.arguments cimport as_key, as_seconds, as_value, check_context
 from dynafast._ext.client.core cimport check_timeout
 from dynafast._ext.client.exchange cimport Batch
 from dynafast._ext.client.messages cimport GET, ID_SIZE, PUT, Request
@@ -31,12 +31,12 @@ cdef class Caller:
     def _limit(self, timeout):
         """Limit this call, retries included, to *timeout* seconds; None: to the timeout of the client."""
         if timeout is not None:
-            self._deadline = self._core.now() + check_timeout(timeout)
+            self._deadline = self._core.now() + check_timeout(as_seconds(timeout))
 
     cpdef Exchange _reading(self, type result, key, dict options):
         """Begin to read a key. *result* is the type of the result."""
         cdef Request request = Request.__new__(Request)
-        check_key(key)
+        key = as_key(key)
         request.op = GET
         request.fields = (key,)
         request.options = options
@@ -53,10 +53,10 @@ cdef class Caller:
         """
         cdef Request request = Request.__new__(Request)
         cdef Exchange exchange
-        check_key(key)
+        key = as_key(key)
         check_context(context)
         if value is not None or context is None:
-            check_value(value)
+            value = as_value(value)
         request.op = PUT
         request.fields = (key, value, context, id or self._core.random.randbytes(ID_SIZE))
         request.options = options

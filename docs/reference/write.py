@@ -4,6 +4,7 @@ import inspect
 import re
 from collections import Counter
 from collections.abc import Iterator
+from functools import cached_property
 from pathlib import Path
 from typing import Unpack, get_args, get_origin, get_type_hints
 
@@ -39,6 +40,7 @@ REDIS_FAMILIES = {
     "server": "Server",
 }
 
+_INLINED = ("_Server", "Lifecycle", "_Bulk", "_Ordinary", "_Atomic", "_Map")  # bases that have no section of their own
 _SECTION = re.compile(r"^(Args|Attributes|Raises|Returns|Yields):$")
 _ITEM = re.compile(r"^ {4}(?! )([\w`, *]+): ")  # a deeper line continues the item above
 _MODULE = re.compile(r"\b(?:[a-z_]+\.)+(?=[A-Z])")
@@ -201,11 +203,11 @@ def _signature(name: str, function: object) -> str:
 
 def _class(name: str, kind: type, *, methods: bool = True, signature: bool = True) -> str:
     text = f"## {name}\n\n" + (_signature(name, kind) if methods and signature else "") + _prose(kind)
-    own = [base for base in reversed(kind.__mro__) if base is kind or base.__name__ in ("_Server", "Lifecycle")]
+    own = [base for base in reversed(kind.__mro__) if base is kind or base.__name__ in _INLINED]
     for method, function in {name: item for base in own for name, item in vars(base).items()}.items():
         if method.startswith("_") or not methods:
             continue
-        if isinstance(function, property):
+        if isinstance(function, property | cached_property):
             text += f"### {name}.{method}\n\n{_prose(function)}"
         elif inspect.isfunction(function):
             text += f"### {name}.{method}\n\n{_signature(method, function)}{_prose(function)}"
@@ -221,10 +223,16 @@ def _python() -> str:
         + _class("SortedMap", dynafast.SortedMap, signature=False)
         + _class("AtomicSortedMap", dynafast.AtomicSortedMap, signature=False)
         + _class("BaseMap", BaseMap, signature=False)
+        + _class("TypedView", dynafast.TypedView, signature=False)
+        + _class("TypedAtomic", dynafast.TypedAtomic, signature=False)
+        + _class("TypedMap", dynafast.TypedMap, signature=False)
+        + _class("TypedAtomicMap", dynafast.TypedAtomicMap, signature=False)
+        + _class("TypedResult", dynafast.TypedResult, signature=False)
+        + _class("TypedAtomicValue", dynafast.TypedAtomicValue, signature=False)
         + "## AsyncClient\n\nIt has the arguments and methods of `Client`, with `await`, `async for` and `async with`, "
-        "but no `close`. Likewise, `AsyncSortedMap` and `AsyncAtomicSortedMap` match the blocking maps.\n\n"
+        "but no `close`. Likewise, each map and view has a counterpart whose name begins with `Async`.\n\n"
     )
-    names = [name for name in dynafast.__all__ if not name.endswith(("Client", "SortedMap", "Conflict"))]
+    names = [name for name in dynafast.__all__ if not re.search("Client|SortedMap|Typed|Conflict$", name)]
     errors = [name for name in names if isinstance(getattr(dynafast, name), type(Exception))]
     errors = [name for name in errors if issubclass(getattr(dynafast, name), Exception)]
     for name in (name for name in names if name not in errors):

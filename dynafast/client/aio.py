@@ -1,15 +1,18 @@
 """The client's public methods. `blocking` is generated from this module, so its docstrings describe both clients."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Self, TypeVar, overload
 
-from dynafast._ext.client.arguments import check_value
+from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
+from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.aio import AsyncAtomic
 from dynafast.client.calls import Call, batches
+from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
 from dynafast.client.maps.aio import AsyncSortedMap
@@ -17,7 +20,11 @@ from dynafast.client.paging import async_entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.streams import AsyncLifecycle, Streams
+from dynafast.client.typed.aio import AsyncTypedView
+from dynafast.client.typed.values import JSON, Codec, Coder
 from dynafast.errors import DynafastError
+
+_T = TypeVar("_T")
 
 
 class AsyncClient(AsyncLifecycle):
@@ -28,6 +35,9 @@ class AsyncClient(AsyncLifecycle):
 
     Any number of tasks may use an `AsyncClient` at the same time. It belongs to the event loop in which ``async with``
     enters it, and can be entered once. A call can be cancelled at any time. A cancelled write may have taken effect.
+
+    Keys, item names, prefixes and values are bytes or text, which is encoded as UTF-8. They always come back as bytes;
+    `typed` gives you text keys and decoded values. Every *ttl* and *timeout* is a number of seconds or a `timedelta`.
 
     Args:
         addresses: the address of a node, "HOST:PORT" or "[IPV6]:PORT", or a sequence of addresses. The client learns
@@ -58,13 +68,14 @@ class AsyncClient(AsyncLifecycle):
         self,
         addresses: str | Sequence[str],
         *,
-        timeout: float = 5.0,
+        timeout: float | timedelta = 5.0,
         resolver: Resolver | None = None,
         ca: str | Path | None = None,
         token: Token = None,
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
-        self._core = Core(plain, timeout_s=timeout, clock=monotonic_s, random=Entropy(), token=token, probe=True)
+        timeout_s = as_seconds(timeout)
+        self._core = Core(plain, timeout_s=timeout_s, clock=monotonic_s, random=Entropy(), token=token, probe=True)
         self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._streams = Streams(self._core, resolver, encrypt)
         self._run = self._streams.run
@@ -86,11 +97,11 @@ class AsyncClient(AsyncLifecycle):
 
     async def get(
         self,
-        key: bytes,
+        key: bytes | str,
         *,
         r: int | None = None,
         pr: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> GetResult:
         """Read a key. The result is false if the key has no value.
@@ -106,17 +117,17 @@ class AsyncClient(AsyncLifecycle):
 
     async def put(
         self,
-        key: bytes,
-        value: bytes,
+        key: bytes | str,
+        value: bytes | str,
         *,
         context: bytes | None = None,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
         overwrite: bool = False,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
     ) -> PutResult:
         """Write a value.
 
@@ -153,7 +164,7 @@ class AsyncClient(AsyncLifecycle):
 
     async def delete(
         self,
-        key: bytes,
+        key: bytes | str,
         *,
         context: bytes | None = None,
         r: int | None = None,
@@ -161,7 +172,7 @@ class AsyncClient(AsyncLifecycle):
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> PutResult | None:
         """Delete a key. With the context of a read, delete what that read found; without one, what is there now.
@@ -178,17 +189,17 @@ class AsyncClient(AsyncLifecycle):
 
     async def update(
         self,
-        key: bytes,
-        function: Callable[[bytes | None], bytes],
+        key: bytes | str,
+        function: Callable[[bytes | None], bytes | str],
         *,
         r: int | None = None,
         pr: int | None = None,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
     ) -> PutResult:
         """Read a key, call *function* with its value, and write what the function returns in place of what was read.
@@ -222,15 +233,15 @@ class AsyncClient(AsyncLifecycle):
 
     async def touch(
         self,
-        key: bytes,
-        ttl: float | None,
+        key: bytes | str,
+        ttl: float | timedelta | None,
         *,
         r: int | None = None,
         pr: int | None = None,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> PutResult | None:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return None if the key has no value.
@@ -244,35 +255,35 @@ class AsyncClient(AsyncLifecycle):
 
     async def get_many(
         self,
-        keys: Iterable[bytes],
+        keys: Iterable[bytes | str],
         *,
         r: int | None = None,
         pr: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> AsyncIterator[tuple[bytes, GetResult | DynafastError]]:
         """Read many keys, of an iterable of any length; yield each with its result, or with the error of its read.
 
         The requests are pipelined, which is faster than a `get` for each key. The options are those of `get`.
         """
-        for batch, _ in batches(keys):
+        for batch, _ in key_batches(keys):
             begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy)
             for item in await self._run(begin):
                 yield item
 
     async def put_many(
         self,
-        items: Iterable[tuple[bytes, bytes]],
+        items: Pairs[bytes | str],
         *,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
         overwrite: bool = False,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
     ) -> dict[bytes, DynafastError]:
-        """Write many pairs of key and value, of an iterable of any length. Return the error of each key that failed.
+        """Write a mapping, or any number of (key, value) pairs. Return the error of each key that failed.
 
         An empty result says that all is written. The requests are pipelined, which is faster than a `put` for
         each key. The options are those of `put`; without *overwrite* the keys keep their other values too.
@@ -283,18 +294,18 @@ class AsyncClient(AsyncLifecycle):
         options: dict[str, Any] = {"w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
         options |= {"overwrite": overwrite, "ttl": ttl}
         failed: dict[bytes, DynafastError] = {}
-        for batch, size in batches(items, lambda item: item[1:]):
+        for batch, size in pair_batches(items):
             await self._run(partial(Call.put_many, items=batch, failed=failed, **options), size=size)
         return failed
 
     async def delete_many(
         self,
-        keys: Iterable[bytes],
+        keys: Iterable[bytes | str],
         *,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> dict[bytes, DynafastError]:
         """Delete many keys, of an iterable of any length. Return the error of each key that failed.
@@ -305,7 +316,7 @@ class AsyncClient(AsyncLifecycle):
             DynafastError: ten thousand keys have failed. The rest was not tried.
         """
         failed: dict[bytes, DynafastError] = {}
-        for batch, _ in batches(keys):
+        for batch, _ in key_batches(keys):
             begin = partial(
                 Call.delete_many, keys=batch, failed=failed, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy
             )
@@ -313,7 +324,7 @@ class AsyncClient(AsyncLifecycle):
         return failed
 
     async def restore_many(
-        self, items: Iterable[tuple[bytes, Sequence[Version]]], *, origin: bytes | None = None, replace: bool = False
+        self, items: Pairs[Sequence[Version]], *, origin: bytes | None = None, replace: bool = False
     ) -> AsyncIterator[tuple[bytes, Restored | DynafastError]]:
         """Write many keys with the versions that they had in an export or in another cluster.
 
@@ -327,13 +338,14 @@ class AsyncClient(AsyncLifecycle):
                 that is missing here was deleted since, and is yielded with ``"deleted"``.
             replace: write all of them, in place of what the cluster has.
         """
-        for batch, size in batches(items, lambda item: [version.value for version in item[1]]):
+        pairs = ((as_bytes(key, "a key"), versions) for key, versions in each_pair(items))
+        for batch, size in batches(pairs, lambda item: [version.value for version in item[1]]):
             begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
             for item in await self._run(begin, size=size):
                 yield item
 
     async def scan(
-        self, prefix: bytes = b"", *, r: int | None = None, timeout: float | None = None
+        self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None
     ) -> AsyncIterator[bytes]:
         """Yield all keys that begin with *prefix*, unsorted.
 
@@ -354,7 +366,7 @@ class AsyncClient(AsyncLifecycle):
                 yield key
 
     async def items(
-        self, prefix: bytes = b"", *, r: int | None = None, timeout: float | None = None
+        self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None
     ) -> AsyncIterator[tuple[bytes, GetResult]]:
         """Yield all keys that begin with *prefix*, as `scan` does, each with what a `get` of it would return."""
         async for page, _ in self.pages(prefix, r=r, timeout=timeout):
@@ -363,13 +375,13 @@ class AsyncClient(AsyncLifecycle):
 
     async def pages(
         self,
-        prefix: bytes = b"",
+        prefix: bytes | str = b"",
         *,
         cursor: bytes | None = None,
         atomic: bool = False,
         items: bool | None = None,
         r: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> AsyncIterator[tuple[list[tuple[bytes, GetResult]], bytes | None]]:
         """Yield what `items` yields page by page, each page with the next cursor, which is None on the last page.
 
@@ -386,7 +398,7 @@ class AsyncClient(AsyncLifecycle):
             if cursor is None:
                 return
 
-    def sorted_map(self, key: bytes) -> AsyncSortedMap:
+    def sorted_map(self, key: bytes | str) -> AsyncSortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.
 
         The items of a key are separate from its own value: `get`, `put`, `delete` and `scan` do not touch them.
@@ -394,13 +406,47 @@ class AsyncClient(AsyncLifecycle):
         return AsyncSortedMap(key, self._run)
 
     def scan_items(
-        self, prefix: bytes = b"", *, r: int | None = None, timeout: float | None = None
+        self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None
     ) -> AsyncIterator[tuple[bytes, bytes, GetResult]]:
         """Yield the ordinary items of all keys that begin with *prefix*: key, name, and what a `get` would return.
 
         The keys are unsorted, and the items of each come together, in order. The options are those of `scan`.
         """
         return async_entries(self._run, partial(Call.item_page, prefix=prefix, atomic=False, r=r, timeout=timeout))
+
+    @overload
+    def typed(
+        self, prefix: bytes | str, codec: Codec[_T], *, resolver: Callable[[list[_T]], _T] | None = None
+    ) -> AsyncTypedView[_T]: ...
+    @overload
+    def typed(
+        self, prefix: bytes | str = "", *, resolver: Callable[[list[Any]], Any] | None = None
+    ) -> AsyncTypedView[Any]: ...
+    def typed(
+        self,
+        prefix: bytes | str = "",
+        codec: Codec[Any] | None = None,
+        *,
+        resolver: Callable[[list[Any]], Any] | None = None,
+    ) -> AsyncTypedView[Any]:
+        """Return a view of the keys that begin with *prefix*, with text keys and decoded values. This sends no request.
+
+        Args:
+            prefix: the view adds it to each key, and strips it from the keys that it returns.
+            codec: a pair of functions, ``(encode, decode)``. The first turns a value into bytes or text, and the second
+                turns bytes into a value. None: JSON.
+            resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
+                merges the stored bytes.
+        """
+        coder = Coder(as_bytes(prefix, "a prefix"), JSON if codec is None else codec, resolver, self._resolver)
+        return AsyncTypedView(self._resolving, coder)
+
+    def _resolving(self, resolver: Resolver | None) -> Self:
+        """Return a client that shares this one's connections, but has another resolver."""
+        twin = object.__new__(type(self))
+        vars(twin).update(vars(self))
+        twin._run = lambda begin, *, size=0: self._run(lambda call: begin(call.resolving(resolver)), size=size)
+        return twin
 
     async def status(self, *, at: str | None = None, config: bool = False) -> dict[str, Any]:
         """Return the state of the cluster and its members, as one node sees it (docs/reference/protocol.md, section 5).
@@ -411,7 +457,14 @@ class AsyncClient(AsyncLifecycle):
         """
         return await self._run(lambda call: call.status(at=at, config=config))
 
-    async def ring(self, key: bytes | None = None, *, at: str | None = None) -> dict[str, Any]:
+    def cluster_time(self) -> float | None:
+        """Return the cluster's time, by which values expire, in seconds of Unix time; None until a node has responded.
+
+        This sends no request: the client advances the last time that it heard with a monotonic clock.
+        """
+        return to_seconds(self._core.time) or None
+
+    async def ring(self, key: bytes | str | None = None, *, at: str | None = None) -> dict[str, Any]:
         """Return the position, the partition and the preference list of *key*; without a key, the whole ring.
 
         *at* is the address of the node to ask; None: any node. The ring is described in docs/reference/protocol.md,
@@ -462,7 +515,7 @@ class AsyncClient(AsyncLifecycle):
         """
         return await self._run(lambda call: call.plan(change, name=name, weight=weight, at=at))
 
-    async def check(self, *, at: str | None = None, timeout: float | None = None) -> dict[str, Any]:
+    async def check(self, *, at: str | None = None, timeout: float | timedelta | None = None) -> dict[str, Any]:
         """Compare the replicas of every partition.
 
         All is well if the result has nothing under "divergent" (partitions whose replicas differ or are not complete)

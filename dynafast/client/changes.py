@@ -4,9 +4,10 @@ May not: touch a socket, a clock or a random source; wait.
 """
 
 from collections.abc import Callable, Generator
+from datetime import timedelta
 from typing import Any
 
-from dynafast._ext.client.arguments import check_value, ttl_ms
+from dynafast._ext.client.arguments import as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
 from dynafast.client.calls import Call, Step, asked
 from dynafast.client.calls.atomic import atomic_value
@@ -16,7 +17,7 @@ from dynafast.errors import BadRequestError, RefusedError
 LOCK_PAUSE_S = 0.05  # the longest pause between two tries to take a lock
 
 
-def read(call: Call, key: bytes, timeout: float | None = None) -> Generator[Step, Any, AtomicValue]:
+def read(call: Call, key: bytes | str, timeout: float | timedelta | None = None) -> Generator[Step, Any, AtomicValue]:
     """Read a key."""
     value, version, end, _ = yield from call.change(key, "get", None, {}, timeout=timeout)
     return atomic_value(value, version, end)
@@ -24,14 +25,14 @@ def read(call: Call, key: bytes, timeout: float | None = None) -> Generator[Step
 
 def change(
     call: Call,
-    key: bytes,
+    key: bytes | str,
     action: str,
     argument: object = None,
     *,
     version: int | None = None,
     fence: int | None = None,
-    ttl: float | None = None,
-    timeout: float | None = None,
+    ttl: float | timedelta | None = None,
+    timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, Any]:
     """Change a key, and return the result."""
     options: dict[str, object] = {}
@@ -46,31 +47,36 @@ def change(
 
 def put(
     call: Call,
-    key: bytes,
-    value: bytes,
+    key: bytes | str,
+    value: bytes | str,
     *,
     if_version: int | None = None,
     if_absent: bool = False,
     fence: int | None = None,
-    ttl: float | None = None,
-    timeout: float | None = None,
+    ttl: float | timedelta | None = None,
+    timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, int]:
     """Write a value, and return the new version."""
     if if_absent and if_version is not None:
         raise BadRequestError("give if_version or if_absent, not both")
     version = 0 if if_absent else if_version
-    return change(call, key, "set", value, version=version, fence=fence, ttl=ttl, timeout=timeout)
+    return change(call, key, "set", as_value(value), version=version, fence=fence, ttl=ttl, timeout=timeout)
 
 
 def delete(
-    call: Call, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
+    call: Call,
+    key: bytes | str,
+    *,
+    if_version: int | None = None,
+    fence: int | None = None,
+    timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, object]:
     """Delete a key. The result is true if it had a value."""
     return change(call, key, "delete", version=if_version, fence=fence, timeout=timeout)
 
 
 def increment(
-    call: Call, key: bytes, by: int, *, ttl: float | None, timeout: float | None = None
+    call: Call, key: bytes | str, by: int, *, ttl: float | timedelta | None, timeout: float | timedelta | None = None
 ) -> Generator[Step, Any, int]:
     """Add to the number in a key, and return the sum."""
     return change(call, key, "add", _addend(by), ttl=ttl, timeout=timeout)
@@ -78,17 +84,16 @@ def increment(
 
 def update(
     call: Call,
-    key: bytes,
-    function: Callable[[bytes | None], bytes],
+    key: bytes | str,
+    function: Callable[[bytes | None], bytes | str],
     *,
-    ttl: float | None,
-    timeout: float | None = None,
+    ttl: float | timedelta | None,
+    timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, bytes]:
     """Replace the value of a key by what *function* makes of it, and return that."""
     found = yield from read(call, key, timeout)
     while True:
-        new = yield from asked(function, found.value)
-        check_value(new)
+        new = as_value((yield from asked(function, found.value)))
         try:
             yield from change(call, key, "set", new, version=found.version, ttl=ttl)
         except RefusedError as error:
@@ -99,7 +104,9 @@ def update(
             return new
 
 
-def acquire(call: Call, name: bytes, id: bytes, ttl: float, timeout: float | None) -> Generator[Step, Any, int]:
+def acquire(
+    call: Call, name: bytes | str, id: bytes, ttl: float | timedelta, timeout: float | timedelta | None
+) -> Generator[Step, Any, int]:
     """Take a lock as soon as nobody holds it, and return the version of its key."""
     while True:
         try:
@@ -114,7 +121,7 @@ def acquire(call: Call, name: bytes, id: bytes, ttl: float, timeout: float | Non
             return version
 
 
-def release(call: Call, name: bytes, id: bytes) -> Generator[Step, Any, None]:
+def release(call: Call, name: bytes | str, id: bytes) -> Generator[Step, Any, None]:
     """Free a lock if the holder with this *id* has it."""
     found = yield from read(call, name, None)
     if found.value == id:

@@ -90,7 +90,7 @@ class Receipt(NamedTuple):
     forwarded: bool
 
 
-def lww(values: list[bytes]) -> bytes:
+def lww(values: list[_T]) -> _T:
     """Resolver that chooses the last write: the version with the largest (time, actor, counter).
 
     The values of a read come in that order, so this function returns the last one.

@@ -238,7 +238,7 @@ class _ToldCall(Call):
         self.history = history
         self.shown = NOTHING
 
-    def get(self, key: bytes, **options: Any) -> Generator[Step, Any, GetResult]:
+    def get(self, key: bytes | str, **options: Any) -> Generator[Step, Any, GetResult]:
         """See `Call`."""
         reading = self.history.begin_read(self.client.now)
         result = yield from super().get(key, **options)

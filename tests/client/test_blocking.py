@@ -211,7 +211,7 @@ def test_call_that_never_waits_leaves_no_socket_behind() -> None:
     """A warning about an unclosed socket would be an error here."""
     with Server() as server:
         with Client(server.addresses) as client, pytest.raises(TypeError):
-            client.put(b"k", "text")  # type: ignore[arg-type]
+            client.put(b"k", 7)  # type: ignore[arg-type]
         with Client(server.addresses, timeout=1e-9) as client, pytest.raises(NotReachedError):
             client.get(b"k")
         gc.collect()

@@ -112,8 +112,8 @@ def test_update_passes_on_what_the_function_raises_and_refuses_what_is_not_bytes
     world = World()
     with pytest.raises(ZeroDivisionError):
         world.update(lambda _: 1 // 0)
-    with pytest.raises(TypeError, match="must return bytes, not str"):
-        world.update(lambda _: "text")
+    with pytest.raises(TypeError, match="must return bytes or str, not int"):
+        world.update(lambda _: 7)
     assert asked(world, PUT) == [0, 0, 0]
 
 
@@ -123,9 +123,9 @@ def test_update_passes_on_what_the_function_raises_and_refuses_what_is_not_bytes
 @pytest.mark.parametrize(
     ("key", "value", "error"),
     [
-        ("text", b"v", TypeError),
+        (7, b"v", TypeError),
         (bytearray(b"k"), b"v", TypeError),
-        (b"k", "text", TypeError),
+        (b"k", 7, TypeError),
         (b"k", memoryview(b"v"), TypeError),
         (b"k", None, TypeError),  # a delete has its own verb
         (b"", b"v", BadRequestError),
@@ -199,7 +199,7 @@ def test_an_update_sets_the_end_keeps_it_or_takes_it_away() -> None:
     assert (world.get().value, left_s(world)) == (b"v123", None)
     world.update(lambda old: old + b"4", keep_ttl=True)
     assert left_s(world) is None
-    with pytest.raises(BadRequestError, match="give one of them"):
+    with pytest.raises(BadRequestError, match="not both"):
         world.update(lambda old: old, ttl=3, keep_ttl=True)
 
 

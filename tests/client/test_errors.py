@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dynafast import errors
-from dynafast.errors import ConflictError, DynafastError, RefusedError, RequestError
+from dynafast.errors import ConflictError, DecodeError, DynafastError, RefusedError, RequestError
 
 CLASSES = [each for each in vars(errors).values() if inspect.isclass(each) and issubclass(each, DynafastError)]
 COPIES = [lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepcopy]
@@ -18,6 +18,8 @@ COPIES = [lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepc
 def example(kind: type[DynafastError]) -> DynafastError:
     if issubclass(kind, ConflictError):
         return kind([b"one", b"two", b"three"])
+    if issubclass(kind, DecodeError):
+        return kind("no JSON", "cart/ada", "milk")
     if issubclass(kind, RequestError):
         return kind("too few", {"needed": 2, "reached": [b"n1"]}, code="some-code")
     return kind("what went wrong")

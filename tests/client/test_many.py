@@ -38,7 +38,7 @@ def test_scan_yields_each_key_once_and_items_what_a_get_returns(cluster: Cluster
         with pytest.raises(BadRequestError):
             next(client.scan(b"x" * 5000))
         with pytest.raises(TypeError):
-            next(client.scan("text"))  # type: ignore[arg-type]
+            next(client.scan(7))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("partitions", [1, 4, 1024])

@@ -109,7 +109,7 @@ def test_each_item_has_its_own_ttl(items: Map) -> None:
     ("options", "error", "text"),
     [
         ({"start": b"b", "stop": b"a"}, BadRequestError, "start must not be above stop"),
-        ({"start": "a"}, TypeError, "start must be bytes"),
+        ({"start": 7}, TypeError, "start must be bytes"),
         ({"prefix": None}, TypeError, "prefix must be bytes"),
         ({"stop": bytes(5000)}, (BadRequestError, TooLargeError), "stop"),
         ({"limit": -1}, BadRequestError, "limit"),

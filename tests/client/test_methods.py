@@ -2,15 +2,17 @@
 
 import ast
 import inspect
+import runpy
 from pathlib import Path
 
 import pytest
 
 from dynafast import AsyncAtomicSortedMap, AsyncClient, AsyncSortedMap, AtomicSortedMap, Client, SortedMap
 from dynafast.client.atomic import AsyncAtomic, Atomic
-from tools.unasync import HEADER, ROOT, modules, unasync
 
-GENERATED = modules()
+ROOT = Path(__file__).parents[2]
+GENERATOR = runpy.run_path(str(ROOT / "packaging/unasync.py"))
+HEADER, unasync, GENERATED = GENERATOR["HEADER"], GENERATOR["unasync"], GENERATOR["modules"]()
 PAIRS = [
     (Client, AsyncClient),
     (Atomic, AsyncAtomic),

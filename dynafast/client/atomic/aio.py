@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, asynccontextmanager
+from datetime import timedelta
 from functools import partial
 from os import urandom
 from typing import Protocol, TypeVar
@@ -43,20 +44,20 @@ class AsyncAtomic:
         self._transport = transport
         self._run = transport.run
 
-    async def get(self, key: bytes, *, timeout: float | None = None) -> AtomicValue:
+    async def get(self, key: bytes | str, *, timeout: float | timedelta | None = None) -> AtomicValue:
         """Read a key."""
         return await self._run(lambda call: read(call, key, timeout))
 
     async def put(
         self,
-        key: bytes,
-        value: bytes,
+        key: bytes | str,
+        value: bytes | str,
         *,
         if_version: int | None = None,
         if_absent: bool = False,
         fence: int | None = None,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
     ) -> int:
         """Write a value, and return the new version of the key.
 
@@ -78,7 +79,12 @@ class AsyncAtomic:
         )
 
     async def delete(
-        self, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
+        self,
+        key: bytes | str,
+        *,
+        if_version: int | None = None,
+        fence: int | None = None,
+        timeout: float | timedelta | None = None,
     ) -> bool:
         """Delete a key; return whether it had a value. The options are those of `put`."""
         return bool(
@@ -86,7 +92,12 @@ class AsyncAtomic:
         )
 
     async def increment(
-        self, key: bytes, by: int = 1, *, ttl: float | None = None, timeout: float | None = None
+        self,
+        key: bytes | str,
+        by: int = 1,
+        *,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
     ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
 
@@ -94,17 +105,19 @@ class AsyncAtomic:
         """
         return await self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
 
-    async def expire(self, key: bytes, ttl: float | None, *, timeout: float | None = None) -> bool:
+    async def expire(
+        self, key: bytes | str, ttl: float | timedelta | None, *, timeout: float | timedelta | None = None
+    ) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
         return bool(await self._run(lambda call: change(call, key, "expire", ttl=ttl, timeout=timeout)))
 
     async def update(
         self,
-        key: bytes,
-        function: Callable[[bytes | None], bytes],
+        key: bytes | str,
+        function: Callable[[bytes | None], bytes | str],
         *,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
     ) -> bytes:
         """Call *function* with the value of a key, and write what it returns. Return that.
 
@@ -114,7 +127,7 @@ class AsyncAtomic:
         return await self._run(lambda call: update(call, key, function, ttl=ttl, timeout=timeout))
 
     async def items(
-        self, prefix: bytes = b"", *, timeout: float | None = None
+        self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None
     ) -> AsyncIterator[tuple[bytes, AtomicValue]]:
         """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it.
 
@@ -123,22 +136,24 @@ class AsyncAtomic:
         async for entry in async_entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout)):
             yield entry
 
-    def sorted_map(self, key: bytes) -> AsyncAtomicSortedMap:
+    def sorted_map(self, key: bytes | str) -> AsyncAtomicSortedMap:
         """Return the atomic items of *key* as a sorted map. This sends no request."""
         return AsyncAtomicSortedMap(key, self._run)
 
-    def scan(self, prefix: bytes = b"", *, timeout: float | None = None) -> AsyncIterator[bytes]:
+    def scan(self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None) -> AsyncIterator[bytes]:
         """Yield the keys that `items` yields, and also those that hold a Redis collection."""
         return async_entries(self._run, partial(Call.atomic_keys, prefix=prefix, timeout=timeout))
 
     def scan_items(
-        self, prefix: bytes = b"", *, timeout: float | None = None
+        self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None
     ) -> AsyncIterator[tuple[bytes, bytes, AtomicValue]]:
         """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
         return async_entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
 
     @asynccontextmanager
-    async def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> AsyncIterator[int]:
+    async def lock(
+        self, name: bytes | str, ttl: float | timedelta, *, timeout: float | timedelta | None = None
+    ) -> AsyncIterator[int]:
         """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
 
         The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So

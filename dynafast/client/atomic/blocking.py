@@ -3,6 +3,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from datetime import timedelta
 from functools import partial
 from os import urandom
 from typing import Protocol, TypeVar
@@ -44,20 +45,20 @@ class Atomic:
         self._transport = transport
         self._run = transport.run
 
-    def get(self, key: bytes, *, timeout: float | None = None) -> AtomicValue:
+    def get(self, key: bytes | str, *, timeout: float | timedelta | None = None) -> AtomicValue:
         """Read a key."""
         return self._run(lambda call: read(call, key, timeout))
 
     def put(
         self,
-        key: bytes,
-        value: bytes,
+        key: bytes | str,
+        value: bytes | str,
         *,
         if_version: int | None = None,
         if_absent: bool = False,
         fence: int | None = None,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
     ) -> int:
         """Write a value, and return the new version of the key.
 
@@ -79,29 +80,43 @@ class Atomic:
         )
 
     def delete(
-        self, key: bytes, *, if_version: int | None = None, fence: int | None = None, timeout: float | None = None
+        self,
+        key: bytes | str,
+        *,
+        if_version: int | None = None,
+        fence: int | None = None,
+        timeout: float | timedelta | None = None,
     ) -> bool:
         """Delete a key; return whether it had a value. The options are those of `put`."""
         return bool(self._run(lambda call: delete(call, key, if_version=if_version, fence=fence, timeout=timeout)))
 
-    def increment(self, key: bytes, by: int = 1, *, ttl: float | None = None, timeout: float | None = None) -> int:
+    def increment(
+        self,
+        key: bytes | str,
+        by: int = 1,
+        *,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
+    ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
 
         Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
         """
         return self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
 
-    def expire(self, key: bytes, ttl: float | None, *, timeout: float | None = None) -> bool:
+    def expire(
+        self, key: bytes | str, ttl: float | timedelta | None, *, timeout: float | timedelta | None = None
+    ) -> bool:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return whether the key has a value."""
         return bool(self._run(lambda call: change(call, key, "expire", ttl=ttl, timeout=timeout)))
 
     def update(
         self,
-        key: bytes,
-        function: Callable[[bytes | None], bytes],
+        key: bytes | str,
+        function: Callable[[bytes | None], bytes | str],
         *,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
     ) -> bytes:
         """Call *function* with the value of a key, and write what it returns. Return that.
 
@@ -110,29 +125,33 @@ class Atomic:
         """
         return self._run(lambda call: update(call, key, function, ttl=ttl, timeout=timeout))
 
-    def items(self, prefix: bytes = b"", *, timeout: float | None = None) -> Iterator[tuple[bytes, AtomicValue]]:
+    def items(
+        self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None
+    ) -> Iterator[tuple[bytes, AtomicValue]]:
         """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it.
 
         A key that has a value from beginning to end comes exactly once. *timeout*: seconds for each page of keys.
         """
         yield from entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout))
 
-    def sorted_map(self, key: bytes) -> AtomicSortedMap:
+    def sorted_map(self, key: bytes | str) -> AtomicSortedMap:
         """Return the atomic items of *key* as a sorted map. This sends no request."""
         return AtomicSortedMap(key, self._run)
 
-    def scan(self, prefix: bytes = b"", *, timeout: float | None = None) -> Iterator[bytes]:
+    def scan(self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None) -> Iterator[bytes]:
         """Yield the keys that `items` yields, and also those that hold a Redis collection."""
         return entries(self._run, partial(Call.atomic_keys, prefix=prefix, timeout=timeout))
 
     def scan_items(
-        self, prefix: bytes = b"", *, timeout: float | None = None
+        self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None
     ) -> Iterator[tuple[bytes, bytes, AtomicValue]]:
         """Yield the atomic items of all keys that begin with *prefix*, as `Client.scan_items` yields ordinary ones."""
         return entries(self._run, partial(Call.item_page, prefix=prefix, atomic=True, timeout=timeout))
 
     @contextmanager
-    def lock(self, name: bytes, ttl: float, *, timeout: float | None = None) -> Iterator[int]:
+    def lock(
+        self, name: bytes | str, ttl: float | timedelta, *, timeout: float | timedelta | None = None
+    ) -> Iterator[int]:
         """Hold a lock in a ``with`` block. The block gets a fencing token, which is higher for each holder.
 
         The lock is an atomic key. It is free again after *ttl* seconds even if its holder still works, or sleeps. So

@@ -8,12 +8,15 @@ call that is one request needs no generator, but is the `Exchange` itself.
 May not: touch a socket, a clock or a random source; wait.
 """
 
+from typing import Self
+
 from dynafast.client.calls.admin import CHECK_S, AdminCalls
 from dynafast.client.calls.base import CallSteps, Run, Step, asked
 from dynafast.client.calls.bulk import batches
 from dynafast.client.calls.items import ItemCalls
 from dynafast.client.calls.keys import KeyCalls
 from dynafast.client.calls.restore import RestoreCalls
+from dynafast.client.results import Resolver
 
 __all__ = ["CHECK_S", "Call", "CallSteps", "Run", "Step", "asked", "batches"]
 
@@ -25,3 +28,7 @@ class Call(KeyCalls, ItemCalls, RestoreCalls, AdminCalls):
     """
 
     __slots__ = ()
+
+    def resolving(self, resolver: Resolver | None) -> Self:
+        """Return this call, which has not begun, with another resolver."""
+        return type(self)(self._core, self._owner, resolver)

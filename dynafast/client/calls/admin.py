@@ -1,10 +1,11 @@
 """Calls that inspect the cluster or change its members."""
 
 from collections.abc import Generator
+from datetime import timedelta
 from typing import Any
 
 from dynafast._ext.client.arguments import (
-    check_key,
+    as_key,
     check_name,
     check_weight,
 )
@@ -27,10 +28,10 @@ class AdminCalls(ScanCalls):
 
     __slots__ = ()
 
-    def ring(self, key: bytes | None, *, at: str | None) -> Generator[Step, Any, dict[str, Any]]:
+    def ring(self, key: bytes | str | None, *, at: str | None) -> Generator[Step, Any, dict[str, Any]]:
         """Return the ring, or the place of *key* in it, as the node at the address *at* sees it; None: any node."""
         if key is not None:
-            check_key(key)
+            key = as_key(key)
         return (yield from self._done(at, Request(Op.RING, (key,))))
 
     def status(self, *, at: str | None, config: bool) -> Generator[Step, Any, dict[str, Any]]:
@@ -64,7 +65,7 @@ class AdminCalls(ScanCalls):
             wish["weight"] = check_weight(weight)
         return (yield from self._done(at, Request(Op.PLAN, (wish,))))
 
-    def check(self, *, at: str | None, timeout: float | None) -> Generator[Step, Any, dict[str, Any]]:
+    def check(self, *, at: str | None, timeout: float | timedelta | None) -> Generator[Step, Any, dict[str, Any]]:
         """Compare the replicas of every partition."""
         self._limit(max(self._core.timeout_s, CHECK_S) if timeout is None else timeout)
         return (yield from self._done(at, Request(Op.CHECK)))

@@ -1,10 +1,11 @@
 """The requests behind atomic keys. `dynafast.client.atomic` builds its operations on them."""
 
 from collections.abc import Generator, Sequence
+from datetime import timedelta
 from typing import Any
 
 from dynafast._ext.client.arguments import (
-    check_key,
+    as_key,
 )
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
@@ -27,7 +28,13 @@ class AtomicCalls(BaseCalls):
     __slots__ = ()
 
     def change(
-        self, key: bytes, action: str, argument: object, options: dict[str, object], *, timeout: float | None
+        self,
+        key: bytes | str,
+        action: str,
+        argument: object,
+        options: dict[str, object],
+        *,
+        timeout: float | timedelta | None,
     ) -> Generator[Step, Any, list[Any]]:
         """Ask for one change of an atomic key, which takes effect once; or read it, with the action ``get``.
 
@@ -38,7 +45,7 @@ class AtomicCalls(BaseCalls):
         return self._changed_to((yield from self._changing(key, action, argument, options)))
 
     def _read_atomic(
-        self, keys: Sequence[bytes], timeout: float | None, *, collections: bool = False
+        self, keys: Sequence[bytes], timeout: float | timedelta | None, *, collections: bool = False
     ) -> Generator[Step, Any, list[list[Any] | None]]:
         """Return what `change` would read of each atomic key. Raises the first error.
 
@@ -51,7 +58,7 @@ class AtomicCalls(BaseCalls):
         return [None if isinstance(answer, DynafastError) else answer for answer in found]
 
     def _try_atomic(
-        self, keys: Sequence[bytes], timeout: float | None, *, collections: bool = False
+        self, keys: Sequence[bytes], timeout: float | timedelta | None, *, collections: bool = False
     ) -> Generator[Step, Any, list[list[Any] | DynafastError]]:
         """Return what `change` would read of each atomic key, or the error of its read."""
         requests: list[tuple[Any, ...]] = [
@@ -62,8 +69,10 @@ class AtomicCalls(BaseCalls):
         )
         return [answer if isinstance(answer, DynafastError) else self._changed_to(answer) for answer in found]
 
-    def _changing(self, key: bytes, action: str, argument: object, options: dict[str, object]) -> "Exchange[Done]":
-        check_key(key)
+    def _changing(
+        self, key: bytes | str, action: str, argument: object, options: dict[str, object]
+    ) -> "Exchange[Done]":
+        key = as_key(key)
         id = None if action == "get" else self._core.random.randbytes(16)
         request = Request(Op.CHANGE, (key, action, argument, id), options, timed=True)
         where = ATOMIC_PREFIX + key

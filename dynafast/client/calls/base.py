@@ -1,6 +1,7 @@
 """What all kinds of calls share: their steps, their deadline, and requests to a chosen node."""
 
 from collections.abc import Callable, Generator, Sequence
+from datetime import timedelta
 from typing import Any, Generic, TypeVar, final
 
 from dynafast._ext.client.caller import Caller
@@ -83,7 +84,7 @@ class BaseCalls(Caller):
         token = self._core.token
         check_may_write(token() if callable(token) else token)
 
-    def _limit_anew(self, timeout: float | None) -> None:
+    def _limit_anew(self, timeout: float | timedelta | None) -> None:
         """Let a part of this call have *timeout* seconds of its own; None: the timeout of the client."""
         self._limit(self._core.timeout_s if timeout is None else timeout)
 
@@ -92,7 +93,7 @@ class BaseCalls(Caller):
         begin: Callable[..., Exchange[_Read]],
         requests: Sequence[tuple[Any, ...]],
         size_of: Callable[[_Read], int],
-        timeout: float | None,
+        timeout: float | timedelta | None,
         *,
         count: int = BATCH_COUNT,
     ) -> Generator[Step, Any, list[_Read | DynafastError]]:

@@ -1,10 +1,14 @@
 """Calls that pipeline the requests for many keys."""
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from itertools import repeat
 from operator import length_hint
 from typing import Any, TypeVar
 
 from dynafast._ext.client.arguments import (
+    as_bytes,
+    as_pair,
     read_options,
     write_options,
 )
@@ -16,6 +20,10 @@ from dynafast.errors import (
 
 FAILURES_MAX = 10_000  # outcomes that `put_many` and `delete_many` remember
 _T = TypeVar("_T")
+_Key = TypeVar("_Key", bound=bytes | str)
+
+# The type of a mapping's keys is invariant: ``Mapping[bytes | str, ...]`` would reject a ``dict[str, ...]``.
+Pairs = Iterable[tuple[bytes | str, _T]] | Mapping[Any, _T]
 
 
 class BulkCalls(BaseCalls):
@@ -29,7 +37,7 @@ class BulkCalls(BaseCalls):
         *,
         r: int | None = None,
         pr: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> Generator[Step, Any, list[tuple[bytes, GetResult | DynafastError]]]:
         """Read several keys at the same time: each with its result, or with the error of its read."""
@@ -37,7 +45,7 @@ class BulkCalls(BaseCalls):
         return list(zip(keys, (yield from self._get_all(keys, options, timeout)), strict=True))
 
     def _get_all(
-        self, keys: Sequence[bytes], options: dict[str, object], timeout: float | None
+        self, keys: Sequence[bytes], options: dict[str, object], timeout: float | timedelta | None
     ) -> Generator[Step, Any, list[GetResult | DynafastError]]:
         requests = [(GetResult, key, options) for key in keys]
         return (yield from self._in_parts(self._reading, requests, GetResult._size, timeout))
@@ -50,10 +58,10 @@ class BulkCalls(BaseCalls):
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
         overwrite: bool = False,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
     ) -> Generator[Step, Any, None]:
         """Write several pairs of key and value at the same time, and add to *failed* the error of each that failed."""
         options = write_options(w, pw, dw, sloppy, overwrite, ttl)
@@ -71,7 +79,7 @@ class BulkCalls(BaseCalls):
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> Generator[Step, Any, None]:
         """Delete several keys at the same time, and add to *failed* the error of each that failed."""
@@ -106,6 +114,28 @@ def batches(
             batch, size = [], 0
     if batch:
         yield batch, size
+
+
+def each_key(keys: Iterable[_Key]) -> Iterable[_Key]:
+    """Return *keys*. Raises `TypeError` for a single key, whose characters would be taken for keys."""
+    if isinstance(keys, (str, bytes)):
+        raise TypeError(f"expected an iterable of keys, not one {type(keys).__name__}: put the key in a list")
+    return keys
+
+
+def each_pair(pairs: Pairs[_T]) -> Iterable[tuple[Any, _T]]:
+    """Return the items of a mapping, or else *pairs* as they are."""
+    return pairs.items() if isinstance(pairs, Mapping) else pairs
+
+
+def key_batches(keys: Iterable[bytes | str], what: str = "a key") -> Iterator[tuple[list[bytes], int]]:
+    """Divide keys as `batches` does, and encode text. *what* names a key in errors."""
+    return batches(map(as_bytes, each_key(keys), repeat(what)))
+
+
+def pair_batches(pairs: Pairs[bytes | str], what: str = "a key") -> Iterator[tuple[list[tuple[bytes, bytes]], int]]:
+    """Divide pairs of key and value, or a mapping, as `key_batches` divides keys."""
+    return batches(map(as_pair, each_pair(pairs), repeat(what)), lambda pair: pair[1:])
 
 
 def note_failures(failed: dict[bytes, DynafastError], keys: Sequence[bytes], results: Sequence[object]) -> None:

@@ -1,15 +1,16 @@
 """Calls on the items of one key: ranges, and bulk writes. A single item is read and written like a key."""
 
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Sequence
+from datetime import timedelta
 from typing import Any
 
-from dynafast._ext.client.arguments import check_value, read_options, ttl_ms, write_options
+from dynafast._ext.client.arguments import as_bytes, check_value, read_options, ttl_ms, write_options
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.keys import item_key
 from dynafast.client.calls.atomic import AtomicCalls, atomic_value
 from dynafast.client.calls.base import BATCH_COUNT, Step
-from dynafast.client.calls.bulk import BulkCalls, batches, note_failures
+from dynafast.client.calls.bulk import BulkCalls, note_failures
 from dynafast.client.calls.scan import listed_results
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError
@@ -24,14 +25,14 @@ class Items:
 
     __slots__ = ("atomic", "head", "key")
 
-    def __init__(self, key: bytes, *, atomic: bool) -> None:
-        self.key, self.atomic = _bytes("a key", key), atomic
-        self.head = item_key(bytes(key), b"")  # the wire keys of all items begin with it
+    def __init__(self, key: bytes | str, *, atomic: bool) -> None:
+        self.key, self.atomic = as_bytes(key, "a key"), atomic
+        self.head = item_key(bytes(self.key), b"")  # the wire keys of all items begin with it
         self.wire_key(b"")
 
-    def wire_key(self, item: bytes) -> bytes:
+    def wire_key(self, item: bytes | str) -> bytes:
         """Return the key under which an item is read and written."""
-        key = self.head + _bytes("the name of an item", item)
+        key = self.head + as_bytes(item, "the name of an item")
         if len(key) > ITEM_KEY_MAX:
             raise TooLargeError(
                 f"a key and the name of an item must have at most {NAMES_MAX} bytes together (a zero byte in the key "
@@ -57,26 +58,30 @@ class ItemCalls(BulkCalls, AtomicCalls):
         items: Items,
         cursor: bytes | None,
         *,
-        start: bytes | None = None,
-        stop: bytes | None = None,
-        prefix: bytes = b"",
+        start: bytes | str | None = None,
+        stop: bytes | str | None = None,
+        prefix: bytes | str = b"",
         reverse: bool = False,
         limit: int | None = None,
         r: int | None = None,
         pr: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
     ) -> Generator[Step, Any, Page[Any]]:
         """Read the next items of a range, each with a `GetResult` or an `AtomicValue`."""
         items.check_options(r=r, pr=pr)
         options = read_options(r, pr, None)
+        start = None if start is None else as_bytes(start, "start")
+        stop = None if stop is None else as_bytes(stop, "stop")
+        if cursor is not None and not isinstance(cursor, bytes):
+            raise TypeError(f"cursor must be bytes, not {type(cursor).__name__}")
         for name, value in (("start", start), ("stop", stop), ("cursor", cursor)):
             if value is not None:
-                options[name] = _bytes(name, value)
+                options[name] = value
         if start is not None and stop is not None and start > stop:
             raise BadRequestError("start must not be above stop: they are the low and high bound, also with reverse")
         if not isinstance(reverse, bool):
             raise TypeError(f"reverse must be a boolean, not {type(reverse).__name__}")
-        options |= {"atomic": items.atomic, "prefix": _bytes("prefix", prefix), "reverse": reverse}
+        options |= {"atomic": items.atomic, "prefix": as_bytes(prefix, "prefix"), "reverse": reverse}
         if _checked_limit(limit) == 0:
             raise BadRequestError("the limit of a page must be at least 1")
         if limit is not None:
@@ -98,8 +103,8 @@ class ItemCalls(BulkCalls, AtomicCalls):
         failed: dict[bytes, DynafastError],
         *,
         overwrite: bool = False,
-        ttl: float | None = None,
-        timeout: float | None = None,
+        ttl: float | timedelta | None = None,
+        timeout: float | timedelta | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, None]:
         """Write several items at the same time, and add to *failed* the error of each that failed."""
@@ -122,7 +127,7 @@ class ItemCalls(BulkCalls, AtomicCalls):
         names: Sequence[bytes],
         failed: dict[bytes, DynafastError],
         *,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, None]:
         """Delete several items at the same time, and add to *failed* the error of each that failed."""
@@ -150,10 +155,10 @@ class ItemCalls(BulkCalls, AtomicCalls):
         items: Items,
         cursor: bytes | None,
         *,
-        start: bytes | None = None,
-        stop: bytes | None = None,
-        prefix: bytes = b"",
-        timeout: float | None = None,
+        start: bytes | str | None = None,
+        stop: bytes | str | None = None,
+        prefix: bytes | str = b"",
+        timeout: float | timedelta | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, Page[bytes]]:
         """Delete the next items of a range, and return their names. Raises the first error."""
@@ -172,7 +177,7 @@ class ItemCalls(BulkCalls, AtomicCalls):
         items: Items,
         removals: Sequence[tuple[bytes, bytes | None]],
         options: dict[str, object],
-        timeout: float | None,
+        timeout: float | timedelta | None,
     ) -> Generator[Step, Any, list[Any]]:
         """Delete items; of an ordinary one only what its context covers, so that a concurrent write survives."""
 
@@ -206,19 +211,6 @@ class RangeReader:
         self._left -= len(found)
         self._count = min(2 * count, RANGE_MAX_COUNT)
         return Page(found, page.cursor if self._left else None)
-
-
-def pair_batches(
-    pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes],
-) -> Iterator[tuple[list[tuple[bytes, bytes]], int]]:
-    """Divide pairs of name and value, or a mapping, as `batches` does."""
-    return batches(pairs.items() if isinstance(pairs, Mapping) else pairs, lambda pair: pair[1:])
-
-
-def _bytes(what: str, value: object) -> bytes:
-    if not isinstance(value, bytes):
-        raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
-    return value
 
 
 def _checked_limit(limit: object) -> int | None:

@@ -1,11 +1,12 @@
 """Calls that read or write one key."""
 
 from collections.abc import Callable, Generator
+from datetime import timedelta
 from typing import Any
 
 from dynafast._ext.client.arguments import (
-    check_key,
-    check_value,
+    as_key,
+    as_value,
     read_options,
     ttl_ms,
     write_options,
@@ -30,11 +31,11 @@ class KeyCalls(BaseCalls):
 
     def get(
         self,
-        key: bytes,
+        key: bytes | str,
         *,
         r: int | None = None,
         pr: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> CallSteps[GetResult]:
         """Read a key."""
@@ -44,27 +45,27 @@ class KeyCalls(BaseCalls):
 
     def put(
         self,
-        key: bytes,
-        value: bytes,
+        key: bytes | str,
+        value: bytes | str,
         *,
         context: bytes | None = None,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
         overwrite: bool = False,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
     ) -> CallSteps[PutResult]:
         """Write a key. The write takes effect once, however often it must be sent."""
-        check_value(value)
+        value = as_value(value)
         options = write_options(w, pw, dw, sloppy, overwrite, ttl)
         self._limit(timeout)
         return self._writing(PutResult, key, value, context, options, None)
 
     def delete(
         self,
-        key: bytes,
+        key: bytes | str,
         *,
         context: bytes | None = None,
         r: int | None = None,
@@ -72,7 +73,7 @@ class KeyCalls(BaseCalls):
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
         overwrite: bool = True,
     ) -> Generator[Step, Any, PutResult | None]:
@@ -91,17 +92,17 @@ class KeyCalls(BaseCalls):
 
     def update(
         self,
-        key: bytes,
-        function: Callable[[bytes | None], bytes],
+        key: bytes | str,
+        function: Callable[[bytes | None], bytes | str],
         *,
         r: int | None = None,
         pr: int | None = None,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
     ) -> Generator[Step, Any, PutResult]:
         """Read the key, let *function* make the new value, and write that if nobody else wrote meanwhile; else retry.
@@ -109,7 +110,7 @@ class KeyCalls(BaseCalls):
         After an unknown outcome *function* is not called again, so each update takes effect once at most.
         """
         if keep_ttl and ttl is not None:
-            raise BadRequestError("keep_ttl keeps the old end of the value and ttl sets a new one: give one of them")
+            raise BadRequestError("pass keep_ttl or ttl, not both")
         options = write_options(w, pw, dw, sloppy)
         written = yield from self._replace(
             key, function, options, {"r": r, "pr": pr, "sloppy": sloppy}, timeout=timeout, ttl=ttl, keep_ttl=keep_ttl
@@ -119,15 +120,15 @@ class KeyCalls(BaseCalls):
 
     def touch(
         self,
-        key: bytes,
-        ttl: float | None,
+        key: bytes | str,
+        ttl: float | timedelta | None,
         *,
         r: int | None = None,
         pr: int | None = None,
         w: int | None = None,
         pw: int | None = None,
         dw: int | None = None,
-        timeout: float | None = None,
+        timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
     ) -> Generator[Step, Any, PutResult | None]:
         """Write the value of the key again with another end, as an update does. Return None if there is no value."""
@@ -137,20 +138,20 @@ class KeyCalls(BaseCalls):
 
     def _replace(
         self,
-        key: bytes,
-        function: Callable[[bytes | None], bytes] | None,
+        key: bytes | str,
+        function: Callable[[bytes | None], bytes | str] | None,
         options: dict[str, object],
         reads: dict[str, Any],
         *,
-        timeout: float | None,
-        ttl: float | None,
+        timeout: float | timedelta | None,
+        ttl: float | timedelta | None,
         keep_ttl: bool,
     ) -> Generator[Step, Any, PutResult | None]:
         """Replace the value of a key by what *function* makes of it; None: by itself, unless there is no value."""
         options["only"] = True
         if ttl is not None:
             options["ttl"] = ttl_ms(ttl)
-        check_key(key)
+        key = as_key(key)
         self._limit(timeout)
         turn = self._core.take_turn(key, self._owner)
         try:
@@ -166,9 +167,8 @@ class KeyCalls(BaseCalls):
                     return None
                 value = yield from asked(_resolved, found)
                 new = value if function is None else (yield from asked(function, value))
-                if not isinstance(new, bytes):
-                    raise TypeError(f"the function of an update must return bytes, not {type(new).__name__}")
-                check_value(new)
+                if not isinstance(new, (bytes, str)):
+                    raise TypeError(f"the function of an update must return bytes or str, not {type(new).__name__}")
                 if keep_ttl:
                     options.pop("ttl", None)
                     if found.expires is not None:

@@ -1,11 +1,13 @@
 """Calls that list keys, one page at a time."""
 
 from collections.abc import Generator, Sequence
+from datetime import timedelta
 from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple
 
 from dynafast._ext.client.arguments import (
+    as_bytes,
     read_options,
 )
 from dynafast._ext.client.exchange import Exchange
@@ -48,7 +50,13 @@ class ScanCalls(AtomicCalls):
     __slots__ = ()
 
     def keys(
-        self, prefix: bytes, cursor: bytes | None, *, r: int | None, timeout: float | None, atomic: bool = False
+        self,
+        prefix: bytes | str,
+        cursor: bytes | None,
+        *,
+        r: int | None,
+        timeout: float | timedelta | None,
+        atomic: bool = False,
     ) -> Generator[Step, Any, tuple[list[bytes], bytes | None, int]]:
         """Return the next keys that begin with *prefix*, the cursor for the rest, and how many replicas have answered.
 
@@ -58,13 +66,13 @@ class ScanCalls(AtomicCalls):
         return _checked_keys(keys), cursor, replicas
 
     def segment_keys(
-        self, prefix: bytes, segments: list[Segment], *, r: int | None, timeout: float | None
+        self, prefix: bytes | str, segments: list[Segment], *, r: int | None, timeout: float | timedelta | None
     ) -> Generator[Step, Any, tuple[list[bytes], list[Segment], int]]:
         """Do as `keys` does, for all *segments* at the same time. What is left of them takes the place of the cursor.
 
         Begin with ``[Segment()]``. It is split once the client knows the ring, so that several nodes share the work.
         """
-        options = {**read_options(r, None, None), "prefix": _checked_prefix(prefix)}
+        options = {**read_options(r, None, None), "prefix": as_bytes(prefix, "a prefix")}
 
         def begin(cursor: bytes | None) -> Exchange[Done]:
             request = Request(Op.SCAN, (), options if cursor is None else {**options, "cursor": cursor})
@@ -92,11 +100,11 @@ class ScanCalls(AtomicCalls):
 
     def items(
         self,
-        prefix: bytes,
+        prefix: bytes | str,
         cursor: bytes | None,
         *,
         r: int | None,
-        timeout: float | None,
+        timeout: float | timedelta | None,
         atomic: bool = False,
         with_items: bool | None = None,
     ) -> Generator[Step, Any, tuple[list[tuple[bytes, GetResult]], bytes | None]]:
@@ -116,24 +124,30 @@ class ScanCalls(AtomicCalls):
         return ((yield from self._with_atomic(page, timeout)) if atomic else page), cursor
 
     def atomic_page(
-        self, prefix: bytes, cursor: bytes | None, *, timeout: float | None
+        self, prefix: bytes | str, cursor: bytes | None, *, timeout: float | timedelta | None
     ) -> Generator[Step, Any, tuple[list[tuple[bytes, AtomicValue]], bytes | None]]:
         """Return the next atomic keys that begin with *prefix*, each with its value, and the cursor for the rest."""
         found, cursor = yield from self._atomic_states(prefix, cursor, timeout)
         return [(key, atomic_value(*state[:3])) for key, state in found if state is not None], cursor
 
     def atomic_keys(
-        self, prefix: bytes, cursor: bytes | None, *, timeout: float | None
+        self, prefix: bytes | str, cursor: bytes | None, *, timeout: float | timedelta | None
     ) -> Generator[Step, Any, tuple[list[bytes], bytes | None]]:
         """Return the keys that `atomic_page` would, and those of Redis collections."""
         found, cursor = yield from self._atomic_states(prefix, cursor, timeout)
         return [key for key, _ in found], cursor
 
     def item_page(
-        self, prefix: bytes, cursor: bytes | None, *, atomic: bool, r: int | None = None, timeout: float | None
+        self,
+        prefix: bytes | str,
+        cursor: bytes | None,
+        *,
+        atomic: bool,
+        r: int | None = None,
+        timeout: float | timedelta | None,
     ) -> Generator[Step, Any, tuple[list[tuple[bytes, bytes, Any]], bytes | None]]:
         """Return the next items of the keys that begin with *prefix*, as (key, item, result), and a cursor."""
-        start = items_prefix(_checked_prefix(prefix))
+        start = items_prefix(as_bytes(prefix, "a prefix"))
         found: Sequence[tuple[bytes, object]]
         if atomic:
             found, cursor = yield from self.atomic_page(start, cursor, timeout=timeout)
@@ -142,13 +156,13 @@ class ScanCalls(AtomicCalls):
         return [(*names, result) for key, result in found if (names := split_item(key))], cursor
 
     def _atomic_states(
-        self, prefix: bytes, cursor: bytes | None, timeout: float | None
+        self, prefix: bytes | str, cursor: bytes | None, timeout: float | timedelta | None
     ) -> Generator[Step, Any, tuple[list[tuple[bytes, list[Any] | None]], bytes | None]]:
         """Return the next atomic keys that have a value, each as `_read_atomic` reads it, and a cursor.
 
         The nodes list every key that may have a value, and then each key is read.
         """
-        start = ATOMIC_PREFIX + _checked_prefix(prefix)
+        start = ATOMIC_PREFIX + as_bytes(prefix, "a prefix")
         found, cursor, _ = yield from self.keys(start, cursor, r=None, timeout=timeout, atomic=True)
         keys = [key.removeprefix(ATOMIC_PREFIX) for key in found]
         states = zip(keys, (yield from self._read_atomic(keys, timeout)), strict=True)
@@ -156,17 +170,22 @@ class ScanCalls(AtomicCalls):
 
     def _scan(
         self,
-        prefix: bytes,
+        prefix: bytes | str,
         cursor: bytes | None,
         r: int | None,
-        timeout: float | None,
+        timeout: float | timedelta | None,
         *,
         atomic: bool,
         values: bool = False,
         items: bool | None = None,
     ) -> Generator[Step, Any, tuple[list[Any], bytes | None, int]]:
         """Return what one SCAN lists, its cursor, and how many replicas have answered."""
-        options = {**read_options(r, None, None), "prefix": _checked_prefix(prefix), "values": values, "atomic": atomic}
+        options = {
+            **read_options(r, None, None),
+            "prefix": as_bytes(prefix, "a prefix"),
+            "values": values,
+            "atomic": atomic,
+        }
         if items is not None:
             options["items"] = items
         if cursor is not None:
@@ -175,7 +194,7 @@ class ScanCalls(AtomicCalls):
         return _page_in((yield from self._done(None, Request(Op.SCAN, (), options))))
 
     def _with_atomic(
-        self, page: list[tuple[bytes, GetResult]], timeout: float | None
+        self, page: list[tuple[bytes, GetResult]], timeout: float | timedelta | None
     ) -> Generator[Step, Any, list[tuple[bytes, GetResult]]]:
         """Read the atomic keys of a page, which a scan lists without their values.
 
@@ -237,9 +256,3 @@ def _checked_keys(keys: list[Any]) -> list[bytes]:
     if not set(map(type, keys)) <= {bytes}:
         raise PeerProtocolError("an answer to SCAN without values must list keys")
     return keys
-
-
-def _checked_prefix(prefix: object) -> bytes:
-    if not isinstance(prefix, bytes):
-        raise TypeError(f"a prefix must be bytes, not {type(prefix).__name__}")
-    return prefix

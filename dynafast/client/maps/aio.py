@@ -1,13 +1,15 @@
 """The methods of sorted maps. `blocking` is generated from this module."""
 
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable
+from datetime import timedelta
 from functools import partial
 from typing import Generic, TypeVar, Unpack
 
 from dynafast._ext.client.arguments import check_value
 from dynafast.client import changes
-from dynafast.client.calls import Call, batches
-from dynafast.client.calls.items import Items, RangeReader, pair_batches
+from dynafast.client.calls import Call
+from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches
+from dynafast.client.calls.items import Items, RangeReader
 from dynafast.client.maps.operators import AsyncOperators
 from dynafast.client.maps.options import (
     AtomicPutOptions,
@@ -29,7 +31,7 @@ from dynafast.errors import DynafastError
 _Found = TypeVar("_Found", GetResult, AtomicValue)
 
 
-class AsyncBaseMap(AsyncOperators, Generic[_Found]):
+class AsyncBaseMap(AsyncOperators[bytes, bytes, bytes | str], Generic[_Found]):
     """What the maps of ordinary and of atomic items have in common.
 
     A map holds no data and no connection: each method asks the cluster. The maps of a `Client` support ``m[item]``,
@@ -38,7 +40,7 @@ class AsyncBaseMap(AsyncOperators, Generic[_Found]):
     """
 
     def __init__(self, items: Items, run: AsyncRuns) -> None:
-        self._items, self._run = items, run
+        self._items, self._run, self._atomic = items, run, items.atomic
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._items.key!r}>"
@@ -89,25 +91,25 @@ class AsyncBaseMap(AsyncOperators, Generic[_Found]):
         """Return how many items a `range` has. This reads all of them."""
         return await _length(self.range(**options))
 
-    async def put_many(
-        self, pairs: Iterable[tuple[bytes, bytes]] | Mapping[bytes, bytes], **options: Unpack[PutOptions]
-    ) -> dict[bytes, DynafastError]:
+    async def put_many(self, pairs: Pairs[bytes | str], **options: Unpack[PutOptions]) -> dict[bytes, DynafastError]:
         """Write pairs of name and value, or a dict, as `Client.put_many` does. Return the error of each that failed.
 
         Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
         """
         check_names("put_many()", options, PutOptions)
         failed: dict[bytes, DynafastError] = {}
-        for batch, size in pair_batches(pairs):
+        for batch, size in pair_batches(pairs, "the name of an item"):
             begin = partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options)
             await self._run(begin, size=size)
         return failed
 
-    async def delete_many(self, names: Iterable[bytes], **options: Unpack[WriteOptions]) -> dict[bytes, DynafastError]:
+    async def delete_many(
+        self, names: Iterable[bytes | str], **options: Unpack[WriteOptions]
+    ) -> dict[bytes, DynafastError]:
         """Delete many items, each as `delete` does. Return the error of each item that failed."""
         check_names("delete_many()", options, WriteOptions)
         failed: dict[bytes, DynafastError] = {}
-        for batch, _ in batches(names):
+        for batch, _ in key_batches(names, "the name of an item"):
             await self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
         return failed
 
@@ -130,23 +132,23 @@ class AsyncSortedMap(AsyncBaseMap[GetResult]):
     other operators, the ranges and the bulk writes.
     """
 
-    def __init__(self, key: bytes, run: AsyncRuns) -> None:
+    def __init__(self, key: bytes | str, run: AsyncRuns) -> None:
         super().__init__(Items(key, atomic=False), run)
 
-    async def get(self, item: bytes, **options: Unpack[ReadOptions]) -> GetResult:
+    async def get(self, item: bytes | str, **options: Unpack[ReadOptions]) -> GetResult:
         """Read an item, as `Client.get` reads a key."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.get(key, **options))
 
     async def put(
-        self, item: bytes, value: bytes, *, context: bytes | None = None, **options: Unpack[PutOptions]
+        self, item: bytes | str, value: bytes | str, *, context: bytes | None = None, **options: Unpack[PutOptions]
     ) -> PutResult:
         """Write an item, as `Client.put` writes a key. Without *context* or *overwrite*, it keeps its other values."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.put(key, value, context=context, **options), size=check_value(value))
 
     async def delete(
-        self, item: bytes, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
+        self, item: bytes | str, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
     ) -> PutResult | None:
         """Delete what *context* covers, or else what a read finds now. Return None if there was nothing to delete.
 
@@ -156,13 +158,15 @@ class AsyncSortedMap(AsyncBaseMap[GetResult]):
         return await self._run(lambda call: call.delete(key, context=context, overwrite=False, **options))
 
     async def update(
-        self, item: bytes, function: Callable[[bytes | None], bytes], **options: Unpack[UpdateOptions]
+        self, item: bytes | str, function: Callable[[bytes | None], bytes | str], **options: Unpack[UpdateOptions]
     ) -> PutResult:
         """Replace the value of an item by what *function* makes of it, as `Client.update` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.update(key, function, **options))
 
-    async def touch(self, item: bytes, ttl: float | None, **options: Unpack[ChangeOptions]) -> PutResult | None:
+    async def touch(
+        self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[ChangeOptions]
+    ) -> PutResult | None:
         """Let an item expire *ttl* seconds from now, as `Client.touch` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: call.touch(key, ttl, **options))
@@ -175,40 +179,42 @@ class AsyncAtomicSortedMap(AsyncBaseMap[AtomicValue]):
     `BaseMap` has the operators, the ranges and the bulk writes.
     """
 
-    def __init__(self, key: bytes, run: AsyncRuns) -> None:
+    def __init__(self, key: bytes | str, run: AsyncRuns) -> None:
         super().__init__(Items(key, atomic=True), run)
 
-    async def get(self, item: bytes, **options: Unpack[Timeout]) -> AtomicValue:
+    async def get(self, item: bytes | str, **options: Unpack[Timeout]) -> AtomicValue:
         """Read an item, as `Client.atomic.get` reads a key."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.read(call, key, **options))
 
-    async def put(self, item: bytes, value: bytes, **options: Unpack[AtomicPutOptions]) -> int:
+    async def put(self, item: bytes | str, value: bytes | str, **options: Unpack[AtomicPutOptions]) -> int:
         """Write an item and return its new version. The options are those of `Client.atomic.put`."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.put(call, key, value, **options), size=check_value(value))
 
-    async def delete(self, item: bytes, **options: Unpack[Conditions]) -> bool:
+    async def delete(self, item: bytes | str, **options: Unpack[Conditions]) -> bool:
         """Delete an item; return whether it had a value. The options are those of `Client.atomic.delete`."""
         key = self._items.wire_key(item)
         return bool(await self._run(lambda call: changes.delete(call, key, **options)))
 
-    async def increment(self, item: bytes, by: int = 1, *, ttl: float | None = None, **options: Unpack[Timeout]) -> int:
+    async def increment(
+        self, item: bytes | str, by: int = 1, *, ttl: float | timedelta | None = None, **options: Unpack[Timeout]
+    ) -> int:
         """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
         key = self._items.wire_key(item)
         return await self._run(lambda call: changes.increment(call, key, by, ttl=ttl, **options))
 
-    async def expire(self, item: bytes, ttl: float | None, **options: Unpack[Timeout]) -> bool:
+    async def expire(self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
         """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
         key = self._items.wire_key(item)
         return bool(await self._run(lambda call: changes.change(call, key, "expire", ttl=ttl, **options)))
 
     async def update(
         self,
-        item: bytes,
-        function: Callable[[bytes | None], bytes],
+        item: bytes | str,
+        function: Callable[[bytes | None], bytes | str],
         *,
-        ttl: float | None = None,
+        ttl: float | timedelta | None = None,
         **options: Unpack[Timeout],
     ) -> bytes:
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""

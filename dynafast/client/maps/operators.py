@@ -1,40 +1,44 @@
 """The operators of sorted maps. Only blocking maps have them, since an operator cannot be awaited."""
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Generic, TypeVar
+
+_Name = TypeVar("_Name")
+_Value = TypeVar("_Value")
+_Assigned = TypeVar("_Assigned")  # what ``m[item] = ...`` takes
 
 
-class Operators:
+class Operators(Generic[_Name, _Value, _Assigned]):
     """Makes a blocking map behave like a dict. Each operator calls the map's public methods."""
 
     def __bool__(self: Any) -> bool:
         return bool(self.count(limit=1))
 
-    def __reversed__(self: Any) -> Iterator[bytes]:
-        names: Iterator[bytes] = self.keys(reverse=True)
+    def __reversed__(self: Any) -> Iterator[_Name]:
+        names: Iterator[_Name] = self.keys(reverse=True)
         return names
 
-    def __contains__(self: Any, item: bytes) -> bool:
+    def __contains__(self: Any, item: _Name | str) -> bool:
         return bool(self.get(item))
 
-    def __getitem__(self: Any, item: bytes) -> bytes:
-        value: bytes | None = self.get(item).value
-        if value is None:
+    def __getitem__(self: Any, item: _Name | str) -> _Value:
+        if not (found := self.get(item)):
             raise KeyError(item)
+        value: _Value = found.value
         return value
 
-    def __setitem__(self: Any, item: bytes, value: bytes) -> None:
-        if self._items.atomic:
+    def __setitem__(self: Any, item: _Name | str, value: _Assigned) -> None:
+        if self._atomic:
             self.put(item, value)
         else:
             self.put(item, value, overwrite=True)
 
-    def __delitem__(self: Any, item: bytes) -> None:
+    def __delitem__(self: Any, item: _Name | str) -> None:
         if not self.delete(item):
             raise KeyError(item)
 
 
-class AsyncOperators:
+class AsyncOperators(Generic[_Name, _Value, _Assigned]):
     """Keeps ``if m:`` from being silently true for every asynchronous map."""
 
     def __bool__(self) -> bool:

@@ -1,13 +1,14 @@
 """The keyword options of the methods of sorted maps, for type checkers and editors, and a check of their names."""
 
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import TypedDict
 
 
 class Timeout(TypedDict, total=False):
     """What every call takes."""
 
-    timeout: float | None
+    timeout: float | timedelta | None
 
 
 class ReadOptions(Timeout, total=False):
@@ -16,6 +17,12 @@ class ReadOptions(Timeout, total=False):
     r: int | None
     pr: int | None
     sloppy: bool | None
+
+
+class ScanOptions(Timeout, total=False):
+    """Those of `Client.scan`."""
+
+    r: int | None
 
 
 class WriteOptions(Timeout, total=False):
@@ -34,7 +41,7 @@ class ChangeOptions(ReadOptions, WriteOptions, total=False):
 class UpdateOptions(ChangeOptions, total=False):
     """Those of `Client.update`."""
 
-    ttl: float | None
+    ttl: float | timedelta | None
     keep_ttl: bool
 
 
@@ -42,7 +49,7 @@ class PutOptions(WriteOptions, total=False):
     """Those of `Client.put_many`."""
 
     overwrite: bool
-    ttl: float | None
+    ttl: float | timedelta | None
 
 
 class Conditions(Timeout, total=False):
@@ -56,15 +63,15 @@ class AtomicPutOptions(Conditions, total=False):
     """Those of `Client.atomic.put`."""
 
     if_absent: bool
-    ttl: float | None
+    ttl: float | timedelta | None
 
 
 class Bounds(Timeout, total=False):
     """Which items a call applies to."""
 
-    start: bytes | None
-    stop: bytes | None
-    prefix: bytes
+    start: bytes | str | None
+    stop: bytes | str | None
+    prefix: bytes | str
 
 
 class RangeOptions(Bounds, total=False):

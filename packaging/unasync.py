@@ -19,6 +19,7 @@ HEADER = '''\
 '''
 RENAMED = {
     "__aiter__": "__iter__",
+    "AbstractAsyncContextManager": "AbstractContextManager",
     "aio": "blocking",
     "asynccontextmanager": "contextmanager",
     "streams": "sockets",
@@ -58,4 +59,4 @@ if __name__ == "__main__":
     for path, text in generated.items():
         path.write_text(text, encoding="utf-8")
     for command in (["check", "--select", "I", "--fix"], ["format"]):  # sort the imports, then lay out the rest
-        subprocess.run([sys.executable, "-m", "ruff", *command, "--quiet", *generated], check=True)  # noqa: S603
+        subprocess.run([sys.executable, "-m", "ruff", *command, "--quiet", *generated], check=True)

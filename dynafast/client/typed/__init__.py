@@ -1,0 +1,1 @@
+"""Typed views: `Client.typed`. `values` converts keys and values, and `aio` wraps the client's methods with it."""

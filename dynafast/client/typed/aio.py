@@ -1,0 +1,280 @@
+"""The methods of typed views. Each calls the client's method of the same name. `blocking` is generated from this."""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager
+from datetime import timedelta
+from typing import Any, Generic, TypeVar, Unpack, cast
+
+from dynafast.client.calls.bulk import each_pair
+from dynafast.client.maps.operators import AsyncOperators
+from dynafast.client.maps.options import (
+    AtomicPutOptions,
+    ChangeOptions,
+    Conditions,
+    DeleteRangeOptions,
+    PutOptions,
+    RangeOptions,
+    ReadOptions,
+    ScanOptions,
+    Timeout,
+    UpdateOptions,
+    WriteOptions,
+)
+from dynafast.client.results import Page, PutResult, Resolver
+from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedResult
+from dynafast.errors import DynafastError
+
+_T = TypeVar("_T")
+_Found = TypeVar("_Found")
+
+
+class _View(Generic[_T]):
+    """Wraps a client, its atomic keys, or one of its sorted maps.
+
+    Args:
+        untyped: returns what is wrapped, with a given resolver.
+        coder: converts its keys and values.
+    """
+
+    def __init__(self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T]) -> None:
+        self._untyped, self._coder = untyped, coder
+        self._raw = untyped(coder.read_resolver)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._coder.prefix or self._raw!r}>"
+
+    def _items_of(self, key: str) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
+        """Return the arguments for a view of the items of *key*."""
+        stored = self._coder.stored(key)
+        return lambda resolver: self._untyped(resolver).sorted_map(stored), self._coder.for_items(key)
+
+    async def _scan_items(
+        self, result: Callable[[Coder[_T], bytes, Any], _Found], prefix: str, options: Mapping[str, object]
+    ) -> AsyncIterator[tuple[str, str, _Found]]:
+        async for stored, name, found in self._raw.scan_items(self._coder.stored(prefix), **options):
+            key = self._coder.shown(stored)
+            coder = self._coder.for_items(key)
+            yield key, coder.shown(name), result(coder, name, found)
+
+
+class _Bulk(_View[_T]):
+    """Bulk writes: of ordinary keys, and of items of either kind."""
+
+    async def put_many(
+        self, pairs: Mapping[str, _T] | Iterable[tuple[str, _T]], **options: Unpack[PutOptions]
+    ) -> dict[str, DynafastError]:
+        """Write a mapping, or (key, value) pairs. Return the error of each key that failed."""
+        return self._coder.failures(await self._raw.put_many(map(self._coder.encode_pair, each_pair(pairs)), **options))
+
+    async def delete_many(self, keys: Iterable[str], **options: Unpack[WriteOptions]) -> dict[str, DynafastError]:
+        """Delete many keys. Return the error of each key that failed."""
+        return self._coder.failures(await self._raw.delete_many(self._coder.all_stored(keys), **options))
+
+
+class _Ordinary(_Bulk[_T]):
+    """Calls on one ordinary key or item."""
+
+    async def get(self, key: str, **options: Unpack[ReadOptions]) -> TypedResult[_T]:
+        """Read a key. The result is false if the key has no value."""
+        stored = self._coder.stored(key)
+        return TypedResult(self._coder, stored, await self._raw.get(stored, **options))
+
+    async def put(
+        self, key: str, value: _T, *, context: bytes | None = None, **options: Unpack[PutOptions]
+    ) -> PutResult:
+        """Write a value. Without *context* or *overwrite*, the key keeps its other values as siblings."""
+        stored, data = self._coder.stored(key), self._coder.encode(value)
+        return cast("PutResult", await self._raw.put(stored, data, context=context, **options))
+
+    async def delete(
+        self, key: str, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
+    ) -> PutResult | None:
+        """Delete what *context* covers, or else what the key has now. Return None if there was nothing to delete."""
+        return cast("PutResult | None", await self._raw.delete(self._coder.stored(key), context=context, **options))
+
+    async def update(
+        self, key: str, function: Callable[[_T | None], _T], **options: Unpack[UpdateOptions]
+    ) -> PutResult:
+        """Replace a value by what *function* makes of it. The function gets None if the key has no value."""
+        stored = self._coder.stored(key)
+        raw = self._untyped(self._coder.update_resolver(stored))
+        return cast("PutResult", await raw.update(stored, self._coder.update_function(stored, function), **options))
+
+    async def touch(
+        self, key: str, ttl: float | timedelta | None, **options: Unpack[ChangeOptions]
+    ) -> PutResult | None:
+        """Let a value expire *ttl* from now; None: never. Return None if the key has no value."""
+        stored = self._coder.stored(key)
+        raw = self._untyped(self._coder.update_resolver(stored))
+        return cast("PutResult | None", await raw.touch(stored, ttl, **options))
+
+
+class _Atomic(_View[_T]):
+    """Calls on one atomic key or item."""
+
+    async def get(self, key: str, **options: Unpack[Timeout]) -> TypedAtomicValue[_T]:
+        """Read a key. The result is false if the key has no value."""
+        stored = self._coder.stored(key)
+        return TypedAtomicValue(self._coder, stored, await self._raw.get(stored, **options))
+
+    async def put(self, key: str, value: _T, **options: Unpack[AtomicPutOptions]) -> int:
+        """Write a value, and return the new version of the key."""
+        return int(await self._raw.put(self._coder.stored(key), self._coder.encode(value), **options))
+
+    async def delete(self, key: str, **options: Unpack[Conditions]) -> bool:
+        """Delete a key; return whether it had a value."""
+        return bool(await self._raw.delete(self._coder.stored(key), **options))
+
+    async def increment(
+        self, key: str, by: int = 1, *, ttl: float | timedelta | None = None, **options: Unpack[Timeout]
+    ) -> int:
+        """Add *by* to a number and return the sum. It is stored in decimal digits, as in JSON, whatever the codec."""
+        return int(await self._raw.increment(self._coder.stored(key), by, ttl=ttl, **options))
+
+    async def expire(self, key: str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
+        """Let a value expire *ttl* from now; None: never. Return whether the key has a value."""
+        return bool(await self._raw.expire(self._coder.stored(key), ttl, **options))
+
+    async def update(
+        self,
+        key: str,
+        function: Callable[[_T | None], _T],
+        *,
+        ttl: float | timedelta | None = None,
+        **options: Unpack[Timeout],
+    ) -> _T:
+        """Replace a value by what *function* makes of it, and return the new value."""
+        stored = self._coder.stored(key)
+        data = await self._raw.update(stored, self._coder.update_function(stored, function), ttl=ttl, **options)
+        return self._coder.decode(stored, data)
+
+
+class _Map(_Bulk[_T], AsyncOperators[str, _T, _T], Generic[_T, _Found]):
+    """The ranges and operators of a key's items."""
+
+    _result: Callable[[Coder[_T], bytes, Any], _Found]
+
+    def __aiter__(self) -> AsyncIterator[str]:
+        return self.keys()
+
+    def _entry(self, name: bytes, found: object) -> tuple[str, _Found]:
+        return self._coder.shown(name), self._result(self._coder, name, found)
+
+    def range(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[str, _Found]]:
+        """Yield the items in the order of their names, each name with what `get` returns for it."""
+        return (self._entry(*entry) async for entry in self._raw.range(**options))
+
+    async def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[str, _Found]]:
+        """Read one page of `range`, in one request. For the next one, pass its cursor with the same options."""
+        entries, cursor = await self._raw.page(cursor=cursor, **options)
+        return Page([self._entry(*entry) for entry in entries], cursor)
+
+    def keys(self, **options: Unpack[RangeOptions]) -> AsyncIterator[str]:
+        """Yield the names of the items of a `range`."""
+        return (name async for name, _ in self.range(**options))
+
+    def values(self, **options: Unpack[RangeOptions]) -> AsyncIterator[_T]:
+        """Yield the values of the items of a `range`."""
+        return (value async for _, value in self.items(**options))
+
+    def items(self, **options: Unpack[RangeOptions]) -> AsyncIterator[tuple[str, _T]]:
+        """Yield the name and the value of each item of a `range`. Siblings go through the resolver."""
+        return ((name, cast("Any", found).value) async for name, found in self.range(**options))
+
+    async def count(self, **options: Unpack[RangeOptions]) -> int:
+        """Return how many items a `range` has. This reads all of them."""
+        return int(await self._raw.count(**options))
+
+    async def delete_range(self, **options: Unpack[DeleteRangeOptions]) -> int:
+        """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted."""
+        return int(await self._raw.delete_range(**options))
+
+
+class AsyncTypedMap(_Ordinary[_T], _Map[_T, TypedResult[_T]]):
+    """A `SortedMap` with text names and decoded values, from `TypedView.sorted_map`. Its *key* is an item's name."""
+
+    _result, _atomic = TypedResult, False
+
+
+class AsyncTypedAtomicMap(_Atomic[_T], _Map[_T, TypedAtomicValue[_T]]):
+    """An `AtomicSortedMap` with text names and decoded values, from `TypedAtomic.sorted_map`."""
+
+    _result, _atomic = TypedAtomicValue, True
+
+
+class AsyncTypedAtomic(_Atomic[_T]):
+    """The atomic keys under a view's prefix, as `TypedView.atomic`. Options and errors are those of `Client.atomic`."""
+
+    def items(self, prefix: str = "", **options: Unpack[Timeout]) -> AsyncIterator[tuple[str, TypedAtomicValue[_T]]]:
+        """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it."""
+        entries = self._raw.items(self._coder.stored(prefix), **options)
+        return ((self._coder.shown(key), TypedAtomicValue(self._coder, key, found)) async for key, found in entries)
+
+    def scan(self, prefix: str = "", **options: Unpack[Timeout]) -> AsyncIterator[str]:
+        """Yield the atomic keys that begin with *prefix*, unsorted."""
+        return (self._coder.shown(key) async for key in self._raw.scan(self._coder.stored(prefix), **options))
+
+    def sorted_map(self, key: str) -> AsyncTypedAtomicMap[_T]:
+        """Return the atomic items of *key* as a sorted map. This sends no request."""
+        return AsyncTypedAtomicMap(*self._items_of(key))
+
+    def scan_items(
+        self, prefix: str = "", **options: Unpack[Timeout]
+    ) -> AsyncIterator[tuple[str, str, TypedAtomicValue[_T]]]:
+        """Yield the atomic items of all keys that begin with *prefix*: key, name, and what a `get` would return."""
+        return self._scan_items(TypedAtomicValue, prefix, options)
+
+    def lock(self, name: str, ttl: float | timedelta, **options: Unpack[Timeout]) -> AbstractAsyncContextManager[int]:
+        """Hold a lock in a ``with`` block, which gets a fencing token. The lock is a key: give it a name of its own."""
+        lock: AbstractAsyncContextManager[int] = self._raw.lock(self._coder.stored(name), ttl, **options)
+        return lock
+
+
+class AsyncTypedView(_Ordinary[_T]):
+    """The keys under one prefix, with text keys and decoded values, from `Client.typed`.
+
+    A view holds no data and no connection. Its methods have the options and errors of the client's. A value that does
+    not decode raises `DecodeError` when you ask for it.
+
+    Attributes:
+        atomic: the atomic keys under the same prefix, with the same codec.
+    """
+
+    def __init__(self, untyped: Callable[[Resolver | None], Any], coder: Coder[_T]) -> None:
+        super().__init__(untyped, coder)
+        self.atomic = AsyncTypedAtomic(lambda _: self._raw.atomic, coder)
+
+    def _entry(self, key: bytes, found: Any) -> tuple[str, TypedResult[_T]]:
+        return self._coder.shown(key), TypedResult(self._coder, key, found)
+
+    async def get_many(
+        self, keys: Iterable[str], **options: Unpack[ReadOptions]
+    ) -> AsyncIterator[tuple[str, TypedResult[_T] | DynafastError]]:
+        """Read many keys; yield each with its result, or with the error of its read."""
+        async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
+            yield (self._coder.shown(key), found) if isinstance(found, DynafastError) else self._entry(key, found)
+
+    def scan(self, prefix: str = "", **options: Unpack[ScanOptions]) -> AsyncIterator[str]:
+        """Yield the view's keys that begin with *prefix*, unsorted."""
+        return (self._coder.shown(key) async for key in self._raw.scan(self._coder.stored(prefix), **options))
+
+    def items(self, prefix: str = "", **options: Unpack[ScanOptions]) -> AsyncIterator[tuple[str, TypedResult[_T]]]:
+        """Yield the keys that `scan` yields, each with what a `get` of it would return."""
+        return (self._entry(*entry) async for entry in self._raw.items(self._coder.stored(prefix), **options))
+
+    async def pages(
+        self, prefix: str = "", *, cursor: bytes | None = None, **options: Unpack[ScanOptions]
+    ) -> AsyncIterator[tuple[list[tuple[str, TypedResult[_T]]], bytes | None]]:
+        """Yield what `items` yields page by page, each page with the cursor that resumes after it, or None."""
+        async for entries, rest in self._raw.pages(self._coder.stored(prefix), cursor=cursor, **options):
+            yield [self._entry(*entry) for entry in entries], rest
+
+    def sorted_map(self, key: str) -> AsyncTypedMap[_T]:
+        """Return the ordinary items of *key* as a sorted map. This sends no request."""
+        return AsyncTypedMap(*self._items_of(key))
+
+    def scan_items(
+        self, prefix: str = "", **options: Unpack[ScanOptions]
+    ) -> AsyncIterator[tuple[str, str, TypedResult[_T]]]:
+        """Yield the ordinary items of all keys that begin with *prefix*: key, name, and what a `get` would return."""
+        return self._scan_items(TypedResult, prefix, options)

@@ -1,0 +1,186 @@
+"""How a typed view converts keys and values, and the results of its reads."""
+
+import json
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
+from typing import Any, Generic, TypeVar
+
+from dynafast._ext.client.arguments import as_bytes
+from dynafast.client.calls.bulk import each_key
+from dynafast.client.results import AtomicValue, GetResult, Resolver, lww
+from dynafast.errors import ConflictError, DecodeError, DynafastError
+
+_T = TypeVar("_T")
+
+Codec = tuple[Callable[[_T], bytes | str], Callable[[bytes], _T]]
+JSON: Codec[Any] = (
+    json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode,
+    lambda data: json.loads(data.decode()),
+)
+
+# Another program may have stored a key that is not UTF-8. It is listed with surrogates, and can be passed back.
+_STRAY_BYTES = "surrogateescape"
+
+
+class Coder(Generic[_T]):
+    """Converts the keys and values of one view, or the names and values of one key's items.
+
+    Args:
+        prefix: what the stored keys begin with.
+        codec: encodes and decodes a value.
+        resolver: the view's, for decoded siblings.
+        fallback: the client's resolver, for stored siblings.
+        parent: the stored key that the items belong to; None: this converts keys.
+
+    Attributes:
+        read_resolver: the resolver to read with. With `lww`, nodes send only the newest sibling.
+    """
+
+    def __init__(
+        self,
+        prefix: bytes,
+        codec: Codec[_T],
+        resolver: Callable[[list[_T]], _T] | None,
+        fallback: Resolver | None,
+        parent: bytes | None = None,
+    ) -> None:
+        if not (isinstance(codec, tuple | list) and len(codec) == 2 and all(map(callable, codec))):
+            raise TypeError(f"a codec must be a pair of functions, (encode, decode), not {codec!r}")
+        if resolver is lww:  # needs no decoded siblings
+            resolver, fallback = None, lww
+        self.prefix, self._codec, self._resolver, self._parent = prefix, codec, resolver, parent
+        self.read_resolver = fallback if resolver is None else None
+
+    def for_items(self, key: str) -> "Coder[_T]":
+        """Return the coder of the items of *key*."""
+        return Coder(b"", self._codec, self._resolver, self.read_resolver, self.stored(key))
+
+    # ---- keys
+
+    def stored(self, key: str) -> bytes:
+        """Return a key of the view as the cluster has it."""
+        if not isinstance(key, str):
+            raise TypeError(f"the keys and item names of a typed view must be str, not {type(key).__name__}")
+        return self.prefix + key.encode(errors=_STRAY_BYTES)
+
+    def all_stored(self, keys: Iterable[str]) -> Iterator[bytes]:
+        """Apply `stored` to each key."""
+        return map(self.stored, each_key(keys))
+
+    def shown(self, key: bytes) -> str:
+        """Return a stored key as the view shows it."""
+        return key.removeprefix(self.prefix).decode(errors=_STRAY_BYTES)
+
+    def failures(self, failed: dict[bytes, DynafastError]) -> dict[str, DynafastError]:
+        """Return the result of a bulk write by the view's keys."""
+        return {self.shown(key): error for key, error in failed.items()}
+
+    # ---- values
+
+    def encode(self, value: _T) -> bytes:
+        """Return a value as the cluster stores it."""
+        return as_bytes(self._codec[0](value), "what the codec's first function returns")
+
+    def encode_pair(self, pair: tuple[str, _T]) -> tuple[bytes, bytes]:
+        """Return a key and its value as the cluster stores them."""
+        if isinstance(pair, str):  # two characters would pass for a pair
+            raise TypeError("expected a mapping or (key, value) pairs, but an element is str")
+        key, value = pair
+        return self.stored(key), self.encode(value)
+
+    def decode(self, key: bytes, data: bytes) -> _T:
+        """Return the value of the stored *key*. Raises `DecodeError` if the codec raises anything."""
+        try:
+            return self._codec[1](data)
+        except Exception as error:
+            names = [key] if self._parent is None else [self._parent, key]
+            cause = f"{type(error).__name__}: {error}"
+            raise DecodeError(cause, *(name.decode(errors=_STRAY_BYTES) for name in names)) from error
+
+    def resolve(self, key: bytes, siblings: list[bytes]) -> _T:
+        """Return the one value of a key that has at least one. Raises `ConflictError` if that takes a resolver."""
+        if len(siblings) == 1:
+            return self.decode(key, siblings[0])
+        if self.read_resolver is not None:
+            return self.decode(key, self.read_resolver(siblings))
+        values = [self.decode(key, data) for data in siblings]
+        if self._resolver is None:
+            raise ConflictError(values)
+        return self._resolver(values)
+
+    def update_resolver(self, key: bytes) -> Resolver:
+        """Return the resolver for a call that reads *key* and writes it back."""
+        return self.read_resolver or (lambda siblings: self.encode(self.resolve(key, siblings)))
+
+    def update_function(self, key: bytes, function: Callable[[_T | None], _T]) -> Callable[[bytes | None], bytes]:
+        """Return the function of an update of *key*, for stored values."""
+        return lambda data: self.encode(function(None if data is None else self.decode(key, data)))
+
+
+class TypedResult(Generic[_T]):
+    """The result of a view's read, like `GetResult`. It is true if the key has a value, even one that decodes to None.
+
+    Values are decoded when you first ask for them, so a bad one ends no scan, and can be replaced with its context.
+
+    Attributes:
+        context: pass it to the put or delete that is to replace what was read.
+        raw: the `GetResult`, with the stored bytes, the versions and the receipt.
+    """
+
+    def __init__(self, coder: Coder[_T], key: bytes, raw: GetResult) -> None:
+        self._coder, self._key, self.raw, self.context = coder, key, raw, raw.context
+
+    def __bool__(self) -> bool:
+        return self.raw.found
+
+    def __repr__(self) -> str:
+        return f"<TypedResult of {self._key!r}: {self.raw.values!r}>"
+
+    @property
+    def found(self) -> bool:
+        """Whether the key has a value."""
+        return self.raw.found
+
+    @property
+    def expires(self) -> float | None:
+        """When the last value expires, in seconds of Unix time; None: never, or it has none now."""
+        return self.raw.expires
+
+    @cached_property
+    def values(self) -> list[_T]:
+        """All siblings, the oldest first. Raises `DecodeError` if one does not decode."""
+        return [self._coder.decode(self._key, data) for data in self.raw.values]
+
+    @cached_property
+    def value(self) -> _T | None:
+        """The value of the key, or None if it has none. The resolver merges siblings.
+
+        Raises:
+            DecodeError: the value, or a sibling that the resolver needs, does not decode.
+            ConflictError: the key has siblings, and neither the view nor the client has a resolver.
+        """
+        return self._coder.resolve(self._key, self.raw.values) if self.raw.found else None
+
+
+class TypedAtomicValue(Generic[_T]):
+    """The result of a view's atomic read, like `AtomicValue`. It is true if the key has a value.
+
+    Attributes:
+        version: pass it as *if_version* to write only if the key is unchanged; 0: there is no value.
+        expires: when the value expires, in seconds of Unix time; None: never.
+        raw: the `AtomicValue`, with the stored bytes.
+    """
+
+    def __init__(self, coder: Coder[_T], key: bytes, raw: AtomicValue) -> None:
+        self._coder, self._key, self.raw, self.version, self.expires = coder, key, raw, raw.version, raw.expires
+
+    def __bool__(self) -> bool:
+        return self.raw.value is not None
+
+    def __repr__(self) -> str:
+        return f"<TypedAtomicValue of {self._key!r}: {self.raw.value!r}, version {self.version}>"
+
+    @cached_property
+    def value(self) -> _T | None:
+        """The value, or None if the key has none. Raises `DecodeError` if it does not decode."""
+        return None if self.raw.value is None else self._coder.decode(self._key, self.raw.value)
