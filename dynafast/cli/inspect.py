@@ -138,7 +138,7 @@ def _show_work(status: dict[str, Any]) -> None:
     waiting = status.get("tombstones", {})
     if waiting.get("reason"):
         click.echo("")
-        print_text(f"deleted keys, expired values, long contexts to drop: {waiting['waiting']} ({waiting['reason']})")
+        print_text(f"garbage collection is waiting, with at least {waiting['waiting']} queued ({waiting['reason']})")
 
 
 def _warnings(status: dict[str, Any]) -> Iterator[str]:

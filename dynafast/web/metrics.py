@@ -39,7 +39,7 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ),
     (
         "dynafast_tombstones",
-        "Deleted keys that wait until all nodes can forget them.",
+        "Length of the garbage collection queue, which holds at most 8,192 tombstones of the backlog.",
         lambda told: told.get("tombstones", {}).get("waiting"),
     ),
     ("dynafast_damaged_records", "Records that cannot be read and wait for repair.", lambda told: told.get("damaged")),

@@ -63,7 +63,8 @@ def _waiting(told: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
             yield f"In {count(len(differ), 'partition')} a replica differed from that of {name}, and is being repaired."
     tombstones = [status["tombstones"] for status in told.values() if "tombstones" in status]
     if why := _why(row["reason"] for row in tombstones):
-        yield f"{count(max(row['waiting'] for row in tombstones), 'deleted key')} cannot be garbage collected yet{why}."
+        queued = count(sum(row["waiting"] for row in tombstones), "deleted key")  # each key has one leader
+        yield f"At least {queued} cannot be garbage collected yet{why}."
 
 
 def _why(reasons: Iterable[str | None]) -> str:

@@ -192,7 +192,7 @@ def test_status_shows_hints_transfers_and_what_differs(node: StatusNode, run: Co
         "",
         "partitions whose replicas differ: 1 5",
         "",
-        "deleted keys, expired values, long contexts to drop: 2 (n2 cannot be reached)",
+        "garbage collection is waiting, with at least 2 queued (n2 cannot be reached)",
     ]
 
 

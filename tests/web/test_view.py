@@ -58,6 +58,6 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
         ("wait", "1 partition is on the way to n1."),
         ("wait", "Streaming to n1: 2.0 MB of about 8.0 MB received, 500 kB/s, 12 s left."),
         ("wait", "In 2 partitions a replica differed from that of n2, and is being repaired."),
-        ("wait", "1,500 deleted keys cannot be garbage collected yet (n3 is down)."),
+        ("wait", "At least 1,500 deleted keys cannot be garbage collected yet (n3 is down)."),
         ("note", "there are fewer zones than replicas"),
     ]
