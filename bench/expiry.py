@@ -14,6 +14,7 @@ from bench import load
 from bench.load import Result, Tick, Workload, native
 from bench.machine import resident_mb
 from bench.output import progress, save, table
+from dynafast.storage import reserve
 from dynafast.testing import Cluster, Node
 
 NODES = 3
@@ -56,11 +57,11 @@ class Part:
 
 
 def disk_mb(node: Node) -> float:
-    """Return what the folder of a node takes on disk, in megabytes."""
+    """Return what the folder of a node takes on disk without its reserve, in megabytes."""
     total = 0
     for path in node.folder.rglob("*"):
         try:
-            total += path.stat().st_blocks * 512
+            total += 0 if path.name == reserve.FILE else path.stat().st_blocks * 512
         except FileNotFoundError:  # the node has deleted the file meanwhile
             continue
     return total / 1e6

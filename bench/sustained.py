@@ -16,6 +16,7 @@ from bench import load
 from bench.load import Histogram, Result, Workload
 from bench.machine import peak_mb, settle, stolen_s
 from bench.output import progress, save, table
+from dynafast.storage import reserve
 from dynafast.testing import Cluster
 
 VALUE_SIZE = 1000
@@ -58,7 +59,7 @@ def _size(directory: Path) -> int:
     total = 0
     for path in directory.rglob("*"):
         try:
-            total += path.stat().st_size
+            total += 0 if path.name == reserve.FILE else path.stat().st_size
         except FileNotFoundError:  # a compaction has removed it
             continue
     return total

@@ -21,6 +21,8 @@ def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
 
     One node after another rewrites its data while it keeps serving. The command fails if a node is down or cannot
     finish. Interrupting it does not stop the node that is compacting.
+
+    It also releases each node's disk reserve, so that a node with a full disk accepts deletions.
     """
     with open_client(at, timeout) as client:
         members = {row["name"]: row for row in client.status(at=at)["members"] if row["status"] not in GONE}

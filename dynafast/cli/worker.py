@@ -26,6 +26,7 @@ GRACE_S = 20.0  # for a node to end in good order after its supervisor has died;
 @click.pass_context
 def worker(ctx: click.Context, *, name: str) -> None:
     """Run the node NAME for serve --workers, which starts this command. Users do not need it."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a worker has no terminal, so this can only mean "reload"
     try:
         settings = Settings.from_json(sys.stdin.readline())
     except ValueError:

@@ -41,10 +41,11 @@ def initialise(settings: Settings) -> bytes:
     if roster.members:
         raise ConfigError(f"{node.data} already belongs to a cluster: start it with dynafast serve")
     count = count_workers(settings, roster)
-    roster.save()
-    cluster = _create(settings.for_worker(0, name=roster.name, host=roster.host, count=count))
-    roster.members[0] = Member()
-    roster.save()
+    with roster.locked():
+        roster.save()
+        cluster = _create(settings.for_worker(0, name=roster.name, host=roster.host, count=count))
+        roster.members[0] = Member()
+        roster.save()
     return cluster
 
 

@@ -7,11 +7,14 @@ creates a second one. May not: start anything.
 
 import json
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Self
 
-from dynafast.errors import ConfigError
+from dynafast.errors import ConfigError, StoreError, StoreFormatError
+from dynafast.storage.locking import DirectoryLock, make_directory, make_private, sync_directory
 
 FILE = "workers.json"
 _UNFINISHED = FILE + ".new"
@@ -80,6 +83,25 @@ class Roster:
             raise ConfigError(f"data: {folder / FILE} has format {fields['format']}, this program reads {_FORMAT}")
         return roster
 
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Keep other processes from running or creating workers in the directory.
+
+        Raises:
+            StoreFormatError: another process does so.
+            ConfigError: the directory cannot be created.
+        """
+        try:
+            lock = DirectoryLock(self.folder)
+        except StoreFormatError:
+            raise
+        except StoreError as error:
+            raise ConfigError(f"data: {error}") from error
+        try:
+            yield
+        finally:
+            lock.release()
+
     def save(self) -> None:
         """Write the roster atomically and sync it to disk. Raises `ConfigError` if that fails."""
         members = {str(index): asdict(member) for index, member in sorted(self.members.items())}
@@ -91,19 +113,19 @@ class Roster:
             "redis": {index: member.pop("redis") for index, member in members.items()},
             "members": members,
         }
+        text = json.dumps(fields, indent=1) + "\n"
         try:
-            self.folder.mkdir(parents=True, exist_ok=True)
+            make_directory(self.folder)
+            if not (self.folder / FILE).exists():
+                make_private(self.folder)
+            elif (self.folder / FILE).read_text() == text:  # so that workers start on a full disk
+                return
             with (self.folder / _UNFINISHED).open("w") as file:
-                file.write(json.dumps(fields, indent=1) + "\n")
+                file.write(text)
                 file.flush()
                 os.fsync(file.fileno())
             (self.folder / _UNFINISHED).replace(self.folder / FILE)
-            for path in (self.folder, self.folder.parent):
-                descriptor = os.open(path, os.O_RDONLY)
-                try:
-                    os.fsync(descriptor)
-                finally:
-                    os.close(descriptor)
+            sync_directory(self.folder)
         except OSError as error:
             raise ConfigError(f"data: {self.folder / FILE} cannot be written: {error.strerror}") from error
 

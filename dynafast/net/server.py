@@ -37,7 +37,8 @@ from dynafast.net.start import Start, begin
 from dynafast.security.keys import NodeKeys
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
-from dynafast.storage.budget import MIB, cgroup_limit, plan, share_heap
+from dynafast.storage.budget import MIB, disk_size, plan, share_heap
+from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.directory import opening_error
 from dynafast.storage.pacing import Pacing, thread_pacer
@@ -95,7 +96,8 @@ def run(settings: Settings) -> bool:
     raise_limit()
     share_heap()
     workers = settings.node.workers if isinstance(settings.node.workers, int) else 1
-    budget = plan(settings.node.memory, settings.node.cache, limit=cgroup_limit(), workers=workers)
+    disk = disk_size(settings.node.data)
+    budget = plan(settings.node.memory, settings.node.cache, limit=memory_limit(), disk=disk, workers=workers)
     store = RocksStore(settings.node.data, budget)
     clean = False
     try:

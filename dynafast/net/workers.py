@@ -36,6 +36,7 @@ from dynafast.net.logs import configure_logging
 from dynafast.net.notify import notify
 from dynafast.net.roster import Member, Roster
 from dynafast.net.signals import handled, ignore_early
+from dynafast.storage.cgroup import usable_cores
 
 LEFT, FAILED = "left", "failed"  # the first word of what a worker prints at its end
 # Without "-P" Python looks for modules in the current folder, which may be any folder. A worker does that only if its
@@ -72,7 +73,8 @@ def supervise(settings: Settings) -> None:
     ignore_early(settings.node.keys)
     roster = open_roster(settings)
     supervisor = Supervisor(settings, roster, count_workers(settings, roster))
-    trio.run(supervisor.run)
+    with roster.locked():
+        trio.run(supervisor.run)
     if supervisor.error is not None:
         raise supervisor.error
 
@@ -108,7 +110,7 @@ def count_workers(settings: Settings, roster: Roster) -> int:
     node = settings.node
     least = max((index + 1 for index, member in roster.members.items() if not member.gone), default=0)
     if node.workers == "auto":
-        count = max(_processors(), least)
+        count = max(usable_cores(), least)
     else:
         count = node.workers or 1
         if count < least:
@@ -134,13 +136,6 @@ def count_workers(settings: Settings, roster: Roster) -> int:
     return count
 
 
-def _processors() -> int:
-    """Return the number of processors that this process may use."""
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
-
-
 @dataclass(slots=True, kw_only=True, eq=False)
 class _Worker:
     """One worker. It keeps its place here when its process is restarted."""
@@ -154,6 +149,8 @@ class _Worker:
     resp: str = ""
     redis: str = ""
     ready_since: float | None = None  # when its present process became ready
+    process: trio.Process | None = None
+    stale: bool = False  # its process is starting, and may have read its certificates before the last SIGHUP
     failures: int = 0  # in a row
     left: bool = False  # its node has left the cluster
     why: dict[str, Any] = field(default_factory=dict)  # what its last process printed about its end
@@ -194,7 +191,6 @@ class Supervisor:
         self._stopping = trio.Event()
         self._changed = trio.Event()  # set when a worker becomes ready or ends for good; then replaced
         self._announced = False
-        self._processes: set[trio.Process] = set()
         self._cluster = ""
         gone = {index for index, member in roster.members.items() if member.gone}
         present = [index for index in range(count) if index not in gone]
@@ -226,12 +222,19 @@ class Supervisor:
     async def _await_signal(self, signals: AsyncIterator[int]) -> None:
         async for number in signals:
             if number == signal.SIGHUP:
-                for process in self._processes:
-                    process.send_signal(signal.SIGHUP)  # it reads its keys again
+                for worker in self._workers:
+                    self._reload(worker)
                 continue
             log.info("stop.asked", signal=signal.Signals(number).name)
             notify("STOPPING=1")
             self.stop()
+
+    def _reload(self, worker: _Worker) -> None:
+        """Have a worker read its certificates again. One that is still starting could not handle the signal yet."""
+        if worker.process is not None:
+            worker.stale = worker.ready_since is None
+            if not worker.stale:
+                worker.process.send_signal(signal.SIGHUP)
 
     def stop(self) -> None:
         """End all workers, and start none any more."""
@@ -294,7 +297,7 @@ class Supervisor:
             worker.why = {"message": f"cannot start a process: {error.strerror}"}
             return 1
         log.info("worker.started", worker=worker.name, pid=process.pid)
-        self._processes.add(process)
+        worker.process, worker.stale = process, False
         assert process.stdin is not None
         assert process.stdout is not None
         async with trio.open_nursery() as nursery:
@@ -305,7 +308,7 @@ class Supervisor:
                 self._hear(worker, line)
             status = await process.wait()
             nursery.cancel_scope.cancel()
-        self._processes.remove(process)
+        worker.process = None
         await process.stdin.aclose()
         await process.stdout.aclose()
         return status
@@ -329,6 +332,8 @@ class Supervisor:
             self._cluster = cluster
             worker.ready, worker.ready_since = True, trio.current_time()
             log.info("worker.ready", worker=worker.name, address=worker.address)
+            if worker.stale:
+                self._reload(worker)
             self._remember(worker, gone=False)
             self._tell()
         elif word == LEFT:

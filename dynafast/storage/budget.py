@@ -4,8 +4,8 @@ Each part is a limit: memory is taken only as data needs it.
 """
 
 import ctypes
+import shutil
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,15 +27,22 @@ class Budget:
     Attributes:
         total: the whole budget.
         record_cache: its share for the record cache. RocksDB gets the rest.
+        disk: the store's share of the size of its disk, or None. On a small disk, memtables and files are smaller, so
+            that a flush or a compaction fits into the reserve (`dynafast.storage.reserve`).
     """
 
     total: int = MEMORY_DEFAULT_MIB * MIB
     record_cache: int = MEMORY_DEFAULT_MIB * MIB // 2
+    disk: int | None = None
+
+    def within_disk(self, size: int, part: int, least: int = MIB) -> int:
+        """Return *size*, or that *part* of the disk if it is less, but not below *least*."""
+        return size if self.disk is None else min(size, max(least, self.disk // part))
 
     @property
     def memtable(self) -> int:
         """The size of one memtable of records."""
-        return min(MEMTABLE_MAX, (self.total - self.record_cache) // 6)
+        return self.within_disk(min(MEMTABLE_MAX, (self.total - self.record_cache) // 6), 128)
 
     @property
     def small_memtable(self) -> int:
@@ -48,22 +55,34 @@ class Budget:
         return self.total - self.record_cache - MEMTABLES * (self.memtable + self.small_memtable)
 
 
-def plan(memory_mib: int | None, cache_mib: int | None, *, limit: int | None, workers: int = 1) -> Budget:
+def plan(
+    memory_mib: int | None, cache_mib: int | None, *, limit: int | None, disk: int | None = None, workers: int = 1
+) -> Budget:
     """Return the budget for the settings ``memory`` and ``cache``, each None if it was not given.
 
     Args:
         memory_mib: the whole budget.
         cache_mib: the record cache. Without *memory_mib*, it comes on top of RocksDB's default share.
         limit: the bytes that all workers may use together, or None. A quarter is left to the page cache.
-        workers: the number of nodes that share *limit*.
+        disk: the size of the disk, or None.
+        workers: the number of nodes that share *limit* and *disk*.
     """
+    disk = disk and disk // workers
     if memory_mib is not None:
-        return Budget(memory_mib * MIB, memory_mib * MIB // 2 if cache_mib is None else cache_mib * MIB)
+        return Budget(memory_mib * MIB, memory_mib * MIB // 2 if cache_mib is None else cache_mib * MIB, disk)
     total = MEMORY_DEFAULT_MIB
     if limit is not None:
         total = max(MEMORY_MIN_MIB, min(total, (limit * 3 // 4 // workers - PROCESS_BYTES) // MIB))
     cache = total // 2 if cache_mib is None else cache_mib
-    return Budget((total - total // 2 + cache) * MIB, cache * MIB)
+    return Budget((total - total // 2 + cache) * MIB, cache * MIB, disk)
+
+
+def disk_size(path: Path) -> int | None:
+    """Return the size of the disk on which *path* is, or will be created; None if the system does not tell."""
+    for directory in (path, *path.absolute().parents):
+        with suppress(OSError):
+            return shutil.disk_usage(directory).total or None
+    return None
 
 
 def share_heap() -> None:
@@ -75,30 +94,3 @@ def share_heap() -> None:
     if sys.platform == "linux":
         with suppress(AttributeError):  # another C library
             ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
-
-
-def cgroup_limit(root: Path = Path("/")) -> int | None:
-    """Return the tightest memory limit of this process's cgroup (v1 or v2) and its ancestors; None if there is none."""
-    limits = []
-    for path in _limit_files(root):
-        with suppress(OSError, ValueError):  # the controller is not enabled there, or the limit is "max"
-            limits.append(int(path.read_text()))
-    return min(limits, default=None)
-
-
-def _limit_files(root: Path) -> Iterator[Path]:
-    try:
-        lines = (root / "proc/self/cgroup").read_text().splitlines()
-    except OSError:
-        return
-    for line in lines:
-        _, controllers, group = line.split(":", 2)
-        if not controllers:
-            mount, names = "sys/fs/cgroup", ["memory.max", "memory.high"]
-        elif "memory" in controllers.split(","):
-            mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
-        else:
-            continue
-        own = Path(group.lstrip("/"))
-        for directory in (own, *own.parents):  # a container sees its own cgroup at the mount point
-            yield from (root / mount / directory / name for name in names)

@@ -27,7 +27,9 @@ from dynafast.storage.budget import Budget
 from dynafast.storage.directory import can_open, opening_error, prepare
 from dynafast.storage.failures import store_error
 from dynafast.storage.interface import ON_DISK, CorruptFile, Family
+from dynafast.storage.locking import DirectoryLock
 from dynafast.storage.manifest import remove_table
+from dynafast.storage.reserve import Reserve
 from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
 
 REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether a full disk has room again
@@ -36,6 +38,9 @@ PROBE_S = 1.0  # between two looks at RocksDB's count of background errors
 _NO_SPACE = re.compile(r"No space left on device|Disk quota exceeded")
 _TABLE_NAME = re.compile(r"\b\d{6,}\.sst\b")
 _LISTED_TABLE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)  # in the property "sstables"
+_LISTED_BLOBS = re.compile(
+    r"^blob_file_number: (\d+) .*total_blob_bytes: (\d+) .*garbage_blob_bytes: (\d+)", re.MULTILINE
+)
 _BLOBS = CorruptFile("a blob file", None, b"", b"")  # RocksDB does not say which
 
 
@@ -57,6 +62,7 @@ class Database:
         budget: the memory that the store may use, and the share that it leaves to the record cache.
         in_use: held by a thread that compacts; the database is neither closed nor reopened meanwhile.
         fatal: why the database has closed permanently, or None.
+        reserve: the disk space that is set aside. Each opening borrows it; after the first, the owner restores it.
     """
 
     def __init__(self, path: Path, budget: Budget) -> None:
@@ -66,6 +72,7 @@ class Database:
         self.staged: dict[bytes, bytes] = {}
         self.in_use = threading.Lock()
         self.fatal: CorruptRecordError | None = None
+        self.reserve = Reserve(path, budget.disk)
         self._path = path
         self._lookup = Lookup(self.staged, ON_DISK, self.failure)
         self._suspects: set[str] = set()  # files that errors have named; any thread adds to it
@@ -76,10 +83,17 @@ class Database:
         # `sequence` when writes began to be refused, and the time of that or of the last attempt to open again.
         self._refusing = (-1, 0.0)
         self._refusal = ""
-        self._open()
+        self._lock = DirectoryLock(path)
+        try:
+            self._open()
+        except BaseException:
+            self.reserve.restore()
+            self._lock.release()
+            raise
 
     def _open(self) -> None:
         prepare(self._path)
+        self.reserve.lend()
         options = family_options(self.budget)
         for file in self.corrupt_files:
             if file.family is None:
@@ -131,6 +145,14 @@ class Database:
         names = {f"{number:0>6}.sst" for number in listed}
         tables = (Table(f["name"].lstrip("/"), f["level"], f["size"], f["start_key"], f["end_key"]) for f in files)
         return sorted((table for table in tables if table.name in names), key=lambda table: table.first)
+
+    def blob_files(self, family: Family) -> dict[int, int]:
+        """Return the bytes of each blob file that are not known to be garbage, by file number, the oldest first."""
+        try:
+            listed = _LISTED_BLOBS.findall(self._families[family].property_value("rocksdb.sstables") or "")
+        except Exception as error:
+            raise store_error(error) from error
+        return dict(sorted((int(number), int(total) - int(garbage)) for number, total, garbage in listed))
 
     def _fit_indexes(self, size: int) -> None:
         """Partition the indexes of new SST files once those of a store of *size* bytes outgrow the block cache."""
@@ -192,7 +214,7 @@ class Database:
             self._refusing = self.sequence, now
         elif now - since >= REOPEN_S:
             self._refusing = self.sequence, now
-            if can_open(self._path):
+            if can_open(self._path, self.budget):
                 with suppress(StoreError):  # if this fails, a later write tries again
                     self._reopen()
         return refused
@@ -261,4 +283,5 @@ class Database:
                 self.fatal = error if isinstance(error, CorruptRecordError) else None
             raise
         finally:
+            self.reserve.restore()
             self.in_use.release()

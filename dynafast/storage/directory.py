@@ -9,8 +9,10 @@ from pathlib import Path
 from rocksdict import Rdict
 
 from dynafast.errors import CorruptRecordError, StoreError, StoreFormatError
+from dynafast.storage.budget import Budget
 from dynafast.storage.failures import store_error
 from dynafast.storage.interface import SCAN_SIZE, Family
+from dynafast.storage.locking import in_use_error, make_private, rocksdb_lock
 from dynafast.storage.logs import check_log
 from dynafast.storage.opening import FORMAT
 
@@ -19,22 +21,21 @@ _LOG_FILE = re.compile(r"MANIFEST-\d+|\d+\.log")
 _DATA_FILE = re.compile(r"\d+\.(log|sst|blob)")
 _OWN_FILE = re.compile(
     r"CURRENT|IDENTITY|LOCK|LOG|LOG\.old\.\d+|MANIFEST-\d+|OPTIONS-\d+(\.dbtmp)?|\d+\.(log|sst|blob|dbtmp)"
-    r"|rocksdict-config\.json|lost\+found"  # the root folder of a disk has a "lost+found"
+    r"|RESERVE|rocksdict-config\.json|lost\+found"  # the root folder of a disk has a "lost+found"
 )
 _LOCKED = re.compile(r"lock hold by current process|While lock file")
-_IN_USE = "{} is open in another process: stop that one, or choose another directory"
 _OPENING_BYTES = 16 * 1024 * 1024  # free on the disk, before the database is opened again
 _OPENING_FILES = 32  # free file descriptors, the same
 
 
-def can_open(path: Path) -> bool:
+def can_open(path: Path, budget: Budget) -> bool:
     """Return whether a database could be opened now: there is room on the disk, and file descriptors are free."""
     with ExitStack() as held:
         try:
             file = held.enter_context(tempfile.TemporaryFile(dir=path))
             for _ in range(_OPENING_FILES):
                 held.callback(os.close, os.dup(file.fileno()))
-            for _ in range(_OPENING_BYTES // SCAN_SIZE):
+            for _ in range(budget.within_disk(_OPENING_BYTES, 64) // SCAN_SIZE):
                 file.write(bytes(SCAN_SIZE))
             file.flush()
         except OSError:
@@ -46,7 +47,7 @@ def opening_error(path: Path, error: Exception) -> StoreError:
     """Return the error to raise when RocksDB cannot open *path*."""
     mapped = store_error(error)
     if _LOCKED.search(str(error)):
-        return StoreFormatError(_IN_USE.format(path))
+        return in_use_error(path)
     if isinstance(mapped, CorruptRecordError):
         return CorruptRecordError(
             f"{path} is corrupt and may lack acknowledged writes, so it is not opened ({error}): "
@@ -56,23 +57,19 @@ def opening_error(path: Path, error: Exception) -> StoreError:
 
 
 def prepare(path: Path) -> None:
-    """Make the folder if it does not exist. Refuse a folder with anything but a dynafast store, and do not change it.
+    """Refuse a directory with anything but a dynafast store, without changing it. The caller holds its `DirectoryLock`.
 
     A store that is not complete, because a crash interrupted its first opening, is accepted. The torn end of a WAL
     is cut off.
     """
     try:
-        try:
-            _make_folder(path)
-        except FileNotFoundError as error:  # no folder can be made there, as in /proc
-            raise StoreError(f"cannot make {path}: choose another directory") from error
-        sizes = {entry.name: entry.stat(follow_symlinks=False).st_size for entry in os.scandir(path)}
-    except (FileExistsError, NotADirectoryError) as error:
-        raise StoreFormatError(f"{path} is not a directory: choose another") from error
-    except FileNotFoundError as error:  # a file vanished after it was listed, so another process works here
-        raise StoreFormatError(_IN_USE.format(path)) from error
+        with rocksdb_lock(path):
+            _check(path, {entry.name: entry.stat(follow_symlinks=False).st_size for entry in os.scandir(path)})
     except OSError as error:
         raise StoreError(f"cannot use {path}: {error.strerror}") from error
+
+
+def _check(path: Path, sizes: dict[str, int]) -> None:
     foreign = sorted(name for name in sizes if not _OWN_FILE.fullmatch(name))
     has_data = any(size and _DATA_FILE.fullmatch(name) for name, size in sizes.items())
     if "CURRENT" not in sizes:
@@ -80,12 +77,11 @@ def prepare(path: Path) -> None:
             raise StoreFormatError(f"{path} holds {foreign[0]}, so it is not a store: choose an empty or new directory")
         if has_data:  # RocksDB would take this for a new database, and delete the files
             raise StoreFormatError(f"{path} holds data but lacks its file CURRENT: put it back, or choose another")
+        make_private(path)
         return
     try:
         tails = {name: check_log(path / name) for name in sizes if _LOG_FILE.fullmatch(name)}
         families = set(Rdict.list_cf(str(path)))
-    except FileNotFoundError as error:
-        raise StoreFormatError(_IN_USE.format(path)) from error
     except OSError as error:
         raise StoreError(f"cannot read {path}: {error.strerror}") from error
     except Exception as error:
@@ -107,16 +103,3 @@ def prepare(path: Path) -> None:
                 os.truncate(path / name, tail)
     except OSError as error:
         raise StoreError(f"cannot cut the torn end off a WAL in {path}: {error.strerror}") from error
-
-
-def _make_folder(path: Path) -> None:
-    """Make the folder *path* and all missing folders above it, and sync their names to disk."""
-    if path.exists():
-        return
-    _make_folder(path.parent)
-    path.mkdir(exist_ok=True)
-    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

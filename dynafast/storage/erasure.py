@@ -4,10 +4,14 @@ RocksDB keeps the bytes of a deleted or overwritten value until a compaction hap
 deletion the eraser makes a pass over all column families, a key range at a time. Each step waits until the budget has
 saved up the bytes that it will write: a small store is clean within minutes, and a large one is not rewritten over and
 over. RocksDB's periodic compaction is the upper bound, also across restarts. A pass on request ignores the budget.
+
+A step needs free space for its output. A blob file has values of all key ranges, and is deleted only after a sweep over
+all of them. So if the disk cannot take a copy of all blobs, a pass makes several sweeps, each for the oldest files.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import NamedTuple
 
 from rocksdict import BottommostLevelCompaction, CompactOptions
@@ -15,10 +19,13 @@ from rocksdict import BottommostLevelCompaction, CompactOptions
 from dynafast.errors import StoreError
 from dynafast.storage.database import Database
 from dynafast.storage.interface import Family
+from dynafast.storage.reserve import RESERVE_MAX
+from dynafast.wording import size_text
 
 BASE_RATE = 50_000  # bytes per second that forced compaction may write,
 WRITE_SHARE = 0.1  # plus this share of what the store accepts meanwhile
 STEP_BYTES = 256 * 1024 * 1024  # of the last level
+FULL_S = 30.0  # a step of a requested pass waits this long at most for free space
 PLAN_S = 10.0  # between two estimates of the next step
 PERIOD_S = 7 * 86_400  # RocksDB rewrites files that are older
 FIRST_REMINDER_S, REMINDER_S = 600.0, 86_400.0  # an idle RocksDB looks for such files only when its options are set
@@ -36,12 +43,22 @@ class _Step(NamedTuple):
 
 @dataclass(slots=True)
 class _Pass:
-    """A pass over all column families. ``deletions`` is the store's count when it began."""
+    """A pass over all column families.
+
+    Attributes:
+        deletions: the store's count when it began.
+        newest_blobs: the number of the newest blob file when the current family's first sweep began; None before that.
+        swept_blobs: the current sweep rewrites the blob files up to this number.
+        patience: until when its next step waits for free space.
+    """
 
     deletions: int
     requested: bool
     families: list[Family] = field(default_factory=lambda: list(Family))  # those left, the current one first
     cursor: bytes = b""
+    newest_blobs: int | None = None
+    swept_blobs: int = 0
+    patience: float | None = None
     done: int = 0
     total: int = 0
     error: str | None = None
@@ -101,13 +118,14 @@ class Eraser:
                 return False
             self._pass, self._credit, self._planned = _Pass(self.deletions, requested=False), 0.0, None
         if self._pass.requested:
-            return True
+            self._pass.patience = self._pass.patience or now + FULL_S
+            return now >= self._pass.patience or not self._awaits_space(self._pass)
         since, written = self._planned = self._planned or (now, self._written())
         if now - since < PLAN_S:
             return False
         self._planned = now, self._written()
         self._credit += (now - since) * BASE_RATE + (self._planned[1] - written) * WRITE_SHARE
-        if self._database.corrupt_files:
+        if self._database.corrupt_files or self._database.full:
             return False
         cost = self._next_step(self._pass).cost
         if self._credit < cost:
@@ -131,6 +149,15 @@ class Eraser:
                     self._end(current)
                 raise failure from error
 
+    def _awaits_space(self, current: _Pass) -> bool:
+        """Whether the store has yet to recover from a full disk, or RocksDB's own compactions need the free space."""
+        database = self._database
+        if database.full:
+            return True
+        free = database.reserve.free()
+        busy = database.number("num-running-compactions") or database.number("compaction-pending")
+        return bool(busy) and free < RESERVE_MAX and free < 2 * self._next_step(current).cost
+
     def _end(self, current: _Pass) -> None:
         if self._pass is current:
             self._pass = None
@@ -146,11 +173,11 @@ class Eraser:
         if len(levels) < 2:  # merging level 0 rewrites everything anyway
             return _Step(None, self._size(family), self._size(family))
         bottom = [table for table in tables if table.level == levels[-1]]
-        last, size = None, 0
+        last, size, size_max = None, 0, min(STEP_BYTES, self._database.reserve.free() // 8)
         for table in bottom:
             if table.last >= current.cursor:
                 size += table.size
-                if size >= STEP_BYTES and table is not bottom[-1]:
+                if size >= size_max and table is not bottom[-1]:
                     last = table.last
                     break
         size = self._size(family) * size // sum(table.size for table in bottom)
@@ -161,39 +188,75 @@ class Eraser:
         if self._database.corrupt_files:
             raise StoreError(f"{self._database.corrupt_files[0].name} is corrupt: see the warnings of dynafast status")
         self._flush()
+        if not current.cursor:
+            self._begin_sweep(current)
         step = self._next_step(current)
-        self._compact(current.families[0], current.cursor, step.last)
-        current.done += step.size
+        self._compact(current.families[0], current.cursor, step.last, self._blob_cutoff(current))
+        current.done, current.patience = current.done + step.size, None
         if step.last is not None:
             current.cursor = step.last + b"\0"
             return
         current.cursor = b""
+        if current.swept_blobs < (current.newest_blobs or 0):
+            return
+        current.newest_blobs, current.swept_blobs = None, 0
         del current.families[0]
         if not current.families:
             self._erased = current.deletions
             self._end(current)
 
+    def _begin_sweep(self, current: _Pass) -> None:
+        """Choose the blob files to rewrite: as many as fit into half of the free space, and at least one more."""
+        blobs = self._database.blob_files(current.families[0])
+        if current.newest_blobs is None:
+            current.newest_blobs = max(blobs, default=0)
+        left = [number for number in blobs if current.swept_blobs < number <= current.newest_blobs]
+        space = self._database.reserve.free() // 2
+        count = max(1, sum(total <= space for total in accumulate(blobs[number] for number in left)))
+        current.swept_blobs = left[count - 1] if count < len(left) else current.newest_blobs
+
+    def _blob_cutoff(self, current: _Pass) -> float | None:
+        """Return the share of the blob files that the current sweep rewrites; None if there are none."""
+        blobs = self._database.blob_files(current.families[0])
+        if not blobs:
+            return None
+        return min(1.0, (sum(number <= current.swept_blobs for number in blobs) + 0.5) / len(blobs))
+
     def _flush(self) -> None:
         for family in Family:
             self._database.family(family).flush(wait=True)  # after the last one, RocksDB deletes the WAL
 
-    def _compact(self, family: Family, first: bytes, last: bytes | None) -> None:
-        """Rewrite every file with keys from *first* to *last*, and the blobs that these refer to."""
+    def _compact(self, family: Family, first: bytes, last: bytes | None, blob_cutoff: float | None) -> None:
+        """Rewrite every file with keys from *first* to *last*, and their blobs in the oldest *blob_cutoff* of files."""
         database, handle = self._database, self._database.family(family)
-        old = {t.name for t in database.tables(family) if t.last >= first and (last is None or t.first <= last)}
+        # These must disappear. A file that only spans the range may have no key in it, and then RocksDB skips it.
+        old = {
+            table
+            for table in database.tables(family)
+            if any(first <= key and (last is None or key <= last) for key in (table.first, table.last))
+        }
         options = CompactOptions()
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         options.set_exclusive_manual_compaction(False)
-        has_blobs = database.number("num-blob-files", family)
-        if has_blobs:  # else blob files with live values keep the deleted ones until half of them is garbage
-            handle.set_options({_BLOB_CUTOFF: "1.0"})
+        if blob_cutoff is not None:  # else blob files keep the deleted values until half of them is garbage
+            handle.set_options({_BLOB_CUTOFF: str(blob_cutoff)})
         try:
-            handle.compact_range(first or None, last, options)
+            while True:
+                handle.compact_range(first or None, last, options)  # swallows errors
+                names = {table.name for table in database.tables(family)}
+                left = {table for table in old if table.name in names}
+                if not left or left == old:
+                    break
+                # Where files that it has just written lie between old ones, RocksDB may stop before the range ends.
+                old, first = left, max(first, min(table.first for table in left))
         finally:
-            if has_blobs:
+            if blob_cutoff is not None:
                 handle.set_options({_BLOB_CUTOFF: "0.25"})  # RocksDB's default
-        if left := old & {table.name for table in database.tables(family)}:  # `compact_range` swallows errors
-            raise database.background_error() or StoreError(f"RocksDB has not compacted {min(left)}: see its file LOG")
+        if left:
+            raise database.background_error() or StoreError(
+                f"RocksDB has not compacted {min(left).name}, with {size_text(database.reserve.free())} free on the "
+                "disk: free more space if that is little, or else see the file LOG in the data directory"
+            )
 
     def _set_period(self) -> None:
         if self._period_set:  # at first the memtables are only minutes old, and a flush may set off a large compaction

@@ -5,7 +5,10 @@ accepted, and a power cut loses only what no `sync` has covered. All errors of r
 `dynafast.errors` here.
 """
 
+import errno
+import os
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
@@ -29,6 +32,9 @@ from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
     from dynafast._ext.wire.flusher import LogFlusher
+
+RESERVE_S = 0.25  # between two looks at the disk's free space
+START_BYTES = 256 * 1024  # what a node may write although its reserve is short: enough to start and to serve reads
 
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
 _SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
@@ -59,6 +65,7 @@ class RocksStore(Database):
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self.eraser = Eraser(self, lambda: self.accepted_bytes)
         self._ticked = -1  # `sequence` at the last `tick`
+        self._reserve_at = 0.0
         self._is_open = True
         try:
             if sys.platform == "linux":
@@ -74,6 +81,8 @@ class RocksStore(Database):
         except StoreError as error:
             self.close(clean=False)
             raise type(error)(f"{path}: {error}") from error
+        finally:
+            self.reserve.restore()  # only now: the first write has preallocated the WAL, which the node's start needs
         self.sequence = 0
 
     @property
@@ -146,6 +155,8 @@ class RocksStore(Database):
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
+        if self.reserve.short and self.accepted_bytes + sum(map(len, self.staged.values())) > START_BYTES:
+            raise self._refused(StoreError(os.strerror(errno.ENOSPC)))  # else each restart would eat into the reserve
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
         self.accepted_bytes += size
         self.sequence += 1
@@ -226,6 +237,7 @@ class RocksStore(Database):
 
     def compact(self) -> None:
         """See `Store`."""
+        self.reserve.release()
         self.eraser.request()
 
     def compaction(self) -> dict[str, object]:
@@ -243,9 +255,12 @@ class RocksStore(Database):
         return self.throttle.rate > 0
 
     def tick(self) -> None:
-        """Recover from errors, and adapt the throttle to the backlog. Call this every 20 ms or so."""
+        """Recover from errors, keep up the reserve, and adapt the throttle. Call this every 20 ms or so."""
         with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
             self._recover()
+            if (now := time.monotonic()) >= self._reserve_at and not self.eraser.hurried:
+                self._reserve_at = now + RESERVE_S
+                self.reserve.grow(lambda: self.usage()[1])
             if self._ticked != self.sequence or self.throttled:
                 self._ticked = self.sequence
                 backlog = self.backlog()
@@ -292,7 +307,8 @@ class RocksStore(Database):
             self._is_open = False
             try:
                 with ExitStack() as closing:
-                    closing.callback(self._close_when_idle)  # runs last
+                    closing.callback(self._lock.release)  # runs last
+                    closing.callback(self._close_when_idle)
                     if self._logs is not None:
                         closing.callback(self._logs.close)
             except Exception as error:

@@ -35,6 +35,8 @@ def database_options(budget: Budget) -> Options:
     # Column families that are seldom written keep old logs alive. Above this size of all logs, RocksDB flushes those
     # families. So there is less to replay, the database opens quickly, and expired values leave the disk soon.
     options.set_max_total_wal_size(2 * budget.memtable)
+    # After a full disk, RocksDB resumes only with as much free space as the largest memtable of any family.
+    options.set_write_buffer_size(budget.memtable)
     # One flush and one compaction, and up to two more compactions when they fall behind. They run at normal priority:
     # at a lower one they starve on a busy machine.
     options.set_max_background_jobs(4)
@@ -86,13 +88,14 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(0.02)
     # Keys are hashed, so each merge of level 0 rewrites all of the level below. Up to this size that is the only level.
-    options.set_max_bytes_for_level_base(16 * budget.memtable)
+    options.set_max_bytes_for_level_base(budget.within_disk(16 * budget.memtable, 32))
+    options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))  # a compaction takes up to 25
     # Values of some KB are written once, to files of their own, and compaction moves only keys and pointers. At 2000
     # puts of 20 KB a second, the p99.9 of a put was 4 ms instead of 24 ms (2 cores, 0.7 GB of objects).
     options.set_enable_blob_files(True)
     options.set_min_blob_size(_BLOB_SIZE_MIN)
     options.set_blob_compression_type(DBCompressionType.lz4())
-    options.set_blob_file_size(64 * _MIB)
+    options.set_blob_file_size(budget.within_disk(64 * _MIB, 128))
     options.set_enable_blob_gc(True)
     options.set_blob_gc_force_threshold(0.5)  # rewrite the oldest blob files once half of them is overwritten
     return options

@@ -201,6 +201,15 @@ def test_a_worker_that_leaves_hands_over_and_the_other_goes_on(tmp_path: Path, r
         assert crew.stop() == 0
 
 
+def test_a_reload_ends_no_worker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "manager"))
+    with running(tmp_path, "--partitions", "16") as crew:
+        for pid in (crew.process.pid, *crew.alive()):
+            os.kill(pid, signal.SIGHUP)
+        assert crew.stop() == 0
+        assert (crew.log.count("event=worker.started"), crew.log.count("event=stop.drained")) == (2, 2)
+
+
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGHUP])
 def test_workers_do_not_outlive_their_supervisor(tmp_path: Path, number: signal.Signals) -> None:
     with running(tmp_path, "--partitions", "16") as crew:

@@ -11,9 +11,10 @@ import trio
 
 from dynafast.address import Address
 from dynafast.config import Settings, load
-from dynafast.errors import ConfigError, RefusedError, WorkerFailedError
+from dynafast.errors import ConfigError, RefusedError, StoreFormatError, WorkerFailedError
+from dynafast.net.creation import initialise
 from dynafast.net.roster import FILE, Member, Roster, refuse_workers_folder
-from dynafast.net.workers import Patience, Supervisor, count_workers, open_roster
+from dynafast.net.workers import Patience, Supervisor, count_workers, open_roster, supervise
 
 DEADLINE_S = 20.0
 PATIENCE = Patience(pause_min=0.01, pause_max=0.02, tries=3, stop=DEADLINE_S)
@@ -41,6 +42,13 @@ for word in turns[min(turn, len(turns) - 1)].split():
         os.kill(os.getpid(), signal.SIGKILL)
     elif word == "signal":
         os.kill(os.getppid(), signal.SIGTERM)
+    elif word == "reload":
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+        os.kill(os.getppid(), signal.SIGHUP)
+        if signal.sigtimedwait([signal.SIGHUP], 0.3):
+            sys.exit(2)
+    elif word == "reloaded":
+        signal.sigwait([signal.SIGHUP])
     elif word == "left":
         print("left", flush=True)
     elif word.isdigit():
@@ -94,6 +102,23 @@ def processes(folder: Path, index: int) -> int:
 
 
 # ---- the start
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs sigtimedwait")
+def test_a_worker_that_is_starting_gets_a_reload_once_it_is_ready(tmp_path: Path) -> None:
+    crew = supervisor({"w-0": ["reload ready reloaded left"]}, tmp_path, keys="certs")
+    run(crew)
+    assert (crew.error, processes(tmp_path, 0)) == (None, 1)
+
+
+def test_the_directory_of_workers_is_private_and_has_one_supervisor(tmp_path: Path) -> None:
+    wanted = settings(tmp_path / "new")
+    with open_roster(wanted).locked():
+        assert wanted.node.data.stat().st_mode & 0o777 == 0o700
+        for second in (supervise, initialise):
+            with pytest.raises(StoreFormatError, match="open in another process"):
+                second(wanted)
+    assert not list(wanted.node.data.iterdir())
 
 
 def test_new_workers_enter_through_the_first_and_ready_names_all(
@@ -312,7 +337,7 @@ def test_the_default_name_is_of_the_machine_and_the_first_port(tmp_path: Path) -
 
 def test_no_worker_with_data_is_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = member_folder(tmp_path, w0=False, w2=False, w3=True)
-    monkeypatch.setattr("dynafast.net.workers._processors", lambda: 2)
+    monkeypatch.setattr("dynafast.net.workers.usable_cores", lambda: 2)
     roster = open_roster(settings(folder))
     with pytest.raises(ConfigError, match=r"workers must be at least 3, .*, got 2: .*dynafast leave w-2"):
         count_workers(settings(folder), roster)

@@ -6,7 +6,8 @@ import pytest
 
 from dynafast.config import load
 from dynafast.errors import ConfigError
-from dynafast.storage.budget import MEMTABLES, MIB, Budget, cgroup_limit, plan
+from dynafast.storage.budget import MEMTABLES, MIB, Budget, plan
+from dynafast.storage.cgroup import memory_limit, usable_cores
 from dynafast.storage.rocks import RocksStore
 
 
@@ -53,11 +54,34 @@ def test_workers_learn_their_number() -> None:
     ],
 )
 def test_the_cgroup_limit(tmp_path: Path, groups: str, files: dict[str, str], expected: int | None) -> None:
-    assert cgroup_limit(tmp_path) is None
+    assert memory_limit(tmp_path) is None
+    write_cgroup(tmp_path, groups, files)
+    assert memory_limit(tmp_path) == expected
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "expected"),
+    [
+        ("0::/a/b", {"a/b/cpu.max": "max 100000\n", "a/cpu.max": "250000 100000\n"}, 3),
+        ("0::/", {"cpu.max": "5000 50000\n"}, 1),
+        ("0::/", {"cpu.max": "6400000 100000\n"}, 16),
+        ("2:cpu,cpuacct:/docker/x\n0::/", {"cpu/cpu.cfs_quota_us": "200000\n", "cpu/cpu.cfs_period_us": "50000\n"}, 4),
+        ("2:cpu:/", {"cpu/cpu.cfs_quota_us": "-1\n", "cpu/cpu.cfs_period_us": "100000\n"}, 16),
+    ],
+)
+def test_a_cpu_quota_limits_the_cores(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, groups: str, files: dict[str, str], expected: int
+) -> None:
+    monkeypatch.setattr("os.sched_getaffinity", lambda _pid: set(range(16)), raising=False)
+    assert usable_cores(tmp_path) == 16
+    write_cgroup(tmp_path, groups, files)
+    assert usable_cores(tmp_path) == expected
+
+
+def write_cgroup(root: Path, groups: str, files: dict[str, str]) -> None:
     for name, text in {"proc/self/cgroup": groups, **{f"sys/fs/cgroup/{n}": t for n, t in files.items()}}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert cgroup_limit(tmp_path) == expected
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
 
 
 @pytest.mark.parametrize(("total", "partitioned"), [(512 * MIB, False), (MIB // 8, True)])

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dynafast.errors import StoreError
+from dynafast.errors import StoreBusyError, StoreError
 from dynafast.storage import erasure
+from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
@@ -87,6 +88,60 @@ def test_a_store_with_several_levels_is_erased_in_steps(
     assert on_disk(tmp_path)
     assert erase(store) > len(Family)
     wait_until(lambda: not on_disk(tmp_path), "the old files are deleted")
+
+
+def test_a_file_that_spans_a_step_without_a_key_in_it_is_no_failure(
+    store: RocksStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(erasure, "STEP_BYTES", 300_000)
+    store._objects.set_options({"target_file_size_base": "100000", "max_bytes_for_level_base": "400000"})
+    fill(store, 2000)
+    store.put(b"01000+", SECRET[:1000])
+    erase(store)
+    delete(store, b"01000+")
+    store.compact()
+    steps = 0
+    while store.compaction()["state"] == "running":
+        for _ in range(4):  # enough files to be merged into a level of their own
+            store.put(b"00000", b"low")
+            store.put(b"01999", b"high")
+            store._objects.flush()
+        wait_until(lambda: not store.number("num-files-at-level0"), "level 0 is compacted")
+        store.eraser.work()
+        steps += 1
+    assert (store.compaction()["state"], steps > len(Family) + 2) == ("done", True)
+    wait_until(lambda: not on_disk(tmp_path), "the old files are deleted")
+
+
+def test_passes_succeed_over_random_keys_in_many_small_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Upper levels then cover only parts of a step, and RocksDB skips some old files of the last level."""
+    monkeypatch.setattr(erasure, "STEP_BYTES", 2_000_000)
+    store, rng = RocksStore(tmp_path, Budget(disk=96 * MIB)), random.Random(1)
+    for count in (6000, 2000, 2000, 2000):
+        for _ in range(count):
+            with suppress(StoreBusyError):
+                store.put(rng.randbytes(8), rng.randbytes(3000))
+        erase(store)
+        assert store.compaction()["state"] == "done"
+    store.close()
+
+
+def test_blob_files_are_rewritten_a_few_at_a_time_if_space_is_short(store: RocksStore, tmp_path: Path) -> None:
+    store._objects.set_options({"blob_file_size": "100000"})
+    fill(store, 200, 10_000)
+    for number in range(0, 200, 20):
+        store.put(b"%05d+" % number, SECRET)
+    store._objects.flush()
+    for number in range(0, 200, 20):
+        delete(store, b"%05d+" % number)
+    store.reserve.free = lambda: 600_000
+    store.compact()
+    while store.compaction()["state"] == "running":
+        before = store.blob_files(Family.OBJECTS)
+        store.eraser.work()
+        assert sum(size for number, size in store.blob_files(Family.OBJECTS).items() if number not in before) < 600_000
+    wait_until(lambda: not on_disk(tmp_path), "the old files are deleted")
+    assert all(store.get(b"%05d" % number) for number in range(200))
 
 
 @pytest.mark.parametrize(("written", "seconds"), [(0, range(41, 70)), (10_000_000, range(21, 41))])
