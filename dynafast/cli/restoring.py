@@ -9,8 +9,8 @@ from dynafast import AsyncClient, DynafastError
 from dynafast.cli.formats.rows import name_list
 from dynafast.cli.options import secrets
 from dynafast.cli.output import count_text, warn
+from dynafast.dynamodb.driver import Driver
 from dynafast.dynamodb.errors import ApiError, ResourceNotFound
-from dynafast.dynamodb.gateway import Session
 from dynafast.dynamodb.integrity import MALFORMED
 from dynafast.dynamodb.restore import Mode, Refused, Restore
 from dynafast.dynamodb.saved import SavedTable, SavedTables
@@ -101,20 +101,20 @@ class Loader:
         show: called now and then with the number of items so far.
     """
 
-    session: Session
+    driver: Driver
     show: Callable[[int], None]
     jobs: list[Job] = field(default_factory=list)
 
     def job(self, name: str, mode: Mode, origin: str | None = None) -> Job:
         """Add the restore of a table."""
-        self.jobs.append(Job(Restore(self.session.context(), name, mode, origin)))
+        self.jobs.append(Job(Restore(self.driver.context(), name, mode, origin)))
         return self.jobs[-1]
 
     async def run(self, job: Job, operation: Operation[Any]) -> None:
         """Run an operation of a restore, unless that has failed."""
         try:
             if job.error is None:
-                await self.session.driver.run(operation)
+                await self.driver.run(operation)
         except (DynafastError, ApiError) as error:
             job.error = error
         except MALFORMED as error:
@@ -155,7 +155,7 @@ def run_loader(
     """Let *work* use a loader for the cluster at an address, and return its jobs."""
     ca, token = secrets()
     client = AsyncClient(at, timeout=timeout, ca=ca, token=token)
-    loader = Loader(Session(client), show)
+    loader = Loader(Driver(client), show)
 
     async def main() -> None:
         async with client:
@@ -205,5 +205,10 @@ def _begin(restore: Restore, table: SavedTable, choice: Choice) -> Operation[Non
             "the export has its items but not its definition, as when a table is created or deleted during the export."
             " Create the table, and import again"
         ) from None
+    if table.undecided:
+        restore.warnings.append(
+            f"the export lacks the outcome of transactions on {count_text(table.undecided, 'item')},"
+            " which are restored as they were before"
+        )
     if table.strays:
         restore.warnings.append(f"{count_text(table.strays, 'item')} of another table of this name are left out")

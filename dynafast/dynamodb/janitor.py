@@ -157,6 +157,8 @@ def purge(context: Context) -> Operation[None]:
 
     records = yield from catalog.records()
     due = {name: list(filter(is_due, record.dropped)) for name, record in records.items()}
+    if any(due.values()):
+        yield from catalog.outlast_readers()
     yield from _each([take_turn(name, listed) for name, listed in due.items() if listed])
 
 

@@ -174,10 +174,14 @@ class Restore:
 
     def begin(self, blueprint: Blueprint | None) -> Operation[None]:
         """Create the table, or check that it can take the items. Without a blueprint, it must exist."""
-        definition = yield from catalog.update(self.context, self.name, lambda record: self._define(record, blueprint))
+        if self.mode is Mode.COMPARE:
+            definition = self.define((yield from catalog.current(self.context, self.name)), blueprint)
+        else:
+            definition = yield from catalog.update(self.context, self.name, lambda one: self.define(one, blueprint))
         self.table = Table(definition)
 
-    def _define(self, record: Record, blueprint: Blueprint | None) -> Definition:
+    def define(self, record: Record, blueprint: Blueprint | None) -> Definition:
+        """Give a catalog record the definition under which the items are written, and return that."""
         live, self.created, self.warnings = record.table, record.table is None, []
         if live is None and self.mode is Mode.COMPARE:
             raise Refused(f"it was deleted since the export. --as-new or --table {self.name} brings it back")
@@ -187,7 +191,7 @@ class Restore:
             live = record.table = blueprint.define(self.context, self.name)
         elif blueprint is not None:
             self._match(record, live, replace(blueprint, region=_region(live)).define(self.context, self.name))
-        if self.mode is not Mode.COMPARE and self.origin is not None:
+        if self.origin is not None:
             live["restored"] = self.origin
         return live
 

@@ -33,12 +33,14 @@ class SavedTable:
         blueprint: None if the copy has its items, but not its catalog record.
         problem: why it cannot be restored.
         strays: how many items the copy has of other tables that have had this name, and were not known as deleted.
+        undecided: how many items are locked by a transaction that the copy does not show as committed.
     """
 
     prefix: str = ""
     blueprint: Blueprint | None = None
     problem: str | None = None
     strays: int = 0
+    undecided: int = 0
 
 
 class SavedItem(NamedTuple):
@@ -62,7 +64,7 @@ class SavedTables:
         self._dropped: set[str] = set()
         self._committed: set[tuple[Address, str]] = set()
         counts: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
-        registers: set[Address] = set()
+        locks: list[tuple[layout.Shard, Address, str]] = []
         for address, value in rows():
             if address.key == catalog.KEY:
                 self._add_record(address.name.decode(errors="replace"), value)
@@ -70,13 +72,17 @@ class SavedTables:
                 counts[shard.table][shard.prefix] += 1
                 with suppress(ApiError, *MALFORMED):  # `item` reports it
                     if value.startswith(envelope.LOCK) and isinstance(held := envelope.decode(value), Lock):
-                        registers.add(held.register)
+                        locks.append((shard, held.register, held.attempt))
         for name, by_prefix in counts.items():
             self._add_counts(name, by_prefix)
+        registers = {register for _, register, _ in locks}
         for address, value in rows() if registers else ():
             with suppress(ApiError):
                 if address in registers and (register := Register.decode(value)).committed:
                     self._committed.add((address, register.attempt))
+        for shard, at, attempt in locks:
+            if (table := self.tables.get(shard.table)) is not None and table.prefix == shard.prefix:
+                table.undecided += (at, attempt) not in self._committed
 
     def _add_record(self, name: str, value: bytes) -> None:
         try:
