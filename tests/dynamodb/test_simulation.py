@@ -24,6 +24,8 @@ def test_injected_bug_is_caught(name: str) -> None:
         "listed-once",
         "active-is-readable",
         "transactions-progress",
+        "restored",
+        "swept",
     )
 
 

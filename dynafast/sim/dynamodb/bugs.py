@@ -6,13 +6,31 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from dynafast.dynamodb import catalog, envelope, indexes, locks, queries, receipts, storage, times, transactions
+from dynafast.dynamodb import (
+    catalog,
+    envelope,
+    indexes,
+    integrity,
+    janitor,
+    locks,
+    queries,
+    receipts,
+    restore,
+    storage,
+    times,
+    transactions,
+)
 from dynafast.dynamodb.envelope import Lock
+from dynafast.dynamodb.passes import Bookmark
+from dynafast.dynamodb.saved import SavedTables
+from dynafast.dynamodb.schema import Definition
 from dynafast.dynamodb.steps import Address, Operation, Read, Write, perform
+from dynafast.sim.dynamodb import restore_scenarios  # noqa: F401 - registers them
 from dynafast.sim.dynamodb.scenarios import play
 from dynafast.sim.history import ViolationError
 
 _store_register, _visible = locks.Register.store, locks.visible
+_define, _redefine = restore.Restore.define, restore.redefine
 _second_round = transactions.second_round
 
 
@@ -66,6 +84,20 @@ def _no_second_look(address: Address, value: bytes | None, version: int) -> Oper
     if isinstance(held, Lock) and (yield Read(held.register))[0] is None:
         return held.old
     return (yield from _visible(address, value, version))
+
+
+def _under_the_old_prefix(task: restore.Restore, *given: Any) -> Definition:
+    definition = _define(task, *given)
+    if task.created and task.origin is not None and task.origin.startswith(f"{task.name}/"):
+        definition["prefix"] = task.origin
+    return definition
+
+
+def _in_the_same_epoch(record: catalog.Record, live: Definition, wanted: Definition) -> None:
+    epoch = live["epoch"]
+    _redefine(record, live, wanted)
+    for part in (live, *live["indexes"].values()):
+        part["epoch"] = min(part["epoch"], epoch)
 
 
 BUGS = {
@@ -130,6 +162,19 @@ BUGS = {
     "listed-twice": Bug("item-moves-during-a-scan", queries, "is_new", lambda *_: True),
     "own-clock": Bug("clock-far-ahead", times, "present", lambda _, system_clock: system_clock()),
     "transactions-start-over": Bug("transaction-among-plain-writes", transactions, "competes", lambda _: False),
+    "restore-reuses-prefix": Bug("restore-during-a-purge", restore.Restore, "define", _under_the_old_prefix),
+    "restore-reuses-epoch": Bug("restore-of-a-deleted-index", restore, "redefine", _in_the_same_epoch),
+    "restore-without-backfill": Bug("restore-of-a-deleted-index", restore.Restore, "finish", _skipped()),
+    "export-ignores-commit": Bug("export-during-a-transaction", SavedTables, "outcome", lambda _, lock: lock.old),
+    "export-uncommitted": Bug("export-during-a-transaction", SavedTables, "outcome", lambda _, lock: lock.new),
+    "purge-of-a-live-table": Bug("keys-written-back-during-a-purge", janitor, "in_use", _skipped(result=False)),
+    "purge-of-any-version": Bug(
+        "keys-written-back-during-a-purge", janitor, "deletion", lambda address, _: Write(address, None, None)
+    ),
+    "epoch-is-trusted": Bug("epoch-written-back", janitor, "contradicts", lambda *_: False),
+    "sweeps-start-over": Bug("short-lived-janitors", Bookmark, "save_if_due", _skipped()),
+    "record-is-trusted": Bug("forged-record", integrity, "check_record", lambda *_: None),
+    "register-is-trusted": Bug("forged-register", locks, "decides", lambda _, attempt, lock: lock.attempt == attempt),
 }
 
 

@@ -11,6 +11,7 @@ from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.bugs import injected
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Task
 from dynafast.sim.dynamodb.history import ITEMS
+from dynafast.sim.dynamodb.restores import Operator
 from dynafast.sim.dynamodb.workload import Request, Workload
 from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
 from dynafast.sim.film import Film
@@ -147,13 +148,17 @@ def _run(sim: Simulation) -> None:
     sim.set_up()
     _complete(sim, "setup", workload.create_table)
     users = [User(sim, load, f"u{number}") for number in range(USERS_COUNT)]
+    operator = Operator(sim, load)
     sim.safety()
     sim.end_faults()
     sim.wait(
-        lambda: sim.unrest() if all(user.done for user in users) else "users are busy", LIVENESS_NS, "comes-to-rest"
+        lambda: sim.unrest() if all(user.done for user in (*users, operator)) else "users are busy",
+        LIVENESS_NS,
+        "comes-to-rest",
     )
     sim.read_damaged()
     sim.world.run(sim.world.now + int(STALL_MAX_S * SECOND))
+    _complete(sim, "restore", operator.finish)
     _complete(sim, "audit", load.audit)
 
 

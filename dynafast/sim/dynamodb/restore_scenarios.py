@@ -1,0 +1,147 @@
+"""Scenarios for restores, and for a janitor that meets what no gateway has written."""
+
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from dynafast.dynamodb import catalog, envelope, janitor, locks
+from dynafast.dynamodb.memory import sequential
+from dynafast.dynamodb.restore import Mode
+from dynafast.dynamodb.schema import Table
+from dynafast.dynamodb.steps import Address, Context, Operation, Step, Write, interpret
+from dynafast.sim.dynamodb import restores, workload
+from dynafast.sim.dynamodb.restores import COPY, Backup
+from dynafast.sim.dynamodb.scenarios import BOTH, Script, scenario
+from dynafast.sim.history import ViolationError
+
+LIFE_COUNT = 14  # steps of a gateway that is restarted all the time
+
+
+def _exported(script: Script) -> Backup:
+    """Make the table `COPY`, with two items, and return its export."""
+    first, second = Backup(workload.TABLE), Backup(COPY)
+    script.do(script.write(BOTH), partial(first.export, [script.group]), partial(first.restore, Mode.FILL))
+    script.do(partial(second.export, []))
+    return second
+
+
+def _table(script: Script, name: str) -> Table:
+    return Table(script.memory.run(catalog.read(name)).table or {})
+
+
+def _write_back(script: Script, rows: list[tuple[Address, bytes]]) -> None:
+    """Store rows as they are, as `Client.restore_many` does."""
+    for address, value in rows:
+        script.memory.perform(Write(address, value, None))
+
+
+@scenario
+def restore_during_a_purge(script: Script) -> None:
+    """A table is deleted, and restored while the janitor that purges it is stalled."""
+    backup = _exported(script)
+    script.do(restores.drop)
+    purge = script.begin(janitor.purge)
+    script.do(partial(backup.restore, Mode.FILL), elsewhere=True)
+    purge.finish()
+    script.memory.advance(2 * janitor.STRAGGLERS_S)
+    script.do(janitor.purge, backup.check)
+
+
+@scenario
+def restore_of_a_deleted_index(script: Script) -> None:
+    """An index is deleted and an item is added. The first restore dies, and the second one must fill the index."""
+    backup = _exported(script)
+    script.do(restores.delete_first_index, restores.put_extra)
+    script.begin(partial(backup.restore, Mode.RESET), elsewhere=True)
+    script.do(partial(backup.restore, Mode.RESET), backup.check, janitor.purge, backup.check, elsewhere=True)
+
+
+@scenario
+def deletion_during_a_restore(script: Script) -> None:
+    """The table is deleted while its restore is stalled. If that takes any further step, it must fail."""
+    backup, deleted, late = _exported(script), False, False
+
+    def note(step: Step) -> Operation[Any]:
+        nonlocal late
+        late = deleted
+        return (yield step)
+
+    def restore(context: Context) -> Operation[None]:
+        yield from interpret(sequential(backup.restore(Mode.FILL, context)), note)
+        if late and not script.memory.run(catalog.read(COPY)).table:
+            raise ViolationError("restored", "a restore has succeeded after its table was deleted")
+
+    stalled = script.begin(restore, elsewhere=True)
+    script.do(restores.drop)
+    deleted = True
+    stalled.finish()
+
+
+@scenario
+def export_during_a_transaction(script: Script) -> None:
+    """An export reads the items of a transaction whose gateway has died."""
+    script.do(script.write(BOTH))
+    script.begin(script.write(BOTH))
+    backup = Backup(workload.TABLE)
+    script.do(script.get(0), script.get(1), partial(backup.export, [script.group]), script.get(0), script.get(1))
+    script.do(partial(backup.restore, Mode.FILL), backup.check)
+
+
+@scenario
+def keys_written_back_during_a_purge(script: Script) -> None:
+    """While the purge of a table is stalled, another program writes all its keys back, the catalog's first."""
+    backup = _exported(script)
+    rows = [row for row in script.memory.contents().items() if (row[0].key or row[0].name).startswith(COPY.encode())]
+    script.do(restores.drop)
+    purge = script.begin(janitor.purge)
+    _write_back(script, rows)
+    purge.finish()
+    script.do(backup.check, elsewhere=True)
+
+
+@scenario
+def epoch_written_back(script: Script) -> None:
+    """Another program writes an old catalog record back, so that the next index gets an epoch that items have."""
+    backup = _exported(script)
+    script.do(restores.add_late_index, janitor.rewrite)
+    _write_back(script, backup.rows[:1])
+    script.do(restores.add_late_index, janitor.rewrite, partial(backup.check, reset=False), elsewhere=True)
+
+
+@scenario
+def short_lived_janitors(script: Script) -> None:
+    """Every step takes a second, and no gateway lives for as long as a sweep takes."""
+    _exported(script)
+    for _ in range(4 * LIFE_COUNT):
+        steps, result = sequential(janitor.sweep_if_due(script.memory.context(own_cache=True))), None
+        with suppress(StopIteration):
+            for _ in range(LIFE_COUNT):
+                result = script.memory.perform(steps.send(result))
+                script.memory.advance(1.0)
+        if script.memory.contents().get(janitor.SWEEP) == janitor.SWEPT:
+            return
+    raise ViolationError("swept", "no sweep has ended")
+
+
+@scenario
+def forged_record(script: Script) -> None:
+    """The record of one name lists the items of another table as deleted."""
+    script.do(script.write(BOTH))
+    entry = f'{{"spaces":[["{_table(script, workload.TABLE).space.prefix}",2]],"registers":null,"purged":null}}'
+    _write_back(script, [(Address(catalog.KEY, b"forged"), catalog.FORMAT + f"[null,[{entry}]]".encode())])
+    script.do(janitor.purge)
+
+
+@scenario
+def forged_register(script: Script) -> None:
+    """A register in another table claims that a stalled transaction has committed."""
+    script.do(restores.create, script.write(BOTH))
+    script.begin(script.write(BOTH))
+    for address, value in script.memory.contents().items():
+        if value.startswith(envelope.LOCK) and isinstance(lock := envelope.decode(value), envelope.Lock):
+            register = locks.Register(lock.attempt, "", 0.0, committed=True, locked=(address,))
+            at = _table(script, COPY).registers.address(address.name)
+            script.memory.perform(register.store(at, 0))
+            script.do(script.get(0), script.get(1), partial(locks.finish, address=at, register=register, version=0))
+            break
+    script.do(script.get(0), script.get(1))

@@ -1,0 +1,190 @@
+"""A simulated operator, who exports tables while users write, loses or changes them, and restores them."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+from dynafast.dynamodb import catalog, envelope, janitor, passes, queries, storage, tables
+from dynafast.dynamodb.errors import ResourceInUse, ResourceNotFound
+from dynafast.dynamodb.passes import Rows
+from dynafast.dynamodb.restore import Mode, Refused, Restore
+from dynafast.dynamodb.saved import SavedTables
+from dynafast.dynamodb.schema import Sized, Space, Table
+from dynafast.dynamodb.steps import Address, Context, Operation, Read
+from dynafast.dynamodb.values import Item
+from dynafast.sim.dynamodb import workload
+from dynafast.sim.dynamodb.gateways import Gateway, Task
+from dynafast.sim.dynamodb.history import ITEMS, Group
+from dynafast.sim.dynamodb.workload import Request, Workload
+from dynafast.sim.history import ViolationError
+from dynafast.sim.run import Simulation
+from dynafast.sim.world import MS
+
+COPY = "restored"
+EXTRA: Item = {"group": {"S": "extra"}, "item": {"N": "0"}, "color": {"S": "none"}}  # in no export
+GROUPS_COUNT = 2  # that an export includes, so that a restore has a chance between two faults
+
+
+def _rows(context: Context, space: Space) -> Operation[list[tuple[Address, bytes]]]:
+    found: list[tuple[Address, bytes]] = []
+
+    def keep(rows: Rows) -> Operation[None]:
+        found.extend((address, value) for address, value, _ in rows)
+        yield from ()
+
+    yield from passes.run(context, space, keep)
+    return found
+
+
+class Backup:
+    """An export of one table. Its methods are requests, which may be repeated until they succeed.
+
+    Attributes:
+        rows: what is stored for the table, but for its index entries.
+        items: what a restore must bring back, by name.
+    """
+
+    def __init__(self, table: str) -> None:
+        self.rows: list[tuple[Address, bytes]] = []
+        self.items: dict[bytes, Sized] = {}
+        self._table = table
+
+    def export(self, groups: list[Group], context: Context) -> Operation[None]:
+        """Read the table in no particular order. With *groups*, keep only their items, and report each as a read."""
+        began = [group.now() for group in groups]
+        record, _ = yield Read(address := Address(catalog.KEY, self._table.encode()))
+        table, rows = Table(catalog.decode(record).table or {}), [(address, record)]
+        for space in context.random.sample([table.space, table.registers], 2):
+            rows += yield from _rows(context, space)
+        names = {table.key.name_of(workload.key_of(group, item)) for group in groups for item in ITEMS}
+        self.rows = [row for row in rows if not groups or row[0].name in names or b"/items/" not in row[0].key]
+        self._saved = saved = SavedTables(lambda: self.rows)
+        self.items = {one.name: item for one in saved.items([self._table]) if (item := saved.item(one, table))}
+        self._indexes = set(table.indexes)
+        for group, time in zip(groups, began, strict=True):
+            for number in ITEMS:
+                value = workload.value_of(self.items.get(table.key.name_of(workload.key_of(group, number))))
+                group.observed(time, f"export {number}: {value}", partial(workload.has, {number: value}))
+
+    def restore(self, mode: Mode, context: Context) -> Operation[None]:
+        """Restore the table as `COPY`, in two batches."""
+        saved, items = self._saved.tables[self._table], list(self.items.values())
+        restore = Restore(context, COPY, mode, saved.prefix)
+        yield from restore.begin(saved.blueprint)
+        yield from restore.add(items[::2])
+        yield from restore.add(items[1::2])
+        yield from restore.finish()
+
+    def check(self, context: Context, *, reset: bool = True) -> Operation[None]:
+        """Check that `COPY` has the items and no lock, that its indexes equal it, and with *reset* that it has all."""
+        table = yield from catalog.load(context, COPY)
+        if table is None:
+            raise ViolationError("restored", "the table is missing")
+        found = yield from _scan(context, table, None)
+        if lacking := [item for name, item in self.items.items() if found.get(name) != item.attributes]:
+            raise ViolationError("restored", f"the table lacks {[item.attributes for item in lacking]}")
+        if any(value.startswith(envelope.LOCK) for _, value in (yield from _rows(context, table.space))):
+            raise ViolationError("restored", "a lock is left")
+        if reset and set(table.indexes) != self._indexes:
+            raise ViolationError("restored", f"the table has the indexes {list(table.indexes)}")
+        for name, index in table.indexes.items():
+            if index.backfilling or (yield from _scan(context, table, name)) != found:
+                raise ViolationError("restored", f"index {name} differs from its table, or is not ready")
+
+
+def _scan(context: Context, table: Table, index: str | None) -> Operation[dict[bytes, Item]]:
+    page = yield from queries.scan(context, table, table.indexes.get(index or ""))
+    return {table.key.name_of(item.attributes): item.attributes for item in page.items}
+
+
+def drop(context: Context) -> Operation[None]:
+    """Delete `COPY`, if it exists."""
+    with suppress(ResourceNotFound):
+        yield from tables.delete_table(context, {"TableName": COPY})
+
+
+def create(context: Context) -> Operation[None]:
+    """Create `COPY` as an application would, unless it exists."""
+    with suppress(ResourceInUse):
+        yield from tables.create_table(context, workload.definition(COPY))
+
+
+def put_extra(context: Context) -> Operation[None]:
+    """Write an item into `COPY` that no restore writes."""
+    table = yield from catalog.load(context, COPY)
+    assert table is not None
+    yield from storage.change(context, table, EXTRA, lambda _: (Sized(EXTRA, 1), {}))
+
+
+def set_index(name: str, context: Context, *, wanted: bool) -> Operation[None]:
+    """Add an index to `COPY`, or delete it, unless that has been done."""
+    table = yield from catalog.load(context, COPY)
+    assert table is not None
+    if (name in table.indexes) != wanted:
+        model = workload.definition(COPY)
+        index = {**model["GlobalSecondaryIndexes"][0], "IndexName": name}
+        updates = [{"Create": index} if wanted else {"Delete": {"IndexName": name}}]
+        request = {"TableName": COPY, "AttributeDefinitions": model["AttributeDefinitions"]}
+        yield from tables.update_table(context, {**request, "GlobalSecondaryIndexUpdates": updates})
+
+
+add_late_index = partial(set_index, workload.LATE_INDEX, wanted=True)
+delete_first_index = partial(set_index, workload.INDEX, wanted=False)
+MISHAPS: list[list[Request]] = [
+    [drop],
+    [drop, janitor.purge],
+    [drop, create, put_extra],
+    [delete_first_index, put_extra],
+    [add_late_index, put_extra, janitor.rewrite],
+]
+
+
+class Operator:
+    """Works through rounds of export, mishap and restore. It repeats each request, at a new gateway if need be."""
+
+    def __init__(self, sim: Simulation, load: Workload) -> None:
+        self.done = False
+        self._sim, self._load = sim, load
+        self._random: Random = sim.world.random("operator")
+        self._requests = self._rounds()
+        self._request: Request | None = next(self._requests)
+        self._gateway: Gateway | None = None
+        self._task: Task | None = None
+        self._starts = 0
+        sim.world.after(0, self._send)
+
+    def _rounds(self) -> Iterator[Request]:
+        while not self.done:
+            first, second = Backup(workload.TABLE), Backup(COPY)
+            yield drop
+            groups = [group for group in self._load.groups if not group.volatile][-GROUPS_COUNT:]
+            yield from (partial(first.export, groups), partial(first.restore, Mode.FILL), first.check)
+            yield partial(second.export, [])
+            yield from self._random.choice(MISHAPS)
+            yield from (partial(second.restore, Mode.RESET), second.check, janitor.purge, second.check)
+
+    def _send(self) -> None:
+        if not self._sim.may_go_on() or self._request is None:
+            self.done = True
+            if self._gateway is not None:
+                self._gateway.stop()
+            return
+        if self._gateway is None or not self._gateway.alive:
+            self._starts += 1
+            self._gateway = Gateway(self._sim, f"operator.{self._starts}", self._ended)
+        self._task = self._gateway.start(self._request(self._gateway.context()), self._ended)
+
+    def _ended(self) -> None:
+        assert self._task is not None
+        if isinstance(self._task.error, Refused):
+            raise ViolationError("restored", f"a restore has failed without a cause: {self._task.error}")
+        if self._task.done and self._task.error is None:
+            self._request = next(self._requests)
+        self._sim.world.after(int(self._random.uniform(1, 20) * MS), self._send)
+
+    def finish(self, context: Context) -> Operation[None]:
+        """Once it is `done`: complete the round."""
+        while self._request is not None:
+            yield from self._request(context)
+            self._request = next(self._requests, None)
