@@ -11,6 +11,7 @@ from dynafast.address import parse_address
 from dynafast.client.results import GetResult
 from dynafast.client.secure import SCHEME
 from dynafast.errors import (
+    AccessDeniedError,
     DynafastError,
     PeerProtocolError,
 )
@@ -83,6 +84,15 @@ class BaseCalls(Caller):
         """Raise AccessDeniedError if the client has a read token; for writes that may find nothing to send."""
         token = self._core.token
         check_may_write(token() if callable(token) else token)
+
+    def _may_write(self, keys: Sequence[bytes], failed: dict[bytes, DynafastError]) -> bool:
+        """Do as `_check_may_write` for a bulk call: add the error to *failed* for each key."""
+        try:
+            self._check_may_write()
+        except AccessDeniedError as error:
+            failed.update(dict.fromkeys(keys, error))
+            return False
+        return True
 
     def _limit_anew(self, timeout: float | timedelta | None) -> None:
         """Let a part of this call have *timeout* seconds of its own; None: the timeout of the client."""

@@ -84,6 +84,8 @@ class BulkCalls(BaseCalls):
     ) -> Generator[Step, Any, None]:
         """Delete several keys at the same time, and add to *failed* the error of each that failed."""
         options = write_options(w, pw, dw, sloppy, overwrite=True)
+        if not self._may_write(keys, failed):
+            return
         read = yield from self._get_all(keys, read_options(None, None, sloppy), timeout)
         note_failures(failed, keys, read)
         writes = [

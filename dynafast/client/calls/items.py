@@ -132,6 +132,8 @@ class ItemCalls(BulkCalls, AtomicCalls):
     ) -> Generator[Step, Any, None]:
         """Delete several items at the same time, and add to *failed* the error of each that failed."""
         options = _write_options(items, **quorum)
+        if not self._may_write(names, failed):
+            return
         removals: list[tuple[bytes, bytes | None]] = [(item, None) for item in names]
         if not items.atomic:
             reads = read_options(None, None, quorum.get("sloppy"))
@@ -163,6 +165,7 @@ class ItemCalls(BulkCalls, AtomicCalls):
     ) -> Generator[Step, Any, Page[bytes]]:
         """Delete the next items of a range, and return their names. Raises the first error."""
         options = _write_options(items, **quorum)
+        self._check_may_write()
         found, cursor = yield from self.range_page(
             items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout
         )

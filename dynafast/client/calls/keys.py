@@ -86,6 +86,7 @@ class KeyCalls(BaseCalls):
         if context is None:
             found = yield from self._reading(GetResult, key, read_options(r, pr, sloppy))
             if not found.found:
+                self._check_may_write()
                 return None
             context = found.context
         return (yield from self._writing(PutResult, key, None, context, options, None))
@@ -164,6 +165,7 @@ class KeyCalls(BaseCalls):
             while True:
                 found = yield from self.get(key, **reads)
                 if function is None and not found.found:
+                    self._check_may_write()
                     return None
                 value = yield from asked(_resolved, found)
                 new = value if function is None else (yield from asked(function, value))
