@@ -13,6 +13,7 @@ from unittest.mock import patch
 from dynafast._ext.bugs import inject
 from dynafast._ext.data.record import NEVER
 from dynafast.core import node
+from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members import timekeeper
@@ -21,7 +22,7 @@ from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.links import Links
 from dynafast.core.members.starts import Starts
 from dynafast.core.members.timekeeper import Timekeeper
-from dynafast.core.repair import corruption, files, hinted_handoff
+from dynafast.core.repair import corruption, files
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.files import FileRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
@@ -149,7 +150,7 @@ def _drop_undeliverable(go_on: Function, handoff: HintedHandoff, delivery: Any, 
     cluster, target = handoff.cluster, delivery.target
     entry = cluster.membership.entries.get(target)
     if entry is not None and entry.member and not cluster.peers[target].usable:
-        for key in cluster.replica.hints.keys(target, b"", hinted_handoff.MESSAGE_RECORDS_MAX):
+        for key in cluster.replica.hints.keys(target, b"", MESSAGE_RECORDS_MAX):
             if (record := cluster.replica.read(key)) is not None:
                 cluster.replica.hints.end(target, key, record.digest())
 
@@ -178,7 +179,7 @@ def _clear_early(begin: Function, drop: Any, holders: object, partitions: list[i
     for partition in partitions:
         early[partition] = Batch()
         drop.cluster.replica.put_clearance(early[partition], partition)
-    return (yield from begin(drop, holders, partitions))
+    yield from begin(drop, holders, partitions)
 
 
 def _ignore_writes(finish: Function, drop: Drop, partitions: list[int], _roots: object) -> None:

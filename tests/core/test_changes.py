@@ -9,6 +9,7 @@ import pytest
 from dynafast.core.cluster.identity import load_entries
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.members.changes import Changes
+from dynafast.core.transfer.seating import Seating
 from dynafast.core.transfer.take import Take
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
@@ -244,12 +245,12 @@ def test_of_several_nodes_on_one_host_a_dead_one_may_be_removed(accept_loss: boo
 def test_a_claim_is_not_taken_back_while_others_have_not_heard_of_the_seat(monkeypatch: pytest.MonkeyPatch) -> None:
     """Were the claimant to die as soon as it has written that the seat is its own, another could claim it too."""
     cluster, _ = filled(5)
-    released: list[Seat] = []
-    monkeypatch.setattr(Take, "_release", lambda _taking, seat: released.append(seat))
+    released: list[Seat | None] = []
+    monkeypatch.setattr(Seating, "withdraw", lambda _seating, transfer: released.append(transfer.claimed))
     kill(cluster, cluster.members[4])
     assert ask(cluster, 0, Op.REMOVE, "n4", False)[0] == Op.OK
     cluster.run_until(lambda: at_rest(cluster))
-    assert released == []
+    assert not any(released)
 
 
 def test_a_dead_node_is_removed_by_its_id() -> None:

@@ -8,7 +8,7 @@ from dynafast._ext.data.replica import MODE_GIVEN
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.scheduler import Scheduler
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, CorruptFile, Family, Until, partition_range
@@ -73,7 +73,7 @@ def test_a_former_owner_is_asked_if_the_copy_of_another_seat_is_lost_too(
     former.node.cluster.change_own(Batch(), modes={partition(cluster, b"key"): (MODE_GIVEN, b"")})
     former.node.cluster.replica.merge(okey(b"key"), record(2))
     if second_copy == "removed":
-        monkeypatch.setattr(Take, "_move_on", lambda *_: None)  # nobody has claimed the seat yet
+        monkeypatch.setattr(Scheduler, "advance", lambda *_: None)  # nobody has claimed the seat yet
         damaged_on(cluster, b"key", damaged)
         cluster.kill(second)
         run_ms(cluster, 5_000)

@@ -2,11 +2,15 @@
 
 import pytest
 
+from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.admission import Piece
+from dynafast.core.background.conversation import Conversation, Conversations
 from dynafast.core.cluster.seats import Seat
-from dynafast.core.transfer.take import Take
-from dynafast.errors import CorruptRecordError
+from dynafast.core.transfer.scheduler import Step, Transfer
+from dynafast.core.transfer.take import Take, steps
+from dynafast.errors import CorruptRecordError, InvariantViolation
 from dynafast.protocol import Status
+from dynafast.storage.interface import Batch
 from tests.core.harness import Cluster
 from tests.core.load import Load, at_rest, check_nothing_left_over, check_nothing_lost, check_one_owner, targeted
 from tests.core.stories import damage, held, holders, partition_of, put, run_ms
@@ -126,3 +130,77 @@ def test_nodes_of_one_host_share_the_partitions_though_there_are_fewer_hosts_tha
     cluster.run_until(lambda: all(len(seats) == 3 * 8 for seats in served()))
     both = [{seat.partition for seat in seats} for seats in served()]
     assert both[0] & both[1] == set()
+
+
+def test_the_steps_of_a_transfer() -> None:
+    transfer = Transfer(0, steps)
+    taken = []
+    for caught_up in (False, False, False, False, True, False, False, True):
+        taken.append(transfer.step)
+        if transfer.step is Step.STREAM:
+            transfer.needs_stream = False
+        elif transfer.step is Step.ASK:
+            transfer.seat, transfer.giver, transfer.donors = Seat(0, 0, 2), b"owner", [b"owner"]
+        transfer.finish(transfer.step, caught_up=caught_up)
+    first_copy, recent_writes = [Step.COMPARE, Step.STREAM], [Step.COMPARE, Step.PULL]
+    assert taken == [Step.CLEAR, *first_copy, *recent_writes, Step.ASK, *recent_writes]
+    assert transfer.step is Step.SERVE
+
+
+def test_a_pull_that_ends_after_a_restart_does_not_count() -> None:
+    transfer = Transfer(0, steps)
+    transfer.is_cleared, transfer.needs_stream = True, False
+    transfer.restart(Seat(0, 0, 2), b"owner")
+    transfer.finish(Step.COMPARE)
+    transfer.restart()
+    transfer.finish(Step.PULL, caught_up=True)
+    assert transfer.step is Step.COMPARE
+
+
+def test_a_partition_that_is_deleted_during_its_transfer_is_copied_again() -> None:
+    cluster = Cluster(3)
+    load = Load(cluster)
+    load.fill(200)
+    node = cluster.add("new").node
+    taking = node.runner.task(Take)
+
+    def copied() -> list[int]:
+        return [p for p, one in taking._transfers.items() if not one.needs_stream and one.seat is None]
+
+    cluster.run_until(lambda: bool(copied()))
+    partition, batch = copied()[0], Batch()
+    node.cluster.replica.put_clearance(batch, partition)
+    node.cluster.change_modes(batch, {partition: (MODE_NONE, b"")})
+    node.cluster.replica.cleared(partition)
+    taking.changed({partition})
+    cluster.run_until(lambda: at_rest(cluster))
+    assert node.cluster.view.own[partition]
+    check_nothing_lost(cluster, load)
+
+
+def test_a_seat_is_never_served_while_it_is_given_away_or_its_partition_is_deleted() -> None:
+    state = Cluster(3).members[0].node.cluster
+    before, seat = state.own, state.own_seats()[0]
+    with pytest.raises(InvariantViolation, match="given away and still served"):
+        state.change_own(Batch(), given={seat.partition: {seat.seat: (b"new node", seat.k + 1)}})
+    with pytest.raises(InvariantViolation, match="would be deleted"):
+        state.change_own(Batch(), modes={seat.partition: (MODE_NONE, b"")})
+    assert state.own is before
+
+
+def test_conversations_that_end_at_once_admit_a_long_queue_without_recursion() -> None:
+    pool = Conversations(Cluster(1).members[0].node.runner, 1)
+    ended: list[object] = []
+    for _ in range(5_000):
+        pool.when_free(lambda: pool.start((step for step in ()), ended.append), first=False)
+    pool.start((step for step in ()), ended.append)
+    assert ended == [None] * 5_001
+
+
+def test_a_violated_invariant_is_no_ordinary_failure_of_a_conversation() -> None:
+    def violate() -> Conversation:
+        yield from ()
+        raise InvariantViolation("a check")
+
+    with pytest.raises(InvariantViolation):
+        Conversations(Cluster(1).members[0].node.runner, 1).start(violate(), lambda _error: None)

@@ -5,6 +5,7 @@ steps of a task stand in the code in their order, although nothing blocks. The n
 limited, each request has a deadline, and the time of every step is charged to background work.
 """
 
+from collections import deque
 from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, NamedTuple
@@ -12,7 +13,7 @@ from typing import Any, NamedTuple
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import Piece
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.errors import DynafastError
+from dynafast.errors import DynafastError, InvariantViolation
 from dynafast.protocol import Op
 
 ANSWER_MS = 5_000
@@ -68,6 +69,8 @@ class Conversations:
         self._answer_ms = answer_ms
         self._running = 0
         self._sleeping: list[tuple[int, Piece]] = []  # with the time at which to continue
+        self._waiting: deque[Piece] = deque()  # for a free conversation
+        self._admitting = False
 
     @property
     def full(self) -> bool:
@@ -78,6 +81,27 @@ class Conversations:
         """Run *conversation*. ``done(error)`` is called once: with None if the conversation came to its end."""
         self._running += 1
         self._runner.admission.charge(partial(self._resume, conversation, done))
+
+    def when_free(self, begin: Piece, *, first: bool) -> None:
+        """Call *begin* once these conversations are no longer `full`: in order, or before the others if *first*."""
+        self._waiting.insert(0 if first else len(self._waiting), begin)
+
+    def _end(self, done: Done, error: DynafastError | None) -> None:
+        self._running -= 1
+        try:
+            done(error)
+        finally:
+            self._admit()
+
+    def _admit(self) -> None:
+        if self._admitting:  # thousands may wait, and each may end at its first step: do not recurse
+            return
+        self._admitting = True
+        try:
+            while self._waiting and not self.full:
+                self._waiting.popleft()()
+        finally:
+            self._admitting = False
 
     def tick(self) -> None:
         """Continue the conversations that have slept long enough."""
@@ -94,11 +118,11 @@ class Conversations:
         try:
             step = conversation.send(result) if error is None else conversation.throw(error)
         except StopIteration:
-            self._running -= 1
-            done(None)
+            self._end(done, None)
+        except InvariantViolation:  # it must stop the node
+            raise
         except DynafastError as failure:
-            self._running -= 1
-            done(failure)
+            self._end(done, failure)
         else:
             if isinstance(step, Rest):
                 self._runner.admission.later(partial(self._resume, conversation, done), awaited=self._awaited)

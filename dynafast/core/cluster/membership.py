@@ -243,6 +243,10 @@ class Membership:
                 news.append(entry)
         return news
 
+    def is_member(self, id: bytes) -> bool:
+        """Whether a node is known, and has neither left nor been removed."""
+        return id in self.entries and self.entries[id].member
+
     def members(self) -> list[Entry]:
         """Return the entries of members, sorted by id, so that every node has the same order."""
         return [self.entries[id] for id in sorted(self.entries) if self.entries[id].member]

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from dynafast.core.cluster.membership import Entry
 from dynafast.errors import PeerProtocolError
-from dynafast.protocol import Status
+from dynafast.protocol import Status, is_uint
 
 _SEAT = struct.Struct(">IBI")
 _GIVEN = 0x80  # bit in the byte of the seat's number: the seat was given away, and not yet seen to be taken
@@ -178,6 +178,24 @@ class SeatMap:
             if owner.node == node:
                 return True
         return False
+
+    def is_taken(self, seat: Seat) -> bool:
+        """Return whether a node serves *seat* with its k, or with a higher one."""
+        owner = self.owners[seat.partition].get(seat.seat)
+        return owner is not None and owner.k >= seat.k
+
+    def from_wire(self, message: object) -> list[Seat]:
+        """Return the seats that a message lists. Raises PeerProtocolError, also if the cluster has no such seat."""
+        seats = []
+        for fields in message if isinstance(message, list) else [None]:
+            match fields:
+                case [partition, seat, k] if (
+                    all(map(is_uint, fields)) and partition < self.partitions and seat < self.replicas and 0 < k < 2**32
+                ):
+                    seats.append(Seat(partition, seat, k))
+                case _:
+                    raise PeerProtocolError("seats must be a list of [partition, seat, k] that the cluster has")
+        return seats
 
     def vacant(self, partition: int) -> dict[int, int]:
         """Return the seats of *partition* that no entry names, each with a k above all that were seen.

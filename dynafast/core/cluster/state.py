@@ -9,14 +9,14 @@ from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from dynafast._ext.clock import Clock
-from dynafast._ext.data.replica import Replica
+from dynafast._ext.data.replica import MODE_NONE, Replica
 from dynafast._ext.request.view import Peer, View
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.identity import ClusterFacts, Given
 from dynafast.core.cluster.membership import Entry, Membership
 from dynafast.core.cluster.placement import Member, Placement
 from dynafast.core.cluster.seats import Seat, SeatMap, pack, unpack
-from dynafast.errors import RefusedError, StoreError
+from dynafast.errors import InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Store
 
@@ -228,8 +228,10 @@ class ClusterState:
             StoreError: the store refused; nothing has changed.
         """
         gifts = self.given if given is None else {p: of for p, of in given.items() if of}
+        served = self.own_seats() if seats is None else list(seats)
+        self._check_seats(served, gifts, modes or {})
         packed = pack(
-            self.own_seats() if seats is None else seats,
+            served,
             [Seat(partition, seat, k - 1) for partition, of in gifts.items() for seat, (_, k) in of.items()],
         )
         entry = replace(
@@ -245,6 +247,13 @@ class ClusterState:
         self.own, self.given = entry, gifts
         self._rebuild({partition: mode for partition, (mode, _) in (modes or {}).items()})
         self._after_flush(lambda: self._tell(entry))
+
+    def _check_seats(self, served: list[Seat], gifts: Given, modes: Mapping[int, tuple[int, bytes]]) -> None:
+        for seat in served if gifts or modes else ():
+            if seat.seat in gifts.get(seat.partition, ()):
+                raise InvariantViolation(f"{seat} is given away and still served: two nodes would serve it")
+            if seat.partition in modes and modes[seat.partition][0] == MODE_NONE and self.view.own[seat.partition]:
+                raise InvariantViolation(f"{seat} is still served, but its partition would be deleted")
 
     def _tell(self, entry: Entry) -> None:
         self._observer.own_saved(entry)

@@ -65,10 +65,7 @@ class Claim(BackgroundTask):
             self.runner.trace("store.refused", what="claims", error=str(error))
 
     def _over(self, place: tuple[int, int], claimant: bytes, k: int) -> bool:
-        partition, seat = place
-        owner = self.cluster.seats.owners[partition].get(seat)
-        entry = self.cluster.membership.entries.get(claimant)
-        if (owner is not None and owner.k >= k) or entry is None or not entry.member:
+        if self.cluster.seats.is_taken(Seat(*place, k)) or not self.cluster.membership.is_member(claimant):
             return True
         return self.runner.now_ns - self._asked_ns.setdefault(place, self.runner.now_ns) > STALE_NS
 
@@ -102,7 +99,8 @@ class Claim(BackgroundTask):
         that this node serves, as bits. *keeps* says whether this node keeps any records of the partition.
         """
         match fields:
-            case [[*claims], removals] if len(claims) <= CLAIMS_MAX and all(map(self._is_claim, claims)):
+            case [[*listed], removals] if len(listed) <= CLAIMS_MAX:
+                claims = self.cluster.seats.from_wire(listed)
                 self.runner.task(Gossip).check_heard(connection.peer, removals)
             case _:
                 raise PeerProtocolError(f"CLAIM must list at most {CLAIMS_MAX} [partition, seat, k]")
@@ -125,13 +123,6 @@ class Claim(BackgroundTask):
         cluster.write(batch)
         self._grants.update(fresh)
         self.runner.after_flush(lambda: connection.reply(id, answer))
-
-    def _is_claim(self, claim: object) -> bool:
-        facts = self.cluster.facts
-        match claim:
-            case [partition, seat, k] if is_uint(partition) and is_uint(seat) and is_uint(k):
-                return partition < facts.partitions and seat < facts.replicas and 0 < k < 2**32
-        return False
 
     def _refusal(self, asker: bytes, place: tuple[int, int], k: int) -> bytes | None:
         """Return None if *asker* may have the seat, else the id of the node that has or claims it.

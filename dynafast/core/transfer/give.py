@@ -28,7 +28,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.changes import Changes
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.transfer.claim import Claim
-from dynafast.core.transfer.take import Take, seats_in
+from dynafast.core.transfer.take import Take
 from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import Batch
@@ -59,9 +59,8 @@ class Give(BackgroundTask):
         given = self.cluster.given
         for partition in partitions & given.keys():
             for seat, (_, k) in given[partition].items():
-                owner = self.cluster.seats.owners[partition].get(seat)
                 lost = self.cluster.seats.lost.get(partition, {}).get(seat, -1)
-                if (owner is not None and owner.k >= k) or lost >= k:
+                if self.cluster.seats.is_taken(Seat(partition, seat, k)) or lost >= k:
                     self._arrived.add((partition, seat))
 
     def tick(self, now_ns: int) -> None:
@@ -104,7 +103,7 @@ class Give(BackgroundTask):
         """REMIND [[[partition, seat, k], ...], removals] -> null: the asker has given these seats to this node."""
         match fields:
             case [[*offered], removals] if len(offered) <= GIFTS_MAX:
-                gifts = seats_in(offered, self.cluster.facts)
+                gifts = self.cluster.seats.from_wire(offered)
             case _:
                 raise PeerProtocolError(f"REMIND must list at most {GIFTS_MAX} [partition, seat, k]")
         if not self.runner.task(Gossip).lacks(removals):  # else wait for gossip and the next reminder
