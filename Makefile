@@ -6,7 +6,8 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check install
 
 # What the compiled modules are made of. Their C files are made on the way.
-SOURCES := $(wildcard _ext/*.p[xy][dix] _ext/*/*.p[xy][dix] bench/_ext/*.p[xy][dix])
+SOURCES := $(wildcard _ext/*.p[xy][dix] _ext/*/*.p[xy][dix] _ext/*/*/*.p[xy][dix])
+BENCH_SOURCES := $(wildcard bench/_ext/*.p[xy][dix])
 SANITIZED := build/sanitize
 
 # Keeps what it compiles under build/, and so compiles only what has changed.
@@ -16,28 +17,39 @@ COMPILE := $(BIN)/python setup.py --quiet build_ext --inplace
 REQUIREMENTS = $(BIN)/python -c 'import tomllib; \
     print(*tomllib.load(open("pyproject.toml", "rb"))$(1), sep="\n")'
 
-.PHONY: build demo test test-slow test-all lint reference screenshot site sanitize soak bench bench-paper wheels clean
+.PHONY: build demo test test-slow test-all lint client reference screenshot site sanitize soak bench bench-paper wheels clean
 .DEFAULT_GOAL := build
 
-build: $(VENV)/built
+# Everything for development. `make demo` and `make test` install and compile only what they need.
+build: $(VENV)/test $(VENV)/bench $(VENV)/built-bench
 
-# Compiling and fetching packages take about as long, so they run side by side.
+# Compiling and fetching packages run side by side.
 $(VENV)/installed: pyproject.toml setup.py
 	@$(PYTHON) dynafast/_python.py
-	@echo 'Installing packages into $(VENV) and compiling; the first time, this takes a few minutes.'
+	@echo 'Installing packages into $(VENV) and compiling; the first time, this takes a minute or two.'
 	@$(BIN)/python -m pip --version > /dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV)
 	@$(call REQUIREMENTS,["build-system"]["requires"]) > $(VENV)/build-requires.txt
 	@$(PIP) --requirement $(VENV)/build-requires.txt
-	@$(COMPILE) & compiling=$$!; \
-	    DYNAFAST_PREBUILT=1 $(PIP) --no-build-isolation --editable '.[test,bench]'; \
+	@DYNAFAST_BENCH=0 $(COMPILE) & compiling=$$!; \
+	    DYNAFAST_PREBUILT=1 $(PIP) --no-build-isolation --editable '.[web]'; \
 	    installed=$$?; wait $$compiling && exit $$installed
 	@touch $@ $(VENV)/built
 
 $(VENV)/built: $(VENV)/installed $(SOURCES)
-	@if test ! -e $@ || test -n "$$(find $(SOURCES) -newer $@)"; then $(COMPILE); fi
+	@if test ! -e $@ || test -n "$$(find $(SOURCES) -newer $@)"; then DYNAFAST_BENCH=0 $(COMPILE); fi
 	@touch $@
 
-demo: build
+$(VENV)/built-bench: $(VENV)/built $(BENCH_SOURCES)
+	@$(COMPILE)
+	@touch $@
+
+# Each installs the extra of that name in pyproject.toml.
+$(addprefix $(VENV)/,test bench libraries lint site): $(VENV)/%: $(VENV)/installed
+	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["$*"]) > $@-requires.txt
+	@$(PIP) --requirement $@-requires.txt
+	@touch $@
+
+demo: $(VENV)/built
 	@$(BIN)/dynafast demo
 
 # A file's tests stay together, since they may share a cluster.
@@ -47,13 +59,8 @@ PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries net packaging redis sim storage upgrade web)
 SLOW += tests/client/test_cluster.py tests/core/test_storm.py
 
-test: build
+test: $(VENV)/built $(VENV)/test
 	@$(PYTEST) -m 'not alone' tests $(addprefix --ignore ,$(SLOW))
-
-$(VENV)/libraries: pyproject.toml $(VENV)/built
-	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["libraries"]) > $(VENV)/libraries-requires.txt
-	@$(PIP) --requirement $(VENV)/libraries-requires.txt
-	@touch $@
 
 # A peer of the DynamoDB gateway in tests and benchmarks. Needs Node.js and npm.
 $(VENV)/dynalite/installed: $(VENV)/installed
@@ -61,24 +68,23 @@ $(VENV)/dynalite/installed: $(VENV)/installed
 	@touch $@
 
 # Tests that measure latency run first, with the machine to themselves.
-test-slow: $(VENV)/libraries $(VENV)/dynalite/installed
+test-slow: build $(VENV)/libraries $(VENV)/dynalite/installed
 	@$(BIN)/python -m pytest --quiet -m alone
 	@$(PYTEST) -m 'not alone' $(SLOW)
 
 test-all: test
 	@$(MAKE) --no-print-directory test-slow
 
-$(VENV)/lint: pyproject.toml $(VENV)/built
-	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["lint"]) > $(VENV)/lint-requires.txt
-	@$(PIP) --requirement $(VENV)/lint-requires.txt
-	@touch $@
-
-lint: $(VENV)/lint
+lint: build $(VENV)/lint
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	PYTHONPATH=. $(BIN)/stubtest dynafast._ext bench._ext --allowlist tests/stubtest.allow
-	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint --max-line-length 120 $(filter-out %.pyi $(shell cat tests/cython-lint.allow),$(SOURCES))
+	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint --max-line-length 120 $(filter-out %.pyi $(shell cat tests/cython-lint.allow),$(SOURCES) $(BENCH_SOURCES))
+
+# The blocking client, from the asynchronous one.
+client: $(VENV)/lint
+	@$(BIN)/python packaging/unasync.py
 
 # The pages that are generated from the code.
 reference: build
@@ -86,11 +92,6 @@ reference: build
 
 screenshot: build
 	@$(BIN)/python docs/screenshot.py
-
-$(VENV)/site: pyproject.toml $(VENV)/built
-	@$(call REQUIREMENTS,["project"]["optional-dependencies"]["site"]) > $(VENV)/site-requires.txt
-	@$(PIP) --requirement $(VENV)/site-requires.txt
-	@touch $@
 
 # The manual as a web site. A broken link fails.
 site: $(VENV)/site

@@ -9,11 +9,13 @@ Switches, read from the environment at build time:
 * ``DYNAFAST_DEBUG=1``: bounds, overflow and None checks on, no optimisation.
 * ``DYNAFAST_SANITIZE=1``: debug, and compiled for the address and undefined-behaviour sanitizers.
 * ``DYNAFAST_ANNOTATE=1``: writes ``_ext/NAME.html``, which shows where C calls into Python.
+* ``DYNAFAST_BENCH=0``: leaves the load generator out, as ``make demo`` and ``make test`` do.
 * ``DYNAFAST_PREBUILT=1``: leaves the compiled modules out: ``make build`` compiles them meanwhile, with ``build_ext``.
 
 Safety directives live here alone: a header in a ``.pyx`` would override the debug build.
 """
 
+import gc
 import itertools
 import os
 import runpy
@@ -31,12 +33,32 @@ DEBUG = SANITIZE or os.environ.get("DYNAFAST_DEBUG") == "1"
 JOBS = os.cpu_count() or 1
 IN_PLACE = bool({"--inplace", "editable_wheel"} & set(sys.argv))  # a checkout, not a wheel to be taken elsewhere
 PREBUILT = os.environ.get("DYNAFAST_PREBUILT") == "1"
+# The load generator runs without the interpreter's lock, where the debug build's checks cannot raise.
+BENCH = IN_PLACE and not DEBUG and sys.platform == "linux" and os.environ.get("DYNAFAST_BENCH") != "0"
+SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
 
-compile_args = ["-O0", "-g"] if DEBUG else ["-O2", "-g0"]
-link_args: list[str] = []
-if SANITIZE:
-    compile_args = ["-O1", "-g", "-fno-omit-frame-pointer", "-fsanitize=address,undefined"]
-    link_args = ["-fsanitize=address,undefined"]
+# Modules by optimisation level, from the profile of `python -m bench instructions`. All others get -O1, which compiles
+# in little more than half the time of -O2; -Og saves another third.
+LEVELS = {
+    "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
+    "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp"},  # loops over bytes
+    "-Og": {"backlog", "bugs", "deferred", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
+}
+# These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
+LINUX_ONLY = {"flusher", "pacer", "reactor"}
+
+
+def compile_args(source: Path) -> list[str]:
+    """Return the C compiler's flags for a module."""
+    if SANITIZE:
+        return ["-O1", "-g", "-fno-omit-frame-pointer", *SANITIZERS]
+    if DEBUG:
+        return ["-O0", "-g"]
+    level = next((level for level, names in LEVELS.items() if source.stem in names), "-O1")
+    if source.parts[0] == "bench":  # the load generator must not be what limits a benchmark
+        level = "-O2"
+    # Without a PLT, each call into Python or libc saves a jump.
+    return [level, "-g0", "-fvisibility=hidden", *(["-fno-plt"] if sys.platform == "linux" else [])]
 
 
 class ParallelBuild(build_ext):
@@ -59,30 +81,31 @@ class ParallelBuild(build_ext):
             sys.stdout.write(f"[{number:2}/{len(self.extensions)}] Compiled {ext.name}\n")
 
 
-# Every request passes through these. They gain from more inlining, which takes longer to compile.
-HOT = {"cache", "connection", "quorum", "record", "responder", "xxh3"}
-# These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
-LINUX_ONLY = {"flusher", "pacer", "reactor"}
-
 # The largest first: it takes longest, and the others fit beside it.
 sources = sorted(Path("dynafast/_ext").rglob("*.pyx"), key=lambda path: (-path.stat().st_size, path))
-# The load generator runs without the interpreter's lock, where the debug build's checks cannot raise.
-if IN_PLACE and not DEBUG and sys.platform == "linux" and Path("bench").is_dir():
+if BENCH:
     sources += sorted(Path("bench/_ext").glob("*.pyx"))
 extensions = [
     Extension(
         ".".join(path.with_suffix("").parts),
         [path.as_posix()],
-        extra_compile_args=[*compile_args, "-O3"] if path.stem in HOT and not DEBUG else compile_args,
-        extra_link_args=link_args,
+        extra_compile_args=compile_args(path),
+        extra_link_args=SANITIZERS,
         libraries=["rt"] if path.stem == "pacer" else [],  # glibc before 2.34 has its timers there
     )
     for path in sources
     if not PREBUILT and (sys.platform == "linux" or path.stem not in LINUX_ONLY)
 ]
 
+gc.set_threshold(200_000, 100)  # Cython spends a quarter of its time collecting syntax trees that it still needs
+
 if __name__ == "__main__":  # Cython's worker processes import this file on macOS, and from Python 3.14 on
     sys.stdout.reconfigure(line_buffering=True)  # progress must also reach a pipe or a log file at once
+
+    for source in sources:  # Cython does not notice changed directives
+        generated = source.with_suffix(".c")
+        if not PREBUILT and generated.exists() and generated.stat().st_mtime < Path(__file__).stat().st_mtime:
+            generated.unlink()
 
     # Cython follows cimports and includes, so a changed header rebuilds exactly the modules that depend on it.
     setup(
@@ -99,7 +122,11 @@ if __name__ == "__main__":  # Cython's worker processes import this file on macO
                 "nonecheck": DEBUG,
                 "overflowcheck": False,
                 "cdivision": True,
-                "embedsignature": False,
+                # Function objects and pickling add a third to the C code of a small module. Signatures stay readable.
+                "binding": False,
+                "auto_pickle": False,
+                "embedsignature": True,
+                "embedsignature.format": "clinic",
                 "freethreading_compatible": False,
             },
         ),

@@ -9,6 +9,7 @@ cimport cython
 from dynafast.errors import PeerProtocolError
 from dynafast.limits import FRAME_MAX, MESSAGE_MAX, PART_SIZE
 
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.dict cimport PyDict_SetItem
 from cpython.float cimport PyFloat_FromDouble
@@ -50,7 +51,6 @@ __all__ = ["OP_PART", "FrameReader", "dumps", "frame", "loads"]
 OP_PART = 12
 
 
-@cython.auto_pickle(False)          # Cython would take `data` for a C string, and a copy would free it
 cdef class Buffer:
     """Bytes that grow at the end. ``size`` of the ``capacity`` bytes are in use."""
 
@@ -389,7 +389,6 @@ cdef object read_item(Cursor *c):
     return _take(_decode(c, 0))
 
 
-@cython.binding(False)
 def loads(data):
     """Return the one CBOR item that *data* (bytes-like) holds.
 
@@ -401,10 +400,15 @@ def loads(data):
     return _decode_view(data)
 
 
-cdef object _decode_view(const uint8_t[::1] view):
-    if view.shape[0] == 0:
-        raise _truncated()
-    return decode_item(&view[0], view.shape[0])
+cdef object _decode_view(object data):
+    cdef Py_buffer view                 # a typed memoryview would add 15,000 lines of C to the module
+    PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
+    try:
+        if view.len == 0:
+            raise _truncated()
+        return decode_item(<const uint8_t *>view.buf, view.len)
+    finally:
+        PyBuffer_Release(&view)
 
 
 # ---- encoding

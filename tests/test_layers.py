@@ -16,7 +16,7 @@ PURE = ["access", "address", "errors", "limits", "protocol", "wording"]
 REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "replica", "pages"]  # these use a store
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["xxh3", "codec", "checksum", "clock", "keys"],
+    "": ["bugs", "xxh3", "codec", "checksum", "clock", "keys"],
     "client": ["arguments", "messages", "ring", "link", "core", "probe", "exchange", "caller", "limiter"],
     "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
@@ -38,8 +38,8 @@ ALLOWED = frozenset(
 )
 ALLOWED_C = frozenset(
     """
-    cpython.array cpython.bytearray cpython.bytes cpython.dict cpython.float cpython.list cpython.mem cpython.number
-    cpython.object cpython.ref cpython.unicode cython libc.stdint libc.string
+    cpython.array cpython.buffer cpython.bytearray cpython.bytes cpython.dict cpython.float cpython.list cpython.mem
+    cpython.number cpython.object cpython.ref cpython.unicode cython libc.stdint libc.string
     """.split()  # noqa: SIM905
 )
 ALLOWED_HEADERS = frozenset({"Python.h"})
