@@ -90,54 +90,62 @@ def _read(name: str, results: Path) -> list[Found]:
 
 
 def _throughput(found: Found) -> str:
-    """Return one row for each headline load: dynafast, and the stores that it is compared with."""
+    """Return one row for each headline load: dynafast, and a store that promises the same durability."""
 
     def cell(label: str, measure: str) -> str | None:
         rounds = [one for one in found["systems"].get(label, {}).get(measure, ()) if one]
         if not rounds:
             return None
-        return f"{median(one['rate'] for one in rounds):,.0f} ({median(one['server_us'] for one in rounds):,.0f} µs)"
+        rate, cpu_us, client = (median(one[name] for one in rounds) for name in ("rate", "server_us", "client_cores"))
+        return f"{rate:,.0f}{'*' if client >= peers.BUSY else ''} ({cpu_us:,.0f} µs)"
 
-    loads = [
-        (
-            f"one node, {keys:,} keys, {command}",
-            measure,
-            systems.sized(systems.ONE, keys),
-            {"Kvrocks": systems.sized(systems.KVROCKS, keys), "Valkey": systems.sized(systems.VALKEY, keys)},
-        )
-        for keys in found["sizes"]
-        for command, measure in (("SET", "resp-set"), ("GET", "resp-get"))
+    largest, few = max(found["sizes"]), systems.WORKLOAD.records
+    commands = {"resp-set": "SET", "resp-get": "GET"}
+    single = systems.sized(systems.ONE, largest), "Valkey", systems.sized(systems.VALKEY, largest)
+    setups = [
+        ("one node, `--redis`, fsync", few, commands, (systems.ONE_HASHES, "", "")),
+        ("one node, `--resp`, fsync once a second", largest, commands | {"resp-get-16": "GET, pipeline 16"}, single),
+        ("three nodes, native, fsync", few, {"put": "put", "get": "get"}, (systems.THREE_SYNCED, "etcd", systems.ETCD)),
+        ("three nodes, native, fsync", few, {"put": "atomic put"}, (systems.ATOMIC, "etcd", systems.ETCD)),
     ]
-    loads += [
-        (f"three nodes, {what}", measure, systems.THREE_SYNCED, {"etcd": systems.ETCD, "NATS": systems.NATS})
-        for what, measure in (("put with fsync", "put"), ("get", "get"))
+    rows = [
+        [setup, f"{keys:,}", load, cell(ours, measure) or "failed", f"{name} {other}" if other else None]
+        for setup, keys, loads, (ours, name, theirs) in setups
+        for measure, load in loads.items()
+        if measure in found["systems"].get(ours, {})
+        for other in [cell(theirs, measure)]
     ]
-    rows = []
-    for what, measure, ours, others in loads:
-        theirs = [f"{name} {text}" for name, label in others.items() if (text := cell(label, measure))]
-        if measure in found["systems"].get(ours, {}):
-            rows.append([what, cell(ours, measure) or "failed", ", ".join(theirs)])
-    return table(["requests/s (CPU time each)", "dynafast", "others"], rows)
+    head = ["port and durability", "keys", "load", "requests/s (CPU time each)", "with the same durability"]
+    return f"{table(head, rows)}\n\nA rate marked * may be limited by the client."
 
 
 def _latency(found: Found) -> str:
-    loads = "; ".join(
-        f"at {one['offered']:,.0f} requests/s, p99.9 {one['all']['p99.9_ms']:,.0f} ms "
-        f"and {one['all']['failed']:,} failed"
-        for one in found["loads"]
+    loads = [one["all"] for one in found["loads"]]
+    rates = " and ".join(f"{one['offered']:,.0f}" for one in found["loads"])
+    return (
+        f"Data that exceeds memory is much slower. Three nodes with {found['disk_mb']:,.0f} MB each serve at most "
+        f"{found['capacity']:,.0f} requests/s, half of them writes. At {rates} requests/s, p99.9 was at most "
+        f"{max(one['p99.9_ms'] for one in loads):,.0f} ms, and {sum(one['failed'] for one in loads):,} requests failed."
     )
-    return f"Three nodes with {found['disk_mb']:,.0f} MB each, half writes: {loads}."
 
 
-def _losses(found: Found) -> str:
-    losses = "; ".join(f"{row['system']}: {row['writes lost']:,} of {row['acknowledged']:,}" for row in found["rows"])
-    return f"Acknowledged writes lost over a crash, a network partition and a rolling restart. {losses}."
+def _failures(found: Found) -> str:
+    head = ["longest pause", "node killed", f"node cut off for {found['cut_s']:g} s", "acknowledged writes lost"]
+    rows = [
+        [
+            row["system"],
+            *(f"{row[f'{phase}: pause s']:.2f} s" for phase in ("killed", "cut off")),
+            f"{row['writes lost']:,} of {row['acknowledged']:,}",
+        ]
+        for row in found["rows"]
+    ]
+    return table(head, rows)
 
 
 def _headline(results: Path) -> Iterator[str]:
     """Yield the paragraphs of the README's figures."""
     sources = {}
-    for name, render in (("peers", _throughput), ("sustained", _latency), ("failover", _losses)):
+    for name, render in (("peers", _throughput), ("sustained", _latency), ("failover", _failures)):
         for found in _read(name, results):
             sources[sentence(found["machine"], brief=True)] = None
             yield render(found)

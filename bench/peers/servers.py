@@ -160,11 +160,12 @@ def redis(*, fsync: str | None, replicas: int = 0, program: str = "redis-server"
 
 @contextmanager
 def kvrocks() -> Iterator[Running]:
-    """Run a Kvrocks server with its default settings."""
+    """Run a Kvrocks server with one worker: it gets one core, on which the default of eight would compete."""
     with ExitStack() as stack:
         processes = Processes(stack)
         [port] = free_ports(1)
-        processes.start("kvrocks", "--bind", "127.0.0.1", "--port", port, "--dir", processes.folder / "data")
+        where = ["--bind", "127.0.0.1", "--port", port, "--dir", processes.folder / "data"]
+        processes.start("kvrocks", *where, "--workers", 1)
         processes.wait(lambda: _redis_says(port, b"PING") == b"+PONG\r\n", "kvrocks")
         address = f"127.0.0.1:{port}"
         yield Running(pids=tuple(processes.pids), target=resp([address]), resp=address)

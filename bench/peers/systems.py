@@ -92,7 +92,7 @@ SYSTEMS: Mapping[str, System] = {
         measures=RESP,
         program="valkey-server",
     ),
-    ONE_HASHES: System(start=dynafast_atomic, loses=f"the last second in a power cut, {KILL}", measures=HASHES),
+    ONE_HASHES: System(start=dynafast_atomic, loses="nothing but the disk", measures=HASHES),
     KVROCKS_HASHES: System(
         start=kvrocks,
         loses=f"whatever the kernel has not written back in a power cut, {KILL}",

@@ -9,16 +9,17 @@ import pytest
 from bench import report
 from bench.load import Histogram
 from bench.machine import describe
-from bench.peers.systems import KVROCKS, ONE, sized
+from bench.peers.systems import KVROCKS, ONE, VALKEY, sized
 
 LATENCY = {"failed": 3, "p50_ms": 1.0, "p99_ms": 20.0, "p99.9_ms": 41.0, "max_ms": 90.0}
-SAMPLE = {"rate": 1000.0, "server_us": 20.0, "per_cpu_s": 50_000.0}
+SAMPLE = {"rate": 1000.0, "server_us": 20.0, "per_cpu_s": 50_000.0, "client_cores": 0.2}
 RESULTS: dict[str, dict[str, object]] = {
     "peers": {
         "sizes": [100_000],
         "systems": {
             sized(ONE, 100_000): {"resp-set": [SAMPLE], "resp-get": [{}]},
             sized(KVROCKS, 100_000): {"resp-set": [SAMPLE | {"rate": 4000.0, "per_cpu_s": 100_000.0}]},
+            sized(VALKEY, 100_000): {"resp-set": [SAMPLE | {"rate": 5000.0, "client_cores": 0.9}]},
         },
         "loses": {ONE: "the last second"},
     },
@@ -30,7 +31,13 @@ RESULTS: dict[str, dict[str, object]] = {
         "fill": {"errors": {"timeout": 7}},
         "loads": [{"load": "fixed rate", "offered": 2000.0, "all": LATENCY, "unsent": 0, "stalls": 0}],
     },
-    "failover": {"rows": [{"system": "Redis Cluster", "acknowledged": 9000, "writes lost": 1200}]},
+    "failover": {
+        "cut_s": 45.0,
+        "rows": [
+            {"system": "Redis Cluster", "acknowledged": 9000, "writes lost": 1200}
+            | {"killed: pause s": 20.0, "cut off: pause s": 34.4}
+        ],
+    },
     "maintenance": {"text": "| replace | 12 s |"},
     "sla": {"failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 77)]).json()},
     "client": {"rows": [["get", 50.0, 100.0, 0.5, 0.6]]},
@@ -77,12 +84,14 @@ def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
 
 def test_the_headline_shows_losses_and_failures_of_whichever_results_exist(tmp_path: Path) -> None:
     text, _ = filled("headline", tmp_path, "peers")
-    assert "| one node, 100,000 keys, SET | 1,000 (20 µs) | Kvrocks 4,000 (20 µs) |" in text
-    assert "| one node, 100,000 keys, GET | failed |" in text
+    assert "`--resp`, fsync once a second | 100,000 | SET | 1,000 (20 µs) | Valkey 5,000* (20 µs) |" in text
+    assert "| 100,000 | GET | failed |" in text
     assert "three nodes" not in text.lower()
     text, _ = filled("headline", tmp_path, "sustained", "failover")
-    assert "at 2,000 requests/s, p99.9 41 ms and 3 failed" in text
-    assert "Redis Cluster: 1,200 of 9,000" in text
+    assert "at most 9,000 requests/s" in text
+    assert "At 2,000 requests/s, p99.9 was at most 41 ms, and 3 requests failed" in text
+    assert "cut off for 45 s" in text
+    assert "| Redis Cluster | 20.00 s | 34.40 s | 1,200 of 9,000 |" in text
     assert text.count("Commit ") == 1
 
 
