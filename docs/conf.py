@@ -9,7 +9,7 @@ from sphinx.application import Sphinx
 project = "dynafast"
 html_title = "dynafast"
 root_doc = "docs/index"
-include_patterns = ["docs/**.md", "bench/peers/README.md", "CONTRIBUTING.md", "CHANGELOG.md"]
+include_patterns = ["docs/**.md", "bench/peers/README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"]
 extensions = ["myst_parser"]
 myst_heading_anchors = 4  # links to headings work as they do in the repository
 smartquotes = False  # they would change --options
