@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
-from dynafast.dynamodb import catalog, envelope, indexes, locks, receipts
+from dynafast.dynamodb import catalog, envelope, indexes, locks, receipts, times
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import State
 from dynafast.dynamodb.errors import ApiError, ResourceNotFound, Throttling
@@ -92,13 +92,25 @@ def refuse(context: Context, address: Address, old: State, version: int, error: 
     if context.request_id is None:
         return True
     now = context.time()
-    new = replace(old, receipts=receipts.with_refusal(context.request_id, old.receipts, error, now))
+    kept = stored = replace(old, receipts=receipts.with_refusal(context.request_id, old.receipts, error, now))
     if old.expires is not None and now > max(old.expires, receipts.last_write(old.receipts)) + envelope.GRACE_S:
-        new = State(receipts=receipts.inherited(new.receipts, now))  # or refusals would keep an expired item alive
+        stored = State(receipts=receipts.inherited(kept.receipts, now))  # or refusals would keep an expired item alive
     try:
-        return (yield envelope.store(address, new, version, now)) is not None
+        written = yield envelope.store(address, stored, version, now)
     except AccessDeniedError:  # then no copy of the request can write
         return True
+    if written is not None:
+        yield from correct_expiry(context, address, kept, written, now)
+    return written is not None
+
+
+def correct_expiry(context: Context, address: Address, state: State, version: int, used: float) -> Operation[None]:
+    """Store an item again if the time that was *used* for its expiry has turned out to be in the future.
+
+    A client learns that only from a write: after the cluster's time was reset, or if it first met a node that is ahead.
+    """
+    if state.expires is not None and context.time() < used - times.FUTURE_S:
+        yield envelope.store(address, state, version, context.time())
 
 
 def _contended() -> Throttling:
@@ -123,9 +135,11 @@ def plan(context: Context, table: Table, address: Address, old: State, item: Siz
 
 
 def _apply(context: Context, address: Address, planned: Change, version: int) -> Operation[bool]:
-    write = envelope.store(address, planned.state, version, context.time())
-    if (yield from indexes.write_indexed(write, planned.added)) is None:
+    now = context.time()
+    written = yield from indexes.write_indexed(envelope.store(address, planned.state, version, now), planned.added)
+    if written is None:
         return False
+    yield from correct_expiry(context, address, planned.state, written, now)
     if planned.obsolete:
         yield from indexes.discard(planned.obsolete)
     return True

@@ -161,6 +161,7 @@ BUGS = {
     "deleted-index-is-read": Bug("index-deleted-during-a-query", catalog, "has_index", _skipped(result=True)),
     "listed-twice": Bug("item-moves-during-a-scan", queries, "is_new", lambda *_: True),
     "own-clock": Bug("clock-far-ahead", times, "present", lambda _, system_clock: system_clock()),
+    "expiry-by-a-future-time": Bug("cluster-time-is-reset", storage, "correct_expiry", _skipped()),
     "transactions-start-over": Bug("transaction-among-plain-writes", transactions, "competes", lambda _: False),
     "restore-reuses-prefix": Bug("restore-during-a-purge", restore.Restore, "define", _under_the_old_prefix),
     "restore-reuses-epoch": Bug("restore-of-a-deleted-index", restore, "redefine", _in_the_same_epoch),

@@ -14,6 +14,7 @@ from dynafast.dynamodb import envelope, times
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.steps import Context, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write, interpret
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
+from dynafast.sim.atomic import AtomicHistory
 from dynafast.sim.clients import Library, Sleep
 from dynafast.sim.history import ViolationError
 from dynafast.sim.run import Simulation
@@ -174,6 +175,8 @@ class Gateway:
         key = Items(step.address.key, atomic=True).wire_key(step.address.name)
         if isinstance(step, Read):
             return (yield from _waits(changes.read(call, key, None)))[:2]
+        if all(history.key != key for history in self._sim.atomics):  # no fault destroys the last copy of those
+            self._sim.atomics.append(AtomicHistory(key, self._sim.clocks, counts=False))
         action = "delete" if step.value is None else "set"
         try:
             result = yield from _waits(

@@ -4,6 +4,7 @@ import traceback
 from dataclasses import replace
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 from dynafast.dynamodb import janitor
 from dynafast.sim.draw import APART, draw
@@ -61,11 +62,12 @@ class User:
 
     def _new_gateway(self) -> Gateway:
         self._starts += 1
-        gateway: Gateway = Gateway(self._sim, f"{self._name}.{self._starts}", lambda: self._ended(gateway), self._wait)
+        name = f"{self._name}.{self._starts}"
+        gateway: Gateway = Gateway(self._sim, name, lambda: self._ended(gateway), lambda s: self._wait(gateway, s))
         return gateway
 
-    def _wait(self, stall_s: float) -> None:
-        if isinstance(self._request, Resendable) and self._task is not None:
+    def _wait(self, gateway: Gateway, stall_s: float) -> None:
+        if gateway is self._gateway and isinstance(self._request, Resendable) and self._task is not None:
             # Whether a table is newer than a request is a matter of clocks, which are up to two seconds apart here.
             patience_s = PATIENCE_S[-1] if self._request.group.volatile else self._random.choice(PATIENCE_S)
             if patience_s < stall_s:
@@ -160,6 +162,8 @@ def _run(sim: Simulation) -> None:
     sim.world.run(sim.world.now + int(STALL_MAX_S * SECOND))
     _complete(sim, "restore", operator.finish)
     _complete(sim, "audit", load.audit)
+    if load.unchecked:
+        sim.outcomes["history unchecked"] = load.unchecked
 
 
 @seldom_collected()
@@ -184,7 +188,8 @@ def simulate(
     if film is not None:
         film.watch(sim)
     violation = None
-    with injected(broken_rules), workload.few_shards():
+    hurried = patch.object(janitor, "SWEEP_REST", 1)  # or a sweep would rest for minutes after each stall
+    with injected(broken_rules), workload.few_shards(), hurried:
         try:
             _run(sim)
         except ViolationError as error:

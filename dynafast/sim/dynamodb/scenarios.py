@@ -9,11 +9,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from dynafast.dynamodb import envelope, janitor, locks, receipts, storage, transactions
+from dynafast.dynamodb import envelope, janitor, locks, receipts, steps, storage, transactions
 from dynafast.dynamodb.errors import ApiError, ConditionalCheckFailed
 from dynafast.dynamodb.memory import Memory, sequential
 from dynafast.dynamodb.schema import Sized
-from dynafast.dynamodb.steps import Context, Operation
+from dynafast.dynamodb.steps import Context, Operation, Step
 from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.workload import Request, Workload
 from dynafast.sim.dynamodb.writes import Actions, Alter, Write
@@ -119,6 +119,8 @@ def play(name: str) -> ViolationError | None:
             script.memory.run(script.workload.audit(script.memory.context()))
         except ViolationError as violation:
             return violation
+        if script.workload.unchecked:
+            return ViolationError("serializable", "the history is too tangled to check")
         while counts and script.exhausted.pop():
             counts.pop()
         if not counts:
@@ -457,6 +459,27 @@ def clock_far_ahead(script: Script) -> None:
     script.memory.clock_error_s = 2 * workload.LIFETIME_S
     script.do(script.write({0: "append"}), script.write({1: "append", 2: "append"}))
     script.memory.advance(2 * envelope.GRACE_S)
+
+
+def _misinformed(request: Request, context: Context) -> Operation[object]:
+    """Perform a request with a cluster time that is far ahead, until the response to a write corrects it."""
+    error_s = 2 * workload.LIFETIME_S
+
+    def handle(step: Step) -> Operation[Any]:
+        nonlocal error_s
+        if isinstance(step, steps.Write):
+            error_s = 0
+        return (yield step)
+
+    return steps.interpret(sequential(request(replace(context, time=lambda: context.time() + error_s))), handle)
+
+
+@scenario
+def cluster_time_is_reset(script: Script) -> None:
+    """A gateway writes items, and refuses to, before it has learned that the cluster's time was set back."""
+    for actions in ({0: "append"}, {0: "create"}, {1: "append", 2: "append"}):
+        script.do(partial(_misinformed, script.write(actions)))
+        script.memory.advance(2 * envelope.GRACE_S)
 
 
 @scenario

@@ -226,11 +226,16 @@ def _stored(space: Space) -> Operation[list[bytes]]:
 
 
 class Workload:
-    """The groups of one run, which begins at the Unix time *now*."""
+    """The groups of one run, which begins at the Unix time *now*.
+
+    Attributes:
+        unchecked: the number of groups whose history was too tangled for the audit.
+    """
 
     def __init__(self, now: float) -> None:
         self.groups: list[Group] = []
         self.acknowledged: set[str] = set()
+        self.unchecked = 0
         self._until = {"N": str(int(now) + LIFETIME_S)}
         self._ticks = count()
 
@@ -259,7 +264,7 @@ class Workload:
                 if LATE_INDEX in table.indexes and not group.volatile:
                     self._check_backfill(found, color, (yield from _colored(group, color, LATE_INDEX, context, table)))
             group.observed(group.now(), "the end", lambda values: values[-1] != DOOMED)
-            group.check()
+            self.unchecked += not group.check()
         yield from janitor.sweep(context)
         held = [envelope.decode(value) for value in (yield from _stored(table.space))]
         registers = [locks.Register.decode(value) for value in (yield from _stored(table.registers))]

@@ -56,12 +56,12 @@ class Resendable(ABC):
         self._answered, event = True, self._events[0]
         if isinstance(told, ApiError):
             self.group.events.remove(event)  # no copy may take effect, now or later
-            self._refused(told, event.started_ns)
+            self._refused(told, event.began)
         else:
-            event.kind += f" after {told}"
+            event.text += f" after {told}"
             self._applied(told)
         for event in self._events:
-            event.ended_ns = self.group.now()
+            event.ended = self.group.now()
 
     @abstractmethod
     def _send(self, context: Context) -> Operation[object]:
@@ -176,6 +176,6 @@ class Write(Resendable):
             return None if new is None else (*new, DOOMED)
 
         if self.group.volatile:
-            began = self._events[0].started_ns
-            self._events.append(Event(f"{self.id}: a copy", began, effect=doom, optional=True))
+            began = self._events[0].began
+            self._events.append(Event(f"{self.id}: a copy", doom, began, optional=True))
             self.group.events.append(self._events[-1])

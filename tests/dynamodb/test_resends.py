@@ -1,0 +1,283 @@
+"""Resends, late copies and deleted tables: through the whole API in memory, and with a gateway that is paused."""
+
+import http.client
+import subprocess
+import sys
+import time
+import uuid
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from threading import Event
+
+import orjson
+import pytest
+
+from dynafast.dynamodb import catalog, envelope, receipts
+from dynafast.dynamodb.errors import ApiError
+from dynafast.dynamodb.memory import Memory
+from dynafast.dynamodb.operations import perform
+from dynafast.dynamodb.schema import Table
+from dynafast.testing import Cluster
+from tests.dynamodb.service import item, key_schema, placeholders
+
+NAMED = {"TableName": "bank"}
+TABLE = {
+    **NAMED,
+    "BillingMode": "PAY_PER_REQUEST",
+    "KeySchema": key_schema("id"),
+    "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+}
+ARN = {"ResourceArn": "arn:aws:dynamodb:us-east-1:000000000000:table/bank"}
+ADA = {**NAMED, "Key": item(id="ada")}
+ADD = {**ADA, "UpdateExpression": "ADD n :one", **placeholders(one=1)}
+WITHDRAW = {**ADD, "ConditionExpression": "attribute_exists(id)"}
+TRANSFER = {"TransactItems": [{"Update": WITHDRAW}, {"Put": {**NAMED, "Item": item(id="bob")}}]}
+PUT = ("PutItem", {**NAMED, "Item": item(id="ada", n=7)})
+DELETE = ("DeleteItem", ADA)
+DROP, CREATE = ("DeleteTable", NAMED), ("CreateTable", TABLE)
+TAG = ("TagResource", {**ARN, "Tags": [{"Key": "team", "Value": "red"}]})
+UNTAG = ("UntagResource", {**ARN, "TagKeys": ["team"]})
+
+
+def ttl(enabled):
+    return "UpdateTimeToLive", {**NAMED, "TimeToLiveSpecification": {"Enabled": enabled, "AttributeName": "until"}}
+
+
+def protect(enabled):
+    return "UpdateTable", {**NAMED, "DeletionProtectionEnabled": enabled}
+
+
+def code(body):
+    return body.get("__type", "#ok").partition("#")[2]
+
+
+class Bank(Memory):
+    def __init__(self):
+        super().__init__()
+        self.send(*CREATE)
+
+    def send(self, operation, request, id=None):
+        try:
+            body = self.run(perform(self.context(id or uuid.uuid4().hex), operation, request))
+        except ApiError as error:
+            body = error.body()
+        return orjson.loads(orjson.dumps(body))
+
+
+# What comes before a request, the request and its outcome, and what comes before its copy.
+COPIES = {
+    "put": ([], PUT, "ok", [DELETE]),
+    "delete": ([PUT], ("DeleteItem", {**ADA, "ReturnValues": "ALL_OLD"}), "ok", [PUT]),
+    "delete of nothing": ([], DELETE, "ok", [PUT]),
+    "removal from nothing": ([], ("UpdateItem", {**ADA, "UpdateExpression": "REMOVE n"}), "ok", [PUT]),
+    "failed condition": ([], ("UpdateItem", WITHDRAW), "ConditionalCheckFailedException", [PUT]),
+    "wrong type": (
+        [("PutItem", {**NAMED, "Item": item(id="ada", n="text")})],
+        ("UpdateItem", ADD),
+        "ValidationException",
+        [PUT],
+    ),
+    "batch": (
+        [],
+        ("BatchWriteItem", {"RequestItems": {"bank": [{"DeleteRequest": {"Key": ADA["Key"]}}]}}),
+        "ok",
+        [PUT],
+    ),
+    "canceled": ([], ("TransactWriteItems", TRANSFER), "TransactionCanceledException", [PUT]),
+    "committed": ([PUT], ("TransactWriteItems", TRANSFER), "ok", [DELETE]),
+    "deleted by a transaction": ([], PUT, "ok", [("TransactWriteItems", {"TransactItems": [{"Delete": ADA}]})]),
+    "delete table": ([], DROP, "ok", [CREATE]),
+    "delete no table": ([DROP], DROP, "ResourceNotFoundException", [CREATE]),
+    "delete protected table": ([protect(True)], DROP, "ValidationException", [protect(False)]),
+    "create table": ([DROP], CREATE, "ok", [DROP]),
+    "create existing table": ([], CREATE, "ResourceInUseException", [DROP]),
+    "update table": ([], protect(True), "ok", [protect(False)]),
+    "enable ttl": ([], ttl(True), "ok", [ttl(False)]),
+    "tag": ([], TAG, "ok", [UNTAG]),
+    "untag nothing": ([], UNTAG, "ok", [TAG]),
+}
+
+
+@pytest.mark.parametrize("name", COPIES)
+def test_a_copy_gets_the_first_answer_and_changes_nothing(name):
+    before, request, outcome, between = COPIES[name]
+    bank = Bank()
+    assert all(code(bank.send(*one)) == "ok" for one in before)
+    first = bank.send(*request, "copied")
+    assert code(first) == outcome
+    assert all(code(bank.send(*one)) == "ok" for one in between)
+    bank.advance(receipts.REMEMBERED_S - 2)
+
+    def state():
+        return [bank.send("Scan", NAMED), bank.run(catalog.read("bank")).table]
+
+    expected = state()
+    assert bank.send(*request, "copied") == first
+    assert state() == expected
+
+
+def test_the_token_of_a_canceled_transaction_is_free_for_the_next_call():
+    bank, request = Bank(), {**TRANSFER, "ClientRequestToken": "payment"}
+    assert code(bank.send("TransactWriteItems", request)) == "TransactionCanceledException"
+    bank.send(*PUT)
+    assert [code(bank.send("TransactWriteItems", request)) for _ in range(2)] == ["ok", "ok"]
+    assert bank.send("GetItem", ADA)["Item"] == item(id="ada", n=8)
+
+
+def test_a_hot_item_remembers_500_requests_in_bounded_space():
+    bank = Bank()
+    for number in range(2000):
+        assert bank.send("UpdateItem", ADD, str(number)) == {}
+        bank.advance(0.01)
+    assert bank.send("UpdateItem", ADD, "1936") == {}
+    assert code(bank.send("UpdateItem", ADD, "1499")) == "InternalServerError"
+    assert bank.send("GetItem", ADA)["Item"] == item(id="ada", n=2000)
+    assert max(map(len, bank.contents().values())) < 9000
+
+
+def test_receipts_of_what_is_gone_expire():
+    bank = Bank()
+    bank.send(*PUT)
+    bank.send(*DELETE)
+    bank.send("DeleteTable", {"TableName": "never"})
+    assert len(bank.contents()) == 3
+    assert bank.send("Scan", NAMED)["ScannedCount"] == 0
+    assert bank.send("ListTables", {})["TableNames"] == ["bank"]
+    bank.advance(receipts.REMEMBERED_S + 1)
+    assert len(bank.contents()) == 1
+
+
+def test_refusals_do_not_keep_an_expired_item_alive():
+    bank = Bank()
+    bank.send(*ttl(True))
+    take = {
+        **NAMED,
+        "Item": item(id="lock", until=int(bank.now) - 500),
+        "ConditionExpression": "attribute_not_exists(id)",
+    }
+    taken = []
+    for _ in range(10):
+        taken.append(code(bank.send("PutItem", take)) == "ok")
+        bank.advance(envelope.GRACE_S * 0.4)
+    assert taken == [True, False, False, False] * 2 + [True, False]
+
+
+def test_a_refusal_keeps_the_large_response_of_the_last_write():
+    bank = Bank()
+    update = {**ADA, "UpdateExpression": "SET a = :a", "ReturnValues": "ALL_NEW", **placeholders(a="x" * 10_000)}
+    first = bank.send("UpdateItem", update, "copied")
+    assert code(bank.send("DeleteItem", {**ADA, "ConditionExpression": "attribute_exists(b)"})) != "ok"
+    assert bank.send("UpdateItem", update, "copied") == first
+
+
+# ---- real gateways
+
+
+def post(address, operation, request, id=None):
+    """Send a request, and return the connection on which its response will arrive."""
+    connection = http.client.HTTPConnection(address, timeout=60)
+    headers = {
+        "X-Amz-Target": f"DynamoDB_20120810.{operation}",
+        "Authorization": "AWS4-HMAC-SHA256 Credential=key/20260101/us-east-1/dynamodb/aws4_request, Signature=0",
+        "amz-sdk-invocation-id": id or uuid.uuid4().hex,
+    }
+    connection.request("POST", "/", orjson.dumps(request), headers)
+    return connection
+
+
+def response(connection):
+    with closing(connection):
+        return orjson.loads(connection.getresponse().read())
+
+
+def call(address, operation, request, id=None):
+    """Send a request as an SDK does."""
+    id = id or uuid.uuid4().hex
+    for _ in range(10):
+        body = response(post(address, operation, request, id))
+        if code(body) not in ("ThrottlingException", "ServiceUnavailable", "InternalServerError"):
+            break
+    return body
+
+
+@pytest.fixture(scope="module")
+def gateways() -> Iterator[tuple]:
+    with Cluster(1, durability="interval") as cluster:
+        yield cluster, cluster.dynamodb(), cluster.dynamodb()
+
+
+@pytest.fixture
+def bank(gateways):
+    address = gateways[2].address
+    assert code(call(address, *CREATE)) == "ok"
+    yield gateways
+    assert code(call(address, *DROP)) == "ok"
+
+
+def test_copies_in_a_paused_gateway_leave_the_next_table_alone(bank):
+    """No receipt of the write survives. The gateway must notice how long it has lain in its socket."""
+    _, slow, fast = bank
+    slow.pause()
+    try:
+        copies = [post(slow.address, *PUT, "put"), post(slow.address, *DROP, "drop")]
+        answers = [call(fast.address, *PUT, "put"), call(fast.address, *DROP, "drop"), call(fast.address, *CREATE)]
+    finally:
+        slow.resume()
+    assert list(map(code, answers)) == ["ok"] * 3
+    assert [code(response(copy)) for copy in copies] == ["ThrottlingException", "ok"]
+    assert call(fast.address, "Scan", NAMED)["Items"] == []
+
+
+def test_transactions_commit_while_both_gateways_keep_writing_their_items(bank):
+    addresses, stop = [gateway.address for gateway in bank[1:]], Event()
+    adds = [{**ADD, "Key": item(id=name)} for name in ("ada", "bob")]
+
+    def hammer(address, add):
+        count = 0
+        while not stop.is_set():
+            count += code(call(address, "UpdateItem", add)) == "ok"
+        return count
+
+    with ThreadPoolExecutor(8) as pool:
+        counts = [pool.submit(hammer, address, add) for add in adds for address in addresses * 2]
+        try:
+            transaction = {"TransactItems": [{"Update": add} for add in adds]}
+            outcomes = [code(response(post(addresses[0], "TransactWriteItems", transaction))) for _ in range(10)]
+        finally:
+            stop.set()
+    assert outcomes == ["ok"] * 10
+    total = sum(int(one["n"]["N"]) for one in call(addresses[0], "Scan", NAMED)["Items"])
+    assert total == 20 + sum(count.result() for count in counts)
+
+
+def test_a_transaction_takes_its_turn_on_a_hundred_items(bank):
+    puts = [{"Put": {**NAMED, "Item": item(id=str(number))}} for number in range(100)]
+    assert code(call(bank[1].address, "TransactWriteItems", {"TransactItems": puts})) == "ok"
+    assert call(bank[2].address, "Scan", NAMED)["Count"] == 100
+
+
+AHEAD = """
+import time
+real, real_ns = time.time, time.time_ns
+time.time, time.time_ns = (lambda: real() + 7200), (lambda: real_ns() + 7200 * 10**9)
+from dynafast.cli.main import main
+main()
+"""
+
+
+def test_a_gateway_whose_clock_is_ahead_sets_the_right_expiry(bank):
+    cluster, right, _ = bank
+    call(right.address, *ttl(True))
+    until = int(time.time()) + 3600
+    command = [sys.executable, "-c", AHEAD, "dynamodb", "--at", cluster.addresses[0], "--listen", "127.0.0.1:0"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as wrong:
+        try:
+            address = wrong.stdout.readline().split()[1].removeprefix("http://")
+            assert call(address, "PutItem", {**NAMED, "Item": item(id="ada", until=until)}) == {}
+        finally:
+            wrong.terminate()
+    with cluster.client() as client:
+        table = Table(catalog.decode(client.atomic.sorted_map(catalog.KEY)[b"bank"]).table)
+        key, name = table.address(ADA["Key"])
+        assert client.atomic.sorted_map(key).get(name).expires == pytest.approx(until + envelope.GRACE_S, abs=10)
