@@ -21,6 +21,7 @@ BENCHMARKS = {
     "micro": "bench.micro.run",
     "paper": "bench.paper.command",
     "peers": "bench.peers.command",
+    "redis-import": "bench.redis_import",
     "report": "bench.report",
     "scale": "bench.scale",
     "sim": "bench.sim",

@@ -255,7 +255,8 @@ ROOMS = {
     "http": ["base", "client", "security"],
     "web": ["base", "client", "security", "http"],
     "dynamodb": ["base", "client", "http"],
-    "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http"],
+    "redis_source": ["base", "core"],
+    "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http", "redis_source"],
     "demo": ["base", "client", "testing", "cli"],
 }
 

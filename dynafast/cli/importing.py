@@ -14,6 +14,7 @@ import click
 from dynafast import BadRequestError, Client, DynafastError, Version
 from dynafast._ext.keys import item_start, split_item
 from dynafast.cli.formats import lines
+from dynafast.cli.formats.redis_files import redis_url, serving_advice
 from dynafast.cli.formats.rows import ITEMS_FORMAT, Row, Warnings, check
 from dynafast.cli.formats.source import Source
 from dynafast.cli.formats.table import DELIMITERS, Table
@@ -28,6 +29,7 @@ from dynafast.errors import ExportFileError
 from dynafast.protocol import ATOMIC_PREFIX
 
 BATCHES_MAX = 4  # in flight at once
+REDIS_PARAMETERS = {"origin", "dry_run", "as_new", "as_json", "at", "timeout"}
 TABLE_PACKAGES = "botocore lark orjson"
 
 
@@ -54,7 +56,7 @@ def _table_name(_ctx: click.Context, _param: click.Parameter, value: str | None)
 
 
 @click.command("import")
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("origin", metavar="FILE|URL", type=click.Path())
 @click.option(
     "--format", "kind", type=click.Choice(["jsonl", "json", "csv", "tsv"]), help="Default: by content and name."
 )
@@ -72,11 +74,12 @@ def _table_name(_ctx: click.Context, _param: click.Parameter, value: str | None)
 @click.option("--as-new", is_flag=True, help="Bring back the exported state, also of keys changed or deleted since.")
 @click.option("--table", "table_name", metavar="NAME", callback=_table_name, help="Only this DynamoDB table.")
 @click.option("--as", "new_name", metavar="NEW", callback=_table_name, help="With --table: restore it under this name.")
+@click.option("--dry-run", is_flag=True, help="With a Redis URL: list what cannot move, and write nothing.")
 @json_option
 @node_options()
 def import_(
     *,
-    file: Path,
+    origin: str,
     kind: str | None,
     field: str | None,
     item_field: str | None,
@@ -85,11 +88,12 @@ def import_(
     as_new: bool,
     table_name: str | None,
     new_name: str | None,
+    dry_run: bool,
     as_json: bool,
     at: str,
     timeout: float,
 ) -> None:
-    """Load an export, or a CSV, TSV or JSON file.
+    """Load an export or a CSV, TSV or JSON file, or copy a Redis server.
 
     An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, a binary
     export leaves alone the keys that exist or were deleted there. --table brings back one table of the DynamoDB
@@ -97,7 +101,22 @@ def import_(
 
     Rows of a text file replace the values of their keys. With --key, each value is the whole row, as JSON. The file
     may be gzipped. It is checked completely first: if a row is refused, nothing is written.
+
+    redis://HOST:PORT copies all databases of a running Redis or Valkey, and redis://HOST:PORT/N one, with their TTLs.
+    It replaces keys that exist here. Keys that cannot move are listed, and make the command fail once it has copied
+    the rest.
     """
+    if (url := redis_url(origin)) is not None:
+        _refuse_file_options()
+        with needing("'redis[hiredis]'"):
+            from dynafast.cli.redis_import import import_redis
+        import_redis(url, dry_run=dry_run, as_json=as_json, at=at, timeout=timeout)
+        return
+    file = Path(origin)
+    if (advice := serving_advice(file)) is not None:
+        raise click.UsageError(advice)
+    if dry_run:
+        raise click.UsageError("--dry-run is for a Redis URL, such as redis://HOST:PORT")
     if item_field is not None and field is None:
         raise click.UsageError("--item names the items under a key: add --key FIELD")
     if new_name is not None and table_name is None:
@@ -125,6 +144,13 @@ def import_(
     except OSError as error:
         raise click.UsageError(f"{str(file)!r} cannot be read: {error.strerror or error}") from error
     task.report(as_json=as_json)
+
+
+def _refuse_file_options() -> None:
+    ctx = click.get_current_context()
+    for option in ctx.command.params:
+        if option.name not in REDIS_PARAMETERS and ctx.params.get(option.name or ""):
+            raise click.UsageError(f"{option.opts[0]} is for files, and does not apply to a Redis URL")
 
 
 def _table(source: Source, kind: str | None, field: str | None, delimiter: str | None) -> Table | None:

@@ -20,7 +20,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from itertools import combinations
@@ -30,6 +29,7 @@ import structlog
 import trio
 
 from dynafast.address import Address, parse_address
+from dynafast.children import python_command
 from dynafast.config import Settings, default_name
 from dynafast.errors import ConfigError, DynafastError, RefusedError, WorkerFailedError
 from dynafast.net.logs import configure_logging
@@ -39,9 +39,7 @@ from dynafast.net.signals import handled, ignore_early
 from dynafast.storage.cgroup import usable_cores
 
 LEFT, FAILED = "left", "failed"  # the first word of what a worker prints at its end
-# Without "-P" Python looks for modules in the current folder, which may be any folder. A worker does that only if its
-# supervisor does.
-COMMAND = (sys.executable, *([] if sys.path[0] == os.getcwd() else ["-P"]), "-m", "dynafast", "worker")
+COMMAND = (*python_command("dynafast"), "worker")
 LINE_MAX = 65_536
 USAGE = 2  # the exit status for a bad setting
 

@@ -28,6 +28,7 @@ import importlib, pkgutil
 import dynafast
 names = [module.name for module in pkgutil.walk_packages(dynafast.__path__, "dynafast.")]
 extras = {"dynafast.celery", "dynafast.scripts.lua", "dynafast.scripts.cjson"}  # need Celery and lupa
+extras |= {"dynafast.redis_source", "dynafast.cli.redis_import"}  # need redis-py
 extras |= {f"dynafast.web.{name}" for name in "access answers app keys metrics search view".split()}
 packages = ("dynafast.dynamodb.", "dynafast.http.", "dynafast.sim.dynamodb")  # need the extra `dynamodb`
 for name in names:

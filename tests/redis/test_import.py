@@ -1,0 +1,296 @@
+"""``dynafast import redis://...`` from a real redis-server into a real node."""
+
+import contextlib
+import gzip
+import json
+import shlex
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import redis
+
+from dynafast import Client, WriteUncertainError, redis_source
+from dynafast.cli.main import main
+from dynafast.limits import VALUE_MAX
+from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
+from dynafast.testing import Cluster
+from tests.cluster.load import eventually, free_address
+
+
+@contextlib.contextmanager
+def serving(command: list[str], port: int) -> Iterator[None]:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert any("ready to accept" in line.lower() for line in process.stdout), f"no server on port {port}"
+            yield
+        finally:
+            process.kill()
+
+
+def free_port() -> int:
+    return int(free_address().rpartition(":")[2])
+
+
+@contextlib.contextmanager
+def server(directory: Path, *options: str) -> Iterator[str]:
+    """Run redis-server, and yield its URL."""
+    port = free_port()
+    where = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(directory), "--save", ""]
+    with serving(["redis-server", *where, *options], port):
+        yield f"redis://127.0.0.1:{port}"
+
+
+@pytest.fixture
+def url(tmp_path: Path) -> Iterator[str]:
+    with server(tmp_path, "--databases", "20") as url:
+        yield url
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[Cluster]:
+    with Cluster(1, partitions=8, options=["--redis", "127.0.0.1:0"]) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(running: Cluster) -> Cluster:
+    target(running).flushall()
+    return running
+
+
+def connect(url: str, database: int = 0) -> redis.Redis:
+    return redis.Redis.from_url(f"{url}/{database}", protocol=2, socket_timeout=60)
+
+
+def target(cluster: Cluster, database: int = 0) -> redis.Redis:
+    return connect(f"redis://{cluster.nodes[0].redis}", database)
+
+
+def run(cluster: Cluster, *words: str) -> int:
+    return main(["import", *words, "--at", cluster.addresses[0], "--timeout", "60"])
+
+
+def contents(database: redis.Redis) -> dict[bytes, object]:
+    readers = {
+        b"string": database.get,
+        b"hash": database.hgetall,
+        b"set": database.smembers,
+        b"list": lambda key: database.lrange(key, 0, -1),
+        b"zset": lambda key: database.zrange(key, 0, -1, withscores=True),
+    }
+    return {key: (readers[database.type(key)](key), database.pttl(key) > 0) for key in database.scan_iter(count=1000)}
+
+
+def fill(database: redis.Redis) -> None:
+    database.mset({"text": "milk", b"\xff\x00\r\n": b"\x00\xfe", "empty": "", "number": 41})
+    database.set("session", "x", ex=1000)
+    database.set("distant", "x", pxat=2**62)
+    database.hset("hash", mapping={"name": "Ada", b"\xff": b"", "": 1})
+    database.sadd("set", "a", 1, b"\xff")
+    database.rpush("list", *range(1022), "twice", "twice")
+    database.zadd("zset", {"b": 1, "a": 1, "low": "-inf", "high": "inf", "exact": 0.1 + 0.2, "tiny": 5e-324})
+    database.expire("zset", 1000)
+
+
+def test_all_databases_are_copied_by_a_user_who_may_only_read(url, cluster, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(redis_source, "SCAN_COUNT", 7)
+    monkeypatch.setattr(redis_source, "FETCH_SIZE", 100)
+    for number in (0, 15):
+        fill(connect(url, number))
+    connect(url, 3).mset({f"key {number}": number for number in range(700)})
+    connect(url).execute_command("ACL", "SETUSER", "reader", "on", ">p@ss", "~*", "+@read", "+select")
+    assert run(cluster, url.replace("redis://", "valkey://reader:p%40ss@")) == 0
+    assert capsys.readouterr().out == "720 keys written\n"
+    for number in (0, 1, 3, 15):
+        assert contents(target(cluster, number)) == contents(connect(url, number))
+    for number, key in ((0, "session"), (0, "zset"), (15, "session")):
+        assert abs(target(cluster, number).pexpiretime(key) - connect(url, number).pexpiretime(key)) < 3000
+    assert (target(cluster).incr("number"), target(cluster).zrank("zset", "b")) == (42, 4)
+
+
+def test_a_second_run_brings_the_changes_of_the_urls_database(url, cluster) -> None:
+    old = connect(url, 2)
+    fill(old)
+    fill(connect(url))
+    for database in (2, 0):
+        old = connect(url, database)
+        assert run(cluster, f"{url}/{database}") == 0
+        assert bool(target(cluster).dbsize()) == (database == 0)
+        old.persist("session")
+        old.set("hash", "now a string")
+        old.delete("text")
+        old.rpush("text", "now a list")
+        old.srem("set", "a")
+        target(cluster, database).delete("number")
+        assert run(cluster, f"{url}/{database}") == 0
+        assert contents(target(cluster, database)) == contents(old)
+
+
+def test_what_cannot_move_is_listed_and_the_rest_is_copied(url, cluster, capsys) -> None:
+    old = connect(url)
+    fill(old)
+    old.set("largest", bytes(VALUE_MAX))
+    connect(url, 5).set("largest", bytes(VALUE_MAX))
+    movable = contents(old)
+    old.xadd("events\x1b[2J", {"a": 1})
+    old.sadd("crowd", *range(1025))
+    old.hset("wide", mapping={number: bytes(1000) for number in range(200)})
+    old.rpush("heavy", bytes(5_000_000))
+    old.mset({"huge": bytes(VALUE_MAX + 1), "": 1, "k" * 5000: 1, RESERVED_PREFIX + b"d\x01x": 1})
+    connect(url, 17).set("far", 1)
+    reasons = [
+        r"'events\x1b[2J': a stream",
+        "'crowd': a set of 1,025 members",
+        "'wide': a hash larger",
+        "'heavy': a list larger",
+    ]
+    reasons += [
+        "'huge': a string of",
+        "'': a key of 0",
+        "a key of 5,000",
+        "reserves",
+        "database 17, key 'far': dynafast has only",
+    ]
+
+    assert main(["import", url, "--dry-run", "--at", free_address()]) == 0  # it needs no cluster
+    assert run(cluster, url, "--dry-run") == 0
+    assert target(cluster).dbsize() == 0
+    dry = capsys.readouterr().out
+    assert dry.endswith("12 keys would be written, 9 cannot move\n")
+
+    assert run(cluster, url) == 4
+    real = capsys.readouterr()
+    assert [reason for reason in reasons if reason not in dry or reason not in real.out] == []
+    assert "9 keys could not be copied" in real.err
+    assert (contents(target(cluster)), contents(target(cluster, 1))) == (movable, {})
+
+    assert run(cluster, url, "--json") == 4
+    told = json.loads(capsys.readouterr().out)
+    assert (told["written"], told["skipped"], len(told["not_copied"])) == (12, 9, 9)
+
+
+@pytest.mark.parametrize(
+    ("command", "reply", "reason"),
+    [("TYPE", b"ReJSON-RL", "module type 'ReJSON-RL'"), ("HPTTL", [-1, 5000], "fields have TTLs")],
+)
+def test_types_of_other_servers_are_listed(url, cluster, capsys, monkeypatch, command, reply, reason) -> None:
+    """Debian's server has neither modules nor TTLs of fields, so one of its replies is replaced."""
+    connect(url).hset("key", mapping={"a": 1, "b": 2})
+    real = redis_source.RedisSource._pipeline
+    monkeypatch.setattr(
+        redis_source.RedisSource,
+        "_pipeline",
+        lambda self, commands: [reply] if commands and commands[0][0] == command else real(self, commands),
+    )
+    assert run(cluster, url) == 4
+    assert reason in capsys.readouterr().out
+
+
+def test_keys_that_change_while_they_are_read_do_no_harm(url, cluster, capsys, monkeypatch) -> None:
+    old = connect(url)
+    old.mset({"deleted": 1, "retyped": 1, "stays": 1})
+    old.rpush("grown", 1)
+    real = redis_source.RedisSource._fetch
+
+    def fetch(*arguments):
+        old.pipeline().delete("deleted", "retyped").sadd("retyped", 1).rpush("grown", *range(2000)).execute()
+        return real(*arguments)
+
+    monkeypatch.setattr(redis_source.RedisSource, "_fetch", fetch)
+    assert run(cluster, url) == 4
+    assert capsys.readouterr().out.endswith("1 key written, 2 cannot move\n")
+    assert list(contents(target(cluster))) == [b"stays"]
+
+
+def test_a_slow_source_does_not_lengthen_ttls(url, cluster, monkeypatch) -> None:
+    connect(url).set("key", 1, ex=1000)
+    real = redis_source.RedisSource._fetch
+    monkeypatch.setattr(redis_source.RedisSource, "_fetch", lambda *arguments: time.sleep(3) or real(*arguments))
+    assert run(cluster, url) == 0
+    assert abs(target(cluster).pexpiretime("key") - connect(url).pexpiretime("key")) < 2000
+
+
+def test_failed_writes_are_retried_once_and_then_listed(url, cluster, capsys, monkeypatch) -> None:
+    connect(url).mset({"good": 1, "flaky": 1, "bad": 1})
+    real, failures = Client.restore_many, {b"flaky": 1, b"bad": 2}
+
+    def restore_many(client, rows, **options):
+        for key, outcome in real(client, rows, **options):
+            name = key.removeprefix(ATOMIC_PREFIX)
+            failures[name] = failures.get(name, 0) - 1
+            yield key, WriteUncertainError("no response") if failures[name] >= 0 else outcome
+
+    monkeypatch.setattr(Client, "restore_many", restore_many)
+    assert run(cluster, url) == 5
+    assert capsys.readouterr().out == "database 0, key 'bad': the write failed: no response\n2 keys written, 1 failed\n"
+
+
+def test_an_import_gives_up_when_the_cluster_takes_nothing(url, cluster, capsys, monkeypatch) -> None:
+    connect(url).mset(dict.fromkeys(map(str, range(5000)), 1))
+    error = WriteUncertainError("no response")
+    monkeypatch.setattr(Client, "restore_many", lambda _client, rows, **_: [(key, error) for key, _ in rows])
+    assert run(cluster, url, "--json") == 5
+    said = capsys.readouterr()
+    assert json.loads(said.out)["failed"] < 1000
+    assert "giving up" in said.err
+
+
+def test_errors_name_the_remedy_and_not_the_password(url, cluster, capsys, monkeypatch) -> None:
+    connect(url).set("key", 1)
+    connect(url).execute_command("ACL", "SETUSER", "narrow", "on", ">secret", "~*", "+@read")
+    connect(url).config_set("requirepass", "secret")
+    place = url.removeprefix("redis://")
+    for words, status, says in [
+        ([url], 4, "REDISCLI_AUTH"),
+        ([f"redis://:secret2@{place}"], 4, "valid password"),
+        ([f"redis://narrow:secret@{place}"], 4, "name a database in the URL"),
+        ([f"redis://:secret@{place}/20"], 4, "out of range"),
+        ([f"redis://:secret@{place}/one"], 2, "must look like"),
+        ([f"redis://:secret/x@{place}"], 2, "Percent-encode"),
+        ([f"redis://:secret@{place}?colour=red"], 2, "must look like"),
+        ([f"redis://:secret@{free_address()}"], 6, "no response"),
+        ([f"redis://:secret@{place}", "--key", "id"], 2, "--key is for files"),
+        ([__file__, "--dry-run"], 2, "--dry-run is for"),
+    ]:
+        assert run(cluster, *words) == status, words
+        said = "".join(capsys.readouterr())
+        assert (says in said, "secret" in said) == (True, False), said
+    assert run(cluster, f"redis://narrow:secret@{place}/0") == 0
+    monkeypatch.setenv("REDISCLI_AUTH", "secret")
+    assert run(cluster, url) == 0
+
+
+def test_a_node_of_a_redis_cluster_is_copied_with_a_warning(tmp_path, cluster, capsys) -> None:
+    with server(tmp_path, "--cluster-enabled", "yes", "--cluster-port", str(free_port())) as url:
+        old = connect(url)
+        old.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        eventually(lambda: old.cluster("INFO")["cluster_state"] == "ok", "the cluster is up")
+        old.pipeline(transaction=False).set("a", 1).set("b", 2).execute()
+        assert run(cluster, url) == 0
+    assert "each of its primaries" in capsys.readouterr().err
+    assert target(cluster).mget("a", "b") == [b"1", b"2"]
+
+
+@pytest.mark.parametrize(
+    "name", ["dump.rdb", "old.rdb.gz", "plain.aof", "appendonlydir", "appendonlydir/appendonly.aof.1.base.rdb"]
+)
+def test_the_advice_for_a_file_works(tmp_path, cluster, capsys, name) -> None:
+    directory = tmp_path / "it's here"
+    directory.mkdir()
+    with server(directory, "--appendonly", "yes", "--appendfsync", "always") as url:
+        connect(url).set("cart", "milk")
+        connect(url).save()
+    (directory / "old.rdb.gz").write_bytes(gzip.compress((directory / "dump.rdb").read_bytes()))
+    if name == "plain.aof":
+        (directory / "appendonlydir/appendonly.aof.1.incr.aof").rename(directory / name)
+    assert run(cluster, str(directory / name)) == 2
+    advice, serve, again = capsys.readouterr().err.splitlines()
+    if "gunzip" in advice:
+        (directory / "dump.rdb").rename(directory / "old.rdb")
+    port = free_port()
+    with serving(shlex.split(serve.replace("--port 6390", f"--port {port}")), port):
+        assert run(cluster, again.replace("6390", str(port)).removeprefix("dynafast import ")) == 0
+    assert target(cluster).get("cart") == b"milk"
