@@ -372,7 +372,7 @@ cdef Record with_register(Register register, uint64_t ballot, uint64_t now):
     version.counter = ballot
     version.time = max(ballot, register.version)    # a round that takes the record away gets at least this number
     # Without a value, the record is due for collection at once.
-    version.end = (min(register.version, now) or 1) if register.value is None else register.end
+    version.expiry = (min(register.version, now) or 1) if register.value is None else register.end
     version.value = <const uint8_t *>PyBytes_AS_STRING(data)
     version.size = PyBytes_GET_SIZE(data)
     version.owner = <PyObject *>data
@@ -404,7 +404,7 @@ cpdef Register register_of(Record record):
     register.listed = PyBytes_FromStringAndSize(<const char *>at + HEAD_SIZE, listed)
     if at[1] & HAS_VALUE:
         register.collection = at[1] & COLLECTION != 0
-        register.end = version.end
+        register.end = version.expiry
         register.value = PyBytes_FromStringAndSize(
             <const char *>at + HEAD_SIZE + listed, version.size - HEAD_SIZE - listed
         )

@@ -13,7 +13,7 @@ from libc.stdint cimport UINT64_MAX
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.data.hints cimport node_id
-from dynafast._ext.data.record cimport SOON_MS, Local, gone_at, load_stored
+from dynafast._ext.data.record cimport SOON_MS, Local, gc_due, gone_at, load_stored, stored_bytes
 from dynafast._ext.data.records cimport COST_SIZE, NONE
 
 cdef enum:
@@ -52,8 +52,8 @@ cdef class GarbageCollector:
 
         An item of *held* that comes early enough serves for both. So renewing a TTL does not grow the index.
         """
-        cdef uint64_t due = record.due()
-        if due == UINT64_MAX or self.over < held.due() <= due:
+        cdef uint64_t due = gc_due(record)
+        if due == UINT64_MAX or self.over < gc_due(held) <= due:
             return 0
         return self.journal.add_due(object_key, due)
 
@@ -109,8 +109,8 @@ cdef class GarbageCollector:
             except CorruptRecordError:      # whatever replaces it is indexed again
                 self.records.damage(key)
                 continue
-            last, time = gone_at(record.last), record.due()
-            if injected("end-of-newest"): last = time = gone_at(record.end())
+            last, time = gone_at(record.last), gc_due(record)
+            if injected("end-of-newest"): last = time = gone_at(record.expiry())
             if last <= now:                 # its hints go too, since their targets no longer need it
                 expired.append((key, record))
                 batch.delete(_OBJECTS, key)
@@ -196,7 +196,7 @@ cdef class GarbageCollector:
         if actors is None:
             self._delete(object_key, mark)
         else:
-            self.journal.write(Batch([(_OBJECTS, object_key, record.stored(&local))]), mark)
+            self.journal.write(Batch([(_OBJECTS, object_key, stored_bytes(record, &local))]), mark)
             self.records.hot.forget(object_key)
         self.reaped.pop(object_key, None)
         if len(self.reaped) >= REAPED_MAX:

@@ -15,7 +15,7 @@ from dynafast.storage.interface import Batch, Family, walk
 cimport cython
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.data.record cimport HINTS_MAX
+from dynafast._ext.data.record cimport HINTS_MAX, stored_bytes
 from dynafast._ext.data.records cimport CHUNK, NONE
 
 cdef object _OBJECTS = Family.OBJECTS
@@ -53,7 +53,7 @@ cdef class Hints:
             raise HintsFullError(f"the record is kept for {HINTS_MAX} other nodes already")
         local.hints[local.hint_count] = target
         local.hint_count += 1
-        data = record.stored(local)
+        data = stored_bytes(record, local)
         if size + <uint64_t>len(data) > self.bytes_max:
             local.hint_count -= 1
             raise HintsFullError(f"{size} bytes are kept for node {id.hex()}: no more until it is back")
@@ -123,7 +123,7 @@ cdef class Hints:
             if gone:
                 batch.delete(_OBJECTS, object_key)
             elif at >= 0 or added:
-                data = held.stored(local)
+                data = stored_bytes(held, local)
                 batch.put(_OBJECTS, object_key, data)
                 for other in added:
                     batch.put(_HINTS, other + object_key, len(data).to_bytes(4, "big"))

@@ -23,7 +23,7 @@ from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
-from dynafast._ext.data.record cimport REPEAT_ENDING_MS, gone_at
+from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, gone_at
 from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
@@ -117,7 +117,7 @@ cdef class ExpiryIndex:
 
     def is_pending(self, uint64_t time):
         """Whether the sweep may have yet to look at a record that has expired by the timestamp *time*."""
-        time = gone_at(time + ms_to_time(REPEAT_ENDING_MS))     # a record outlasts the retries of its write
+        time = gone_at(time + ms_to_time(RETRY_EXPIRING_MS))     # a record outlasts the retries of its write
         return self.journal.earliest <= time or self.next_due(time) is not None
 
     cdef tuple next_due(self, uint64_t now):

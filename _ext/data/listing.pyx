@@ -44,7 +44,7 @@ def read_rows(list page not None, tuple prefixes not None, uint64_t now):
         record = found
         size += record.value_bytes()
         if key.startswith(prefixes, POSITION_SIZE):
-            rows[key] = record.hash(), record.end() > now
+            rows[key] = record.hash(), record.expiry() > now
             if is_atomic(key):
                 atomic_size += record.value_bytes()
     return rows, size, atomic_size
@@ -76,7 +76,7 @@ def live_keys(list page not None, bytes prefix not None, uint64_t now, *, bint h
         cursor.at = <const uint8_t *>PyBytes_AS_STRING(stored)
         cursor.end = cursor.at + len(<bytes>stored)
         borrow_stored(record, cursor, &local)
-        if record.end() > now:
+        if record.expiry() > now:
             keys.append(PyBytes_FromStringAndSize(PyBytes_AS_STRING(key) + POSITION_SIZE, len(key) - POSITION_SIZE))
     return keys, size
 

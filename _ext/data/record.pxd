@@ -20,7 +20,7 @@ cdef struct Version:
     uint64_t actor
     uint64_t counter
     uint64_t time
-    uint64_t end                    # hybrid time from which on nobody sees the value; 0: never
+    uint64_t expiry                 # the HLC timestamp at which the value expires; 0: never
     uint8_t id[16]                  # write id, chosen by the client
     const uint8_t *value            # inside `owner`
     Py_ssize_t size                 # -1: tombstone
@@ -38,9 +38,9 @@ cdef enum:
 
 
 cdef enum:
-    REPEAT_MS = 60_000              # no copy of a write takes effect longer than this after it was first sent;
-    REPEAT_ENDING_MS = 5_000        # if its value ends, no later than that end, or than this
-    SOON_MS = 600_000               # a record that ends so soon is not worth a round
+    RETRY_MS = 60_000               # no copy of a write takes effect later than this after it was first sent;
+    RETRY_EXPIRING_MS = 5_000       # with a TTL, no later than its expiry or than this, whichever is later
+    SOON_MS = 600_000               # a record that is over so soon is not worth an agreed collection
 
 
 cdef struct Local:                  # the private part of a stored record: never replicated, never hashed
@@ -52,8 +52,8 @@ cdef struct Local:                  # the private part of a stored record: never
 
 
 cdef enum:
-    ENTRIES_USUAL = 3               # entries that have room inside the Record object: one for each replica
-    DOTS_USUAL = 1                  # versions that have room there
+    ENTRIES_USUAL = 3               # entries that fit inside the Record object: one for each replica
+    DOTS_USUAL = 1                  # versions that fit there
 
 
 cdef class Record:
@@ -74,39 +74,46 @@ cdef class Record:
     cdef int allocate_dots(self, Py_ssize_t count) except -1
     cdef void keep(self, const Version *version) noexcept
     cdef bint covers(self, uint64_t actor, uint64_t counter) noexcept
-    cdef bint supersedes(self, const Version *version) noexcept
-    cdef bint outlived(self, const uint8_t *id) noexcept
-    cdef bint has_names(self) noexcept
-    cdef bint forgets(self, uint64_t since) noexcept
     cdef uint64_t counter_of(self, uint64_t actor) noexcept
     cdef const Version *find(self, uint64_t actor, uint64_t counter) noexcept
     cdef const Version *find_write(self, const uint8_t *id) noexcept
     cdef Record merged(self, Record other)
-    cdef Record with_put(self, const Version *version, Record seen)
-    cdef bytes names_beyond(self, Record seen)
     cdef int relation(self, Record other) except -1
     cdef uint64_t hash(self) except? 0
-    cdef uint64_t compute_hash(self) except? 0
     cdef const Version *latest(self, uint64_t now) noexcept
     cdef Py_ssize_t live_count(self, uint64_t now) noexcept
     cdef Py_ssize_t value_bytes(self) noexcept
     cdef uint64_t newest(self) noexcept
-    cpdef uint64_t end(self) noexcept
-    cdef uint64_t due(self) noexcept
+    cpdef uint64_t expiry(self) noexcept
     cdef bint shown(self, Py_ssize_t index, uint64_t now) noexcept
-    cdef int write(self, Buffer out) except -1
-    cdef int write_stored(self, Buffer out, const Local *local) except -1
-    cdef bytes stored(self, const Local *local)
 
 
+# record_merge.pxi
+cdef Record with_put(Record record, const Version *version, Record seen)
+
+# record_names.pxi
 cdef uint64_t write_name(const uint8_t *id) noexcept
+cdef bint supersedes(Record seen, const Version *version) noexcept
+cdef bint outlived(Record record, const uint8_t *id) noexcept
+cdef bint forgets(Record record, uint64_t since) noexcept
+cdef bytes names_beyond(Record record, Record seen)
+
+# record_expiry.pxi
 cdef uint64_t last_of(const Version *version) noexcept
 cdef uint64_t gone_at(uint64_t last) noexcept
-cdef uint64_t stored_last(bytes data) except? 0
-cdef Record read_record(Cursor *c, bytes owner)
+cdef uint64_t gc_due(Record record) noexcept
+
+# record_cbor.pxi
+cdef int put_record(Buffer out, Record record) except -1
 cdef Record decode_record(bytes data)
+
+# record_stored.pxi
+cdef int put_stored(Buffer out, Record record, const Local *local) except -1
+cdef bytes stored_bytes(Record record, const Local *local)
 cdef Record load_stored(bytes data, Local *local)
 cdef int borrow_stored(Record record, Cursor stored, Local *local) except -1
+
+# record_context.pxi
 cdef uint64_t context_seal(bytes cluster) except? 0
 cdef bytes close_context(Record record, bytes key, uint64_t seal)
 cdef Record read_context(bytes sealed, bytes key, uint64_t seal)

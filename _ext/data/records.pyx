@@ -17,7 +17,7 @@ from libc.string cimport memset
 
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, store_be
-from dynafast._ext.data.record cimport borrow_stored, load_stored
+from dynafast._ext.data.record cimport borrow_stored, load_stored, put_stored
 
 cdef enum:
     LENT_MAX = 16 * 1024            # a larger record is copied: the request may have to wait for memory for it
@@ -142,7 +142,7 @@ cdef class Records:
         """Return what the store keeps under a key: checksum, private part and record."""
         cdef Buffer out = self.scratch
         out.size = SEAL_BYTES
-        record.write_stored(out, local)
+        put_stored(out, record, local)
         store_be(out.data, checksum(object_key, out.data + SEAL_BYTES, out.size - SEAL_BYTES), SEAL_BYTES)
         return out.take()
 

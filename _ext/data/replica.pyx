@@ -15,7 +15,7 @@ from libc.string cimport memset
 from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.hints cimport find_hint
-from dynafast._ext.data.record cimport HINTS_MAX, gone_at
+from dynafast._ext.data.record cimport HINTS_MAX, gone_at, stored_bytes
 
 DEFAULT_HINT_BYTES_MAX = 1 << 30
 DEFAULT_CACHE_BYTES = 64 << 20
@@ -103,7 +103,7 @@ cdef class Replica(Records):
         cdef bint hinted = target != 0 and find_hint(local, target) < 0
         cdef int i
         for i in range(held.dot_count if held is not record else 0):
-            self.outdated += held.dots[i].end != 0
+            self.outdated += held.dots[i].expiry != 0
         try:
             self.log(object_key, held, record)
             if hinted:
@@ -111,7 +111,7 @@ cdef class Replica(Records):
             elif stage:
                 data = self.staged[object_key] = self.sealed(object_key, record, local)
             else:
-                data = record.stored(local)
+                data = stored_bytes(record, local)
                 self.disk.put(object_key, data)
         except BaseException:
             self.journal.rollback(mark)
@@ -231,7 +231,7 @@ cdef class Replica(Records):
             raise InvariantViolation("a record that counts for nothing is restored")
         mark = self.trees.exclude(partition, object_key)
         self.log(object_key, Record.__new__(Record), record)
-        self.journal.write(Batch([(_OBJECTS, object_key, record.stored(&local))]), mark)
+        self.journal.write(Batch([(_OBJECTS, object_key, stored_bytes(record, &local))]), mark)
         if is_atomic(object_key):
             self.unsynced[object_key] = self.disk.sequence
         self.hot.forget(object_key)

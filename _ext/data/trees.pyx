@@ -22,7 +22,7 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.journal cimport LEAVES
 from dynafast._ext.data.pieces cimport LargeLeaf, Pieces
-from dynafast._ext.data.record cimport Local, load_stored
+from dynafast._ext.data.record cimport Local, gc_due, load_stored
 from dynafast._ext.data.records cimport CHUNK, NONE, POSITION_SIZE
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -385,8 +385,8 @@ cdef class Trees:
         """Put the records of *page* that are due by the timestamp *until* into the expiry index."""
         cdef Py_ssize_t mark = self.journal.pending.size
         for key, value in page:
-            if isinstance(value, Record) and (<Record>value).due() <= until:
-                self.journal.add_due(key, (<Record>value).due())
+            if isinstance(value, Record) and gc_due(<Record>value) <= until:
+                self.journal.add_due(key, gc_due(<Record>value))
         if self.journal.pending.size > mark:
             self.journal.write(Batch(), mark)
         return 0

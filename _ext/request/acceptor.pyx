@@ -54,7 +54,7 @@ cdef bint cast_vote(
     elif ballot != state or promise != promise_of(ballot):
         voter.written = proposal
     if voter.written is not None:
-        table.replica.keep(voter.object_key, held, voter.written, &local, 0, True)
+        table.replica.keep(voter.object_key, held, voter.written, &local, target=0, stage=True)
     table.commits.stage(voter)
     return True
 

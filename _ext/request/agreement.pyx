@@ -11,7 +11,7 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport STEPS, Register, accepted, promise_of, promised, register_of, with_register
 from dynafast._ext.data.change cimport READ, Change
-from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.operation cimport STALE_WAIT_NS
@@ -230,7 +230,7 @@ cdef class Agreement(Ballot):
         if self.proposal is None:
             put_uint(out, self.ballot)
         else:
-            self.proposal.write(out)
+            put_record(out, self.proposal)
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and not peer.me:

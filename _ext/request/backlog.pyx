@@ -91,8 +91,8 @@ cdef class Backlog:
         """Put a write off until the store takes writes again."""
         self.deferred += 1
         self.deferred_bytes += request.deferred_bytes
-        if request.room is not None:
-            self.handler.paused_bytes += request.room.size
+        if request.memory is not None:
+            self.handler.paused_bytes += request.memory.size
         self.paused.append(request)
         self.stalled = True
         return 0
@@ -110,12 +110,12 @@ cdef class Backlog:
             left -= 1
             self.deferred -= 1
             self.deferred_bytes -= request.deferred_bytes
-            if request.room is not None:
-                self.handler.paused_bytes -= request.room.size
+            if request.memory is not None:
+                self.handler.paused_bytes -= request.memory.size
             if self.pending.has(request):    # else its deadline has passed
                 request.arrived(None)
                 if not tried:
                     self.commits.commit()
                     tried = True
         self.paused.rotate(len(self.paused) - left)     # what was put off again comes first again
-        return self.handler.let_in()
+        return self.handler.admit_queued()

@@ -132,7 +132,7 @@ cdef class Coordinator(RequestTable):
         self.clock.observe(options.time)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
             return 0
-        if self.clock.is_future(options.sent) and (options.ttl_ms or options.repeat):    # the record would store it
+        if self.clock.is_future(options.sent) and (options.ttl_ms or options.retry):    # the record would store it
             if injected("ttl-from-future"): return self.begin_put(conn, id, key, value, context, write_id, options)
             conn.fail(id, "future-time", "the time of the put is from the far future", {"time": self.clock.now()})
             return 0
@@ -217,7 +217,7 @@ cdef class Coordinator(RequestTable):
             return False
         return True
 
-    cdef int answer(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1:
+    cdef int response(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1:
         cdef Operation request = self.pending.get(id)
         cdef Peer peer = conn.peer
         peer.heard_ns = self.now_ns

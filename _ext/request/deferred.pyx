@@ -23,10 +23,10 @@ cdef class Deferred(Request):
         return self.start()
 
     cdef int start(self) except -1:
-        self.table.room = self.room         # the request that `begin` makes takes these over
+        self.table.memory = self.memory         # the request that `begin` makes takes these over
         self.table.arrived_ns = self.arrived_ns
         self.begin()
-        self.table.room = None
+        self.table.memory = None
         self.table.arrived_ns = 0
         return 0
 
@@ -54,7 +54,7 @@ cdef class Deferred(Request):
         """Start once the record of the key has been read; *size* bytes are to be written. Raises StoreBusyError."""
         self.table.backlog.check_deferred(size)
         self.deferred_bytes = size
-        self.room = self.table.room
+        self.memory = self.table.memory
         self.table.enlist(self, timeout_ms)
         return self.table.backlog.await_read(self)
 
@@ -62,7 +62,7 @@ cdef class Deferred(Request):
         """Start once the connection may hold *needed* more bytes. Returns 1."""
         self.needed = needed
         self.table.enlist(self, timeout_ms)
-        self.conn.wait_for_room(self)
+        self.conn.defer(self)
         self.table.crowded[self.conn] = None
         return 1
 
@@ -71,14 +71,14 @@ cdef int start_waiting(RequestTable table, Connection conn) except -1:
     """Start the requests of a connection that waited for memory, as far as there is some."""
     cdef Deferred request
     cdef Py_ssize_t i = 0
-    while conn.put_off and i < len(conn.put_off):
-        request = conn.put_off[i]
+    while conn.deferred and i < len(conn.deferred):
+        request = conn.deferred[i]
         if not table.pending.has(request):    # its deadline has passed
-            del conn.put_off[i]
-        elif conn.has_room(request.id, request.needed):
-            del conn.put_off[i]
+            del conn.deferred[i]
+        elif conn.can_hold(request.id, request.needed):
+            del conn.deferred[i]
             table.pending.remove(request)
-            request.room = conn.hold(request.needed)
+            request.memory = conn.hold(request.needed)
             request.start()
         elif conn.ready_bytes < LARGE:
             break                       # no request behind it has room either
@@ -89,7 +89,7 @@ cdef int start_waiting(RequestTable table, Connection conn) except -1:
 
 cdef int wake_crowded(RequestTable table) except -1:
     """Have the shell look at the connections whose requests wait for memory: others may have freed some."""
-    table.crowded = {conn: None for conn in table.crowded if (<Connection>conn).put_off}
+    table.crowded = {conn: None for conn in table.crowded if (<Connection>conn).deferred}
     for conn in table.crowded:
         (<Connection>conn).touch()
     return 0

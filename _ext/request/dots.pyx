@@ -10,7 +10,18 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.clock cimport ms_to_time
-from dynafast._ext.data.record cimport Local, Record, Version, last_of, write_name
+from dynafast._ext.data.record cimport (
+    Local,
+    Record,
+    Version,
+    forgets,
+    last_of,
+    names_beyond,
+    outlived,
+    supersedes,
+    with_put,
+    write_name,
+)
 from dynafast._ext.request.table cimport RequestTable, max_age
 from dynafast._ext.wire.connection cimport Options
 
@@ -18,7 +29,7 @@ cdef Py_ssize_t _RECORD_MAX = RECORD_MAX
 cdef Py_ssize_t _VERSIONS_MAX = VERSIONS_MAX_COUNT
 
 
-cdef inline uint64_t _end_of(const Version *version, const Options *options) noexcept:
+cdef inline uint64_t _expiry_of(const Version *version, const Options *options) noexcept:
     """Return when the value of a put ends. It counts from when the put was first sent, so all its copies end as one."""
     if options.ttl_ms == 0 or version.size < 0:
         return 0
@@ -54,9 +65,9 @@ cdef class DotIssuer:
         if earlier != NULL:
             version[0] = earlier[0]
             return known
-        if not known.outlived(version.id):
+        if not outlived(known, version.id):
             if injected("forget-nothing"): return None
-            if not options.repeat or not known.forgets(options.sent):
+            if not options.retry or not forgets(known, options.sent):
                 return None
             if not options.overwrite or options.sent == 0:
                 raise WriteUncertainError(
@@ -64,7 +75,7 @@ cdef class DotIssuer:
                 )
             # The last writer wins: even if this write took effect, later ones have replaced it.
         version.actor, version.counter, version.time = write_name(version.id), 1, options.sent
-        version.end = _end_of(version, options)
+        version.expiry = _expiry_of(version, options)
         return known.merged(Record([(version.actor, 1, version.time)], (), last_of(version)))
 
     cdef Record new_version(
@@ -72,11 +83,12 @@ cdef class DotIssuer:
     ):
         """Give a new version its dot, and return the record with it; *local* becomes the record's private part."""
         cdef bytes named
-        cdef bint is_retry = options.repeat
+        cdef uint64_t expiry
+        cdef bint is_retry = options.retry
         if options.overwrite and seen.entry_count == 0:
             seen = held
         elif options.overwrite:             # it replaces what the client was not shown too
-            named = held.names_beyond(seen) + (seen.named or b"")
+            named = names_beyond(held, seen) + (seen.named or b"")
             seen = seen.merged(held)
             seen.named = named
         self._check_limits(version.size, held, seen)
@@ -88,9 +100,10 @@ cdef class DotIssuer:
             local.actor = version.actor
             local.boot = self.boot
             local.counter = version.counter
-        version.end = _end_of(version, options)
-        if injected("ends-apart") and version.end: version.end = self.table.clock.now() + ms_to_time(options.ttl_ms)
-        return held.with_put(version, seen)
+        expiry = _expiry_of(version, options)
+        if injected("ends-apart") and expiry: expiry = self.table.clock.now() + ms_to_time(options.ttl_ms)
+        version.expiry = expiry
+        return with_put(held, version, seen)
 
     cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1:
         """Give a repeated write its dot and time. They follow from the write alone, so every node gives it the same."""
@@ -124,7 +137,7 @@ cdef class DotIssuer:
         """Check the limits on the versions of a key. They hold for client writes, not for repair or replication."""
         cdef Py_ssize_t i, live = 0, total = 0
         for i in range(held.dot_count):
-            if held.shown(i, self.table.clock.now()) and not seen.supersedes(&held.dots[i]):
+            if held.shown(i, self.table.clock.now()) and not supersedes(seen, &held.dots[i]):
                 live += 1
                 total += held.dots[i].size
         if live >= _VERSIONS_MAX:

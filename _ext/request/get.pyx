@@ -71,7 +71,7 @@ cdef class Reader(Outcome):
         if not conn.lost:
             self.found, self.key, self.newest, self.forwarded = own, key, options.newest, conn.role_code == PEER
             table.stats.note(conn, READING, table.arrival())
-            conn.found(id, self, False)
+            conn.found(id, self, large=False)
         return 0
 
     cdef Record versions(self):
@@ -116,8 +116,8 @@ cdef class Get(Quorum):
         cdef Py_ssize_t size
         self.found = table.replica.nothing
         self.round = table.replica.round
-        if table.room is not None:
-            self.room = table.room
+        if table.memory is not None:
+            self.memory = table.memory
         try:
             record = table.peek(self.object_key, &local) if own is None else own
             if record is None:

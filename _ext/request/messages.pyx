@@ -6,7 +6,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
 
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, Buffer, put_byte, put_bytes, put_head, put_uint, store_be
-from dynafast._ext.data.record cimport Record, Version, close_context
+from dynafast._ext.data.record cimport Record, Version, close_context, put_record
 from dynafast._ext.request.operation cimport ID_SIZE
 from dynafast._ext.wire.connection cimport FETCH, STORE, Connection
 
@@ -23,14 +23,14 @@ cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -
         dot = &record.dots[i]
         if dot != latest if newest else not record.shown(i, now):
             continue
-        put_head(out, ARRAY, 6 if dot.end else 5)
+        put_head(out, ARRAY, 6 if dot.expiry else 5)
         put_uint(out, dot.actor)
         put_uint(out, dot.counter)
         put_uint(out, dot.time)
         put_bytes(out, dot.id, ID_SIZE)
         put_bytes(out, dot.value, dot.size)
-        if dot.end:
-            put_uint(out, dot.end)
+        if dot.expiry:
+            put_uint(out, dot.expiry)
     return 0
 
 
@@ -61,7 +61,7 @@ cdef int put_written(
 
 cdef int put_given(Buffer out, Record record, bint give, uint64_t now) except -1:
     """Append the live versions if the put asked for them, else null."""
-    return put_live(out, record, now, False) if give else put_byte(out, CBOR_NULL)
+    return put_live(out, record, now, newest=False) if give else put_byte(out, CBOR_NULL)
 
 
 cdef int put_store(
@@ -80,7 +80,7 @@ cdef int put_store(
         put_byte(out, CBOR_NULL)
     put_uint(out, flags)
     put_uint(out, round)
-    return record.write(out)
+    return put_record(out, record)
 
 
 cdef int send_fetch(Connection link, uint64_t rid, bytes key, uint64_t digest) except -1:

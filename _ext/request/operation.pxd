@@ -22,7 +22,7 @@ cdef class Operation(Outcome):      # `Quorum` must be an Outcome as well, and a
     cdef Record held                # the record of the key before `written`
     cdef Record written             # the record that is staged; None: none is
     cdef Py_ssize_t deferred_bytes  # of the write that waits for the disk
-    cdef Held room                  # counts the large values that this has in memory; None: there are none
+    cdef Held memory                # counts the large values that this has in memory; None: there are none
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1
     cdef int gone(self, Peer who) except -1
     cdef int suspected(self, Peer who) except -1

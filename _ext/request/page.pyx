@@ -116,7 +116,7 @@ cdef class RangePage(Request):
         if client is not None and not client.lost:
             self.table.stats.note(client, RANGING, self.arrived_ns)
             client.changed(self.client_id, self, self.size >= LARGE or not self.span.atomic)
-        self.room = None
+        self.memory = None
         return 0
 
     cdef int fields(self, Buffer out) except -1:
@@ -133,7 +133,7 @@ cdef class RangePage(Request):
             if not self.span.atomic:
                 put_head(out, ARRAY, 3)
                 put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
-                put_live(out, self.rows[i], self.now, False)
+                put_live(out, self.rows[i], self.now, newest=False)
                 put_context(out, self.rows[i], key[POSITION_SIZE:], self.table.seal)
                 continue
             register = self.rows[i]
@@ -168,6 +168,6 @@ cdef class ItemRead(ChangeRequest):
         client = None if self.over else self.page.client
         self.end()
         if client is not None:
-            self.page.client = self.page.room = None
+            self.page.client = self.page.memory = None
             client.fail(self.page.client_id, code, message)
         return 0

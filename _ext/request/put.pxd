@@ -37,7 +37,7 @@ cdef class Put(Quorum):
     cdef int64_t patience_ms        # time that is left once it is written
     cdef int compare(self, Record theirs) except -1
     cdef int again(self) except -1
-    cdef bint outlived(self) except -1
+    cdef bint was_replaced(self) except -1
     cdef int vote(self, bint synced) except -1
     cdef bint synced_enough(self, bint pending) noexcept
     cdef int most(self, int wanted) noexcept

@@ -13,7 +13,7 @@ from libc.string cimport memcpy
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
-from dynafast._ext.data.record cimport Local, Record, Version, decode_record, read_context
+from dynafast._ext.data.record cimport Local, Record, Version, decode_record, outlived, read_context, supersedes
 from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.messages cimport DIRECT_MAX, STORED_KEPT, STORED_SYNCED, put_given, put_store, put_written
@@ -56,12 +56,12 @@ cdef class Writer:
             conn.fail(id, "late", "the write was first sent so long ago that it could bring back deleted data",
                       {"time": max(table.clock.now(), table.clock.floor(table.replica.round))})
             return 0
-        if injected("ask-nobody") and options.repeat: remote = self.unseen
-        if options.repeat and remote is None:
+        if injected("ask-nobody") and options.retry: remote = self.unseen
+        if options.retry and remote is None:
             return inquire(table, conn, id, key, position, value, context, write_id, options)
         put = Put.__new__(Put)
         put.writer = self
-        put.room = table.room
+        put.memory = table.memory
         put.options = options[0]
         put.value = value
         put.context = context
@@ -146,7 +146,7 @@ cdef class Put(Quorum):
         Quorum.start(self, table, conn, id, key, position, need, primaries, strict)
         for peer in <tuple>table.view.extras[self.partition]:
             if peer is not table.me and (<Peer>peer).reachable():
-                self.enter(peer, 0, -1, True)
+                self.enter(peer, 0, target=-1, extra=True)
         return 0
 
     cdef int write(self, Record held, Local *local, Record seen, Record remote) except -1:
@@ -180,7 +180,7 @@ cdef class Put(Quorum):
             return table.commits.stage(self)
         else:
             self.record = record
-        if table.replica.keep(self.object_key, held, self.record, local, target, True):
+        if table.replica.keep(self.object_key, held, self.record, local, target, stage=True):
             self.written = self.record
         return table.commits.stage(self)
 
@@ -195,8 +195,8 @@ cdef class Put(Quorum):
         """Let a put that the store refused, or would refuse now, start again once the store takes writes. Returns 1."""
         cdef RequestTable table = self.table
         cdef Deferred later = self.deferred()
-        later.room = self.room
-        if later.room is not None:          # its connection has counted the value
+        later.memory = self.memory
+        if later.memory is not None:          # its connection has counted the value
             later.deferred_bytes = 0
         try:
             table.backlog.check_deferred(later.deferred_bytes)
@@ -350,7 +350,7 @@ cdef class Put(Quorum):
                 raise ValueError("owners must be [node id, seats]")
             peer = self.table.node.peers.get(owner[0]) if isinstance(owner[0], bytes) else None
             if peer is not None and self.place(peer) < 0:
-                at = self.enter(peer, owner[1], -1, False)
+                at = self.enter(peer, owner[1], target=-1, extra=False)
                 if at >= 0:
                     self.ask(at)
         return 0
@@ -366,32 +366,33 @@ cdef class Put(Quorum):
         return 0
 
     cdef int conclude(self) except -1:
-        if self.told is not None and self.rewrites == 0 and not self.outlived():
+        if self.told is not None and self.rewrites == 0 and not self.was_replaced():
             return self.again()
         return Quorum.conclude(self)
 
-    cdef bint outlived(self) except -1:
+    cdef bint was_replaced(self) except -1:
         """Whether this is a late copy of a repeated write that was replaced meanwhile: then it must not win."""
         cdef Local local
-        if self.told.outlived(self.version.id):
+        if outlived(self.told, self.version.id):
             return True
         try:
-            return self.table.replica.load(self.object_key, &local).outlived(self.version.id)
+            return outlived(self.table.replica.load(self.object_key, &local), self.version.id)
         except StoreError:
             return False
 
     cdef int reply(self) except -1:
         self.table.stats.note(self.client, REMOVING if self.value is None else WRITING, self.arrived_ns)
-        return self.client.written(self.client_id, self, self.options.give and self.record.value_bytes() >= DIRECT_MAX)
+        cdef bint large = self.options.returns and self.record.value_bytes() >= DIRECT_MAX
+        return self.client.written(self.client_id, self, large)
 
     cdef int fields(self, Buffer out) except -1:
-        cdef bint give = self.options.give
+        cdef bint give = self.options.returns
         cdef uint64_t now = self.table.clock.now()
         if injected("put-context"): give = True
         put_written(out, self.record, &self.version, self.key, give, self.table.seal, now)
         self.receipt(out)
         put_uint(out, self.table.clock.now())
-        return put_given(out, self.record, self.options.give, now)
+        return put_given(out, self.record, self.options.returns, now)
 
     cdef int again(self) except -1:
         """Write an overwrite once more, so that it covers the versions that replicas have told of.
@@ -418,7 +419,7 @@ cdef class Put(Quorum):
                 raise UnavailableError("this node has given its seat of the key away", {"needed": self.need})
             self.check_reachable()
             held = table.replica.load(self.object_key, &local)   # rarely from the disk: the key was just written
-            self.options.repeat = False     # the dot of a repeat is used up
+            self.options.retry = False     # the dot of a repeat is used up
             self.write(held, &local, seen, None)
         except (StoreError, RequestError) as error:
             return self.rejected(error)
@@ -433,7 +434,7 @@ cdef class Put(Quorum):
             self.replicate()
         if sync:
             return table.commits.await_sync(Vote(self) if self.rewrites else self)
-        return self.vote(table.group)
+        return self.vote(synced=table.group)
 
     cdef int replicate(self) except -1:
         """Send the whole merged record to the other nodes."""
@@ -460,7 +461,7 @@ cdef class Put(Quorum):
         return out.drop(out.size)           # frees the memory of a large message
 
     cdef int covered(self) except -1:
-        return self.vote(True) if self.rewrites == 0 and self.table.pending.has(self) else 0
+        return self.vote(synced=True) if self.rewrites == 0 and self.table.pending.has(self) else 0
 
     cdef int rejected(self, object error) except -1:
         if self.rewrites:
@@ -482,7 +483,7 @@ cdef class Put(Quorum):
         """Answer that the outcome is unknown, and go on, so that each replica or a hint has the write."""
         what, needed, have = self.lacking(pending=False)
         self.replied = True
-        self.room = None
+        self.memory = None
         self.client.fail(
             self.client_id, "uncertain",
             f"write not confirmed: needed {needed} {what}, {have} answered, others are silent",
@@ -515,14 +516,14 @@ cdef class Vote(Operation):
         self.put = put
 
     cdef int covered(self) except -1:
-        return self.put.vote(True) if self.put.table.pending.has(self.put) else 0
+        return self.put.vote(synced=True) if self.put.table.pending.has(self.put) else 0
 
 
 cdef int _check_only(Record held, Record seen) except -1:
     """Refuse a put with the option ``only`` when there is a version that its client was not shown."""
     cdef Py_ssize_t i
     for i in range(held.dot_count):
-        if not seen.supersedes(&held.dots[i]):
+        if not supersedes(seen, &held.dots[i]):
             raise RefusedError("the key has been written since it was read: read it again", code="conflict")
     return 0
 
@@ -532,6 +533,6 @@ cdef int _fill_version(Version *to, object value, const uint8_t *write_id) noexc
     to.size = -1 if value is None else PyBytes_GET_SIZE(value)
     to.value = NULL if value is None else <uint8_t *>PyBytes_AS_STRING(value)
     to.owner = NULL if value is None else <PyObject *>value
-    to.end = 0
+    to.expiry = 0
     memcpy(to.id, write_id, ID_SIZE)
     return 0

@@ -76,7 +76,7 @@ cdef class Quorum(Request):
         if view.mine(partition) == 0:
             if self.count == 0:
                 raise UnavailableError("nobody is known to serve the key", {"needed": need, "reachable": 0})
-            self.enter(table.me, self.slots[0].expected, 0, False)
+            self.enter(table.me, self.slots[0].expected, target=0, extra=False)
         return 0
 
     cdef int check_reachable(self) except -1:
@@ -167,7 +167,7 @@ cdef class Quorum(Request):
                     break
             else:
                 self.hosts += 1
-            self.enter(holders[i], masks[i], -1, False)
+            self.enter(holders[i], masks[i], target=-1, extra=False)
         return 0
 
     cdef int stand_in(self, int place) except -2:
@@ -190,7 +190,7 @@ cdef class Quorum(Request):
                     used = True
                     break
             if not used:
-                return self.enter(peer, self.slots[place].expected, place, False)
+                return self.enter(peer, self.slots[place].expected, target=place, extra=False)
         return -1
 
     cdef bint counted(self, int place) noexcept:
@@ -352,7 +352,7 @@ cdef class Quorum(Request):
         for i in range(len(holders)):
             at = self.place(holders[i])
             if at < 0:
-                at = self.enter(holders[i], masks[i], -1, False)
+                at = self.enter(holders[i], masks[i], target=-1, extra=False)
                 if at >= 0 and self.slots[at].state == ASKED:
                     self.ask(at)
         return 0
@@ -363,8 +363,8 @@ cdef class Quorum(Request):
         self.table.stats.sample(self.table.now_ns - self.started_ns)
         if not self.client.lost:
             self.reply()
-        if self.room is not None:
-            self.room = None                # now, because late answers may take as long as a node hangs
+        if self.memory is not None:
+            self.memory = None                # now, because late answers may take as long as a node hangs
         if not self.waits():
             return self.settle()
         return 0

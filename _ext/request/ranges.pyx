@@ -17,12 +17,12 @@ from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.operation cimport timeout_of
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
-from dynafast._ext.request.relay cimport asks_another, by_speed
+from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
 from dynafast._ext.request.slices cimport Slice, Span, decode_slice, read_slice
 from dynafast._ext.request.stats cimport RANGING
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport RequestTable
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport CLIENT, ERROR, LARGE, OK, PEER, Connection
+from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
 
 cdef enum:
     DISPUTE_NS = 40_000_000         # how long further replicas are waited for, which may save agreements
@@ -44,7 +44,7 @@ cdef class Query:
             read = Range.__new__(Range)
             read.query = self
             try:
-                read.start(table, conn, id, self.span.key, self.span.position, self.need, 0, True)
+                read.start(table, conn, id, self.span.key, self.span.position, self.need, primaries=0, strict=True)
                 read.open()
             except RequestError as error:
                 conn.fail(id, error.code, str(error), error.details)
@@ -52,7 +52,8 @@ cdef class Query:
             conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
         else:
             relay = RangeRelay.__new__(RangeRelay)
-            relay.query, relay.client, relay.client_id, relay.room = self, conn, id, table.room
+            relay.query, relay.client, relay.client_id, relay.memory = self, conn, id, table.memory
+            relay.arrived_ns = self.arrived_ns
             relay.left = by_speed(table.view.holders[partition], self.span.atomic)
             table.enlist(relay, timeout_of(self.deadline_ns, table.now_ns))
             relay.next()
@@ -86,7 +87,7 @@ cdef class Range(Get):
         self.slices = {}
         self.found = table.replica.nothing
         self.round = table.replica.round
-        self.room = table.room
+        self.memory = table.memory
         self.arrived_ns, self.deadline_ns = self.query.arrived_ns, self.query.deadline_ns
         try:
             self.own = read_slice(table, self.query.span)
@@ -169,7 +170,7 @@ cdef class Range(Get):
         # One replica may have shown a deleted value, and another nothing because the tombstone is collected.
         if self.disturbed and self.differs and not self.query.span.atomic:
             self.finish()
-            self.room = None
+            self.memory = None
             return self.query.begin(self.client, self.client_id)
         return Get.conclude(self)
 
@@ -221,7 +222,7 @@ cdef class Range(Get):
         cdef dict rows
         cdef list records = []
         cdef set disputed = set()
-        page.table, page.client, page.client_id, page.room = self.table, self.client, self.client_id, self.room
+        page.table, page.client, page.client_id, page.memory = self.table, self.client, self.client_id, self.memory
         page.span, page.arrived_ns, page.deadline_ns = self.query.span, self.arrived_ns, self.deadline_ns
         page.replicas = self.seats(primaries=True, pending=False, synced=False)
         if not self.differs:
@@ -264,24 +265,20 @@ cdef Record _merged(dict copies):
     return merged
 
 
-cdef class RangeRelay(Request):
+cdef class RangeRelay(Forward):
     """Passes a RANGE on to the replicas of its key, one after the other, and the first response back."""
 
     cdef Query query
-    cdef Connection client
-    cdef uint64_t client_id
-    cdef list left                  # replicas not asked yet, the best last
     cdef Peer asked
 
     cdef int next(self) except -1:
         key, options = self.query.fields
-        while self.left:
-            self.asked = self.left.pop()
-            if self.asked.reachable():
-                left_ms = max(1, (self.deadline_ns - self.table.now_ns) // 1_000_000)
-                self.asked.link.request(_RANGE, self.rid, [key, {**options, "timeout": left_ms}])
-                return 0
-        return self.fail("unavailable", "no replica of the key can serve the range")
+        self.asked = self.next_reachable()
+        if self.asked is None:
+            return self.fail("unavailable", "no replica of the key can serve the range", None)
+        left_ms = max(1, (self.deadline_ns - self.table.now_ns) // 1_000_000)
+        self.asked.link.request(_RANGE, self.rid, [key, {**options, "timeout": left_ms}])
+        return 0
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef RequestTable table = self.table
@@ -298,23 +295,11 @@ cdef class RangeRelay(Request):
             later = _deferred(self.query)
             later.bind(table, self.client, self.client_id, self.query.span.key, self.query.span.head)
             return later.await_memory(size, timeout_of(self.deadline_ns, table.now_ns))
-        if op == OK:
-            table.stats.note(self.client, RANGING, self.query.arrived_ns)
-        elif op == ERROR and self.client.role_code == CLIENT:
-            table.failed(code)
         read_expect(body, ARRAY, &fields)
-        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
+        return self.pass_back(RANGING, op, code, fields, rest)
 
     cdef int gone(self, Peer who) except -1:
         return self.next() if who is self.asked else 0
 
     cdef int suspected(self, Peer who) except -1:
         return self.gone(who)
-
-    cdef int expired(self) except -1:
-        return self.fail("timeout", "the replicas of the key did not respond in time")
-
-    cdef int fail(self, str code, str message) except -1:
-        self.table.pending.remove(self)
-        self.client.fail(self.client_id, code, message)
-        return 0

@@ -18,11 +18,11 @@ from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout_of
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
-from dynafast._ext.request.relay cimport asks_another, by_speed
+from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
 from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
-from dynafast._ext.request.table cimport Request, RequestTable, position_in
+from dynafast._ext.request.table cimport RequestTable, position_in
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport CHANGE, CLIENT, DEFAULT_TIMEOUT_MS, ERROR, LARGE, OK, PEER, Connection, Held
+from dynafast._ext.wire.connection cimport CHANGE, DEFAULT_TIMEOUT_MS, ERROR, LARGE, PEER, Connection, Held
 
 cdef enum:
     READ_HEDGE_MS = 10              # how long a read in one trip waits for the fastest seats before it asks the others
@@ -39,7 +39,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     cdef AtomicRead read
     cdef bytes object_key
     cdef uint64_t position
-    cdef Held room = table.room
+    cdef Held memory = table.memory
     cdef Py_ssize_t size = change.size()
     cdef int timeout_ms = <int>change.timeout_ms or DEFAULT_TIMEOUT_MS
     if PyBytes_GET_SIZE(key) > _ATOMIC_KEY_MAX:
@@ -49,12 +49,12 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     key = _ATOMIC + key
     position = position_in(table, key)
     object_key = object_key_of(position, key)
-    if size >= LARGE and room is None:
-        if not conn.has_room(id, size):
+    if size >= LARGE and memory is None:
+        if not conn.can_hold(id, size):
             return _await_memory(table, conn, id, object_key, change, size, deadline_of(table.now_ns, timeout_ms))
-        room = conn.hold(size)
+        memory = conn.hold(size)
     if table.view.mine(table.view.locate(position)) == 0:
-        return _relay_change(table, conn, id, key, change, table.view.locate(position), timeout_ms, room)
+        return _relay_change(table, conn, id, key, change, table.view.locate(position), timeout_ms, memory)
     request = ChangeRequest.__new__(ChangeRequest)
     request.client = conn
     request.client_id = id
@@ -62,7 +62,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     request.only_copy = change.sent == 0 and not change.repeat
     change.sent = change.sent or table.clock.now()
     request.started_ns = table.arrival()
-    request.room = room
+    request.memory = memory
     if change.name:
         table.enlist(request, timeout_ms)
         return proposer.agree(object_key, request)
@@ -77,7 +77,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
 
 cdef int _relay_change(
     RequestTable table, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, int timeout_ms,
-    Held room,
+    Held memory,
 ) except -1:
     cdef ChangeRelay relay
     if conn.role_code == PEER:
@@ -88,9 +88,9 @@ cdef int _relay_change(
     relay.client_id = id
     relay.key = key[len(_ATOMIC):]
     relay.change = change
-    relay.room = room
+    relay.memory = memory
     relay.arrived_ns = table.arrival()
-    relay.left = by_speed(table.view.holders[partition], True)
+    relay.left = by_speed(table.view.holders[partition], only=True)
     table.enlist(relay, timeout_ms)
     return relay.next()
 
@@ -232,7 +232,7 @@ cdef class AtomicRead(Ballot):
         if register.is_over(now):
             return self.join()
         self.finish()
-        self.request.outcome = register.apply(self.request.change, now, 0, False)
+        self.request.outcome = register.apply(self.request.change, now, floor=0, tried=False)
         return self.request.answer(register)
 
     cdef int expired(self) except -1:
@@ -248,33 +248,27 @@ cdef class AtomicRead(Ballot):
         return self.proposer.agree(self.object_key, self.request)
 
 
-cdef class ChangeRelay(Request):
+cdef class ChangeRelay(Forward):
     """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back."""
 
-    cdef Connection client
-    cdef uint64_t client_id
     cdef bytes key
     cdef Change change
-    cdef list left                  # replicas not asked yet, the best last
     cdef Peer asked
-    cdef int64_t arrived_ns
 
     cdef int next(self) except -1:
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
-        cdef Buffer out
-        while self.left and left_ms > 0:
-            self.asked = self.left.pop()
-            if self.asked.reachable():
-                out = self.table.scratch
-                out.size = 0
-                put_head(out, ARRAY, 7)
-                put_uint(out, CHANGE)
-                put_uint(out, self.rid)
-                put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-                self.change.write(out, <uint64_t>left_ms)
-                self.asked.link.send_message(self.rid, out.data, out.size)
-                return out.drop(out.size)
-        return self.fail("unavailable", "no replica of the key can be reached")
+        cdef Buffer out = self.table.scratch
+        self.asked = self.next_reachable() if left_ms > 0 else None
+        if self.asked is None:
+            return self.fail("unavailable", "no replica of the key can be reached", None)
+        out.size = 0
+        put_head(out, ARRAY, 7)
+        put_uint(out, CHANGE)
+        put_uint(out, self.rid)
+        put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
+        self.change.write(out, <uint64_t>left_ms)
+        self.asked.link.send_message(self.rid, out.data, out.size)
+        return out.drop(out.size)
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef uint64_t fields = 0
@@ -294,23 +288,11 @@ cdef class ChangeRelay(Request):
                 self.change, size, self.deadline_ns,
             )
             return 0
-        if op == OK:
-            self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.arrived_ns)
-        elif op == ERROR and self.client.role_code == CLIENT:
-            self.table.failed(code)
-        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
+        return self.pass_back(ATOMIC_CHANGING if self.change.name else ATOMIC_READING, op, code, fields, rest)
 
     cdef int gone(self, Peer who) except -1:
         if who is not self.asked:
             return 0
         if self.change.name:
-            return self.fail("uncertain", "the coordinating replica was lost: the change may or may not be done")
+            return self.fail("uncertain", "the coordinating replica was lost: the change may or may not be done", None)
         return self.next()
-
-    cdef int expired(self) except -1:
-        return self.fail("timeout", "the replicas of the key did not answer in time")
-
-    cdef int fail(self, str code, str message) except -1:
-        self.table.pending.remove(self)
-        self.client.fail(self.client_id, code, message)
-        return 0

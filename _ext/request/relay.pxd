@@ -2,9 +2,20 @@
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from dynafast._ext.codec cimport Cursor
 from dynafast._ext.request.table cimport Request, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
+
+
+cdef class Forward(Request):
+    cdef Connection client
+    cdef uint64_t client_id
+    cdef list left                  # replicas not asked yet, the best last
+    cdef int64_t arrived_ns
+    cdef Peer next_reachable(self)
+    cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1
+    cdef int fail(self, str code, str message, object details) except -1
 
 
 cdef class Relay
@@ -24,10 +35,8 @@ cdef class Relayer:
     )
 
 
-cdef class Relay(Request):
+cdef class Relay(Forward):
     cdef Relayer relayer
-    cdef Connection client
-    cdef uint64_t client_id
     cdef int op
     cdef bytes key
     cdef object value               # of a put
@@ -36,16 +45,12 @@ cdef class Relay(Request):
     cdef bytes fields               # of the message, between id and options; encoded
     cdef Options options
     cdef int need                   # for error messages only: the replica that coordinates does the counting
-    cdef list left                  # replicas not asked yet, the best last
     cdef list asked                 # replicas whose answer may still come
-    cdef int64_t started_ns
-    cdef int64_t arrived_ns         # before `started_ns` if the request was deferred
+    cdef int64_t started_ns         # after `arrived_ns` if the request was deferred
     cdef int next(self) except -1
     cdef int begin(self) except -1
     cdef int take_over(self) except -1
-    cdef int put_off(self, Py_ssize_t size) except -1
-    cdef int lost(self, Peer who) except -1
-    cdef int fail(self, str code, str message, object details) except -1
+    cdef int await_memory(self, Py_ssize_t size) except -1
 
 
 cdef list by_speed(tuple holders, bint only)

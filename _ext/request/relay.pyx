@@ -116,9 +116,9 @@ cdef class Relayer:
         memcpy(relay.write_id, write_id, ID_SIZE)
         relay.fields = _put_fields(key, value, context, write_id)
         # The size of an answer with the live versions is not known yet: assume DIRECT_MAX.
-        held = PyBytes_GET_SIZE(relay.fields) + (DIRECT_MAX if options.give else 0)
+        held = PyBytes_GET_SIZE(relay.fields) + (DIRECT_MAX if options.returns else 0)
         if held >= LARGE:
-            relay.room = conn.hold(held)
+            relay.memory = conn.hold(held)
         relay.begin()
         return 1
 
@@ -132,7 +132,7 @@ cdef class Relayer:
             return None
         relay = Relay.__new__(Relay)
         relay.relayer = self
-        relay.room = self.table.room
+        relay.memory = self.table.memory
         relay.client = conn
         relay.client_id = id
         relay.op = op
@@ -149,7 +149,36 @@ cdef class Relayer:
         return relay
 
 
-cdef class Relay(Request):
+cdef class Forward(Request):
+    """A client's request that a replica coordinates, since this node is none. The base of all relays."""
+
+    cdef Peer next_reachable(self):
+        """Return the best replica that was not asked yet and can be reached, or None."""
+        cdef Peer peer
+        while self.left:
+            peer = self.left.pop()
+            if peer.reachable():
+                return peer
+        return None
+
+    cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1:
+        """Give the client a replica's response, and count it under *kind* or, if it is an ERROR, under *code*."""
+        if op != ERROR:
+            self.table.stats.note(self.client, kind, self.arrived_ns)
+        elif self.client.role_code == CLIENT:
+            self.table.failed(code)
+        return 0 if self.client.lost else self.client.relayed(self.client_id, op, fields, rest)
+
+    cdef int expired(self) except -1:
+        return self.fail("timeout", "the replicas of the key did not respond in time", None)
+
+    cdef int fail(self, str code, str message, object details) except -1:
+        self.table.pending.remove(self)
+        self.client.fail(self.client_id, code, message, details)
+        return 0
+
+
+cdef class Relay(Forward):
     """Passes a request on to the best replica of its key, and the answer back to the client.
 
     When a replica fails, a get asks the next one. When the first replica is slow, a get asks a second one as well, if
@@ -164,12 +193,8 @@ cdef class Relay(Request):
         cdef uint64_t time = self.options.time
         cdef bint newest = self.op == GET and self.options.newest
         cdef int pairs = 1
-        cdef Peer peer
-        while self.left:
-            peer = self.left.pop()
-            if peer.reachable() and left_ms > 0:
-                break
-        else:
+        cdef Peer peer = self.next_reachable() if left_ms > 0 else None
+        if peer is None:
             return 0
         self.asked.append(peer)
         if self.op == PUT and self.options.sent == 0:
@@ -180,8 +205,8 @@ cdef class Relay(Request):
         put_uint(out, self.rid)
         put_raw(out, PyBytes_AS_STRING(self.fields), PyBytes_GET_SIZE(self.fields))
         pairs += (self.options.need > 0) + (self.options.primaries > 0) + (self.options.durable > 0)
-        pairs += self.options.strict + (time > 0) + self.options.overwrite + self.options.give
-        pairs += self.options.repeat + newest + self.options.only + (self.options.ttl_ms > 0)
+        pairs += self.options.strict + (time > 0) + self.options.overwrite + self.options.returns
+        pairs += self.options.retry + newest + self.options.only + (self.options.ttl_ms > 0)
         put_head(out, MAP, pairs)
         put_text(out, b"timeout", 7)
         put_uint(out, left_ms)
@@ -203,13 +228,13 @@ cdef class Relay(Request):
         if self.options.overwrite:
             put_text(out, b"overwrite", 9)
             put_byte(out, CBOR_TRUE)
-        if self.options.give:
+        if self.options.returns:
             put_text(out, b"return", 6)
             put_byte(out, CBOR_TRUE)
         if self.options.ttl_ms:
             put_text(out, b"ttl", 3)
             put_uint(out, self.options.ttl_ms)
-        if self.options.repeat:
+        if self.options.retry:
             put_text(out, b"repeat", 6)
             put_byte(out, CBOR_TRUE)
         if newest:
@@ -250,6 +275,7 @@ cdef class Relay(Request):
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef uint64_t fields = 0
         cdef Py_ssize_t size
+        cdef int kind
         if who not in self.asked:
             return 0
         message = decode_item(body.at, body.end - body.at) if op == ERROR else None
@@ -268,20 +294,14 @@ cdef class Relay(Request):
             self.table.stats.sample(self.table.now_ns - self.started_ns)
             size = rest.end - rest.at
             if op == FOUND and size >= LARGE and not self.table.admit(self, self.client, self.client_id, size):
-                return self.put_off(size)
-        if op != ERROR:
-            self.table.stats.note(
-                self.client, READING if op == FOUND else REMOVING if self.value is None else WRITING, self.arrived_ns
-            )
-        elif self.client.role_code == CLIENT:
-            self.table.failed(message[2])
-        if not self.client.lost:
-            self.client.relayed(self.client_id, op, fields, rest)   # may raise: then the request is still pending
+                return self.await_memory(size)
+        kind = READING if self.op == GET else REMOVING if self.value is None else WRITING
+        self.pass_back(kind, op, message and message[2], fields, rest)  # may raise: then the request is still pending
         self.table.pending.remove(self)
         return 0
 
-    cdef int put_off(self, Py_ssize_t size) except -1:
-        """End a get whose answer is too large for the room that is left. It starts again once there is room."""
+    cdef int await_memory(self, Py_ssize_t size) except -1:
+        """End a get whose response does not fit into memory. It starts again once it does."""
         cdef DeferredGet later = DeferredGet.__new__(DeferredGet)
         later.options = self.options
         later.arrived_ns = self.arrived_ns
@@ -290,7 +310,7 @@ cdef class Relay(Request):
         later.bind(self.table, self.client, self.client_id, self.key, object_key)
         return later.await_memory(size, timeout_of(self.deadline_ns, self.table.now_ns))
 
-    cdef int lost(self, Peer who) except -1:
+    cdef int gone(self, Peer who) except -1:
         if who not in self.asked:
             return 0
         self.asked.remove(who)
@@ -299,12 +319,9 @@ cdef class Relay(Request):
         return self.fail("uncertain", "the coordinating replica was lost: the write may or may not be there",
                          {"needed": self.need, "answered": 0})
 
-    cdef int gone(self, Peer who) except -1:
-        return self.lost(who)
-
     cdef int suspected(self, Peer who) except -1:
         if who in self.asked and (self.op == PUT or not self.next()):
-            return self.lost(who)           # the client may repeat a put, this node may not
+            return self.gone(who)           # the client may repeat a put, this node may not
         return 0
 
     cdef int expired(self) except -1:
@@ -315,8 +332,3 @@ cdef class Relay(Request):
             return 0
         return self.fail("timeout", f"needed {self.need} replicas, none answered in time",
                          {"needed": self.need, "answered": 0})
-
-    cdef int fail(self, str code, str message, object details) except -1:
-        self.table.pending.remove(self)
-        self.client.fail(self.client_id, code, message, details)
-        return 0

@@ -11,7 +11,7 @@ from libc.stdint cimport uint8_t, uint64_t
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
-from dynafast._ext.data.record cimport Local, Record, decode_record
+from dynafast._ext.data.record cimport Local, Record, decode_record, put_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
@@ -39,7 +39,7 @@ cdef int on_fetch(
         if record is not None:
             same = has_digest and record.entry_count and record.hash() == digest
             needed = 0 if same else record.value_bytes()
-        if record is None or (needed >= LARGE and table.room is None and not conn.has_room(id, needed)):
+        if record is None or (needed >= LARGE and table.memory is None and not conn.can_hold(id, needed)):
             deferred = DeferredFetch.__new__(DeferredFetch)
             deferred.has_digest = has_digest
             deferred.digest = digest
@@ -130,12 +130,12 @@ cdef int on_store(
         if relation & 1:
             merged = held
             if target and not known:
-                table.replica.keep(object_key, held, held, &local, target, False)
+                table.replica.keep(object_key, held, held, &local, target, stage=False)
         else:
             merged = incoming if relation & 2 else held.merged(incoming)
             if injected("lww-merge"): merged = wrong.newest_only(merged)
             if injected("merge-by-dots"): merged = wrong.by_dots(held, incoming)
-            if table.replica.keep(object_key, held, merged, &local, target, True):
+            if table.replica.keep(object_key, held, merged, &local, target, stage=True):
                 answer.object_key, answer.held, answer.written = object_key, held, merged
     except ValueError as error:
         conn.fail(id, "bad-request", f"STORE without a record: {error}")
@@ -152,7 +152,7 @@ cdef int on_store(
     elif flags & REPORT and merged.dot_count > 1:
         answer.record = merged.encode()
     if PyBytes_GET_SIZE(record) >= LARGE:
-        answer.room = conn.hold(PyBytes_GET_SIZE(record))
+        answer.memory = conn.hold(PyBytes_GET_SIZE(record))
     answer.flush = table.group or flags & DURABLE
     if injected("ack-before-flush"): answer.flush = False
     table.commits.stage(answer)
@@ -236,7 +236,7 @@ cdef int _send_fetched(
     elif same:
         put_byte(out, CBOR_TRUE)
     else:
-        record.write(out)
+        put_record(out, record)
     conn.settle()
     conn.send_message(id, out.data, out.size)
     return out.drop(out.size)               # frees the memory of a large answer

@@ -118,7 +118,7 @@ cdef int inquire(
     inquiry.round = table.replica.round
     try:
         inquiry.start(
-            table, conn, id, key, position, table.view.replicas - table.write_quorum + 1, 0, True,
+            table, conn, id, key, position, table.view.replicas - table.write_quorum + 1, primaries=0, strict=True,
         )
         inquiry.begin(options.timeout_ms, None)
     except RequestError as error:

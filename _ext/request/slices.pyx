@@ -86,7 +86,7 @@ cdef Slice read_slice(RequestTable table, Span span):
                 found.last = found.keys[len(found.keys) - 1]
                 return found
             record = _load(table, key, stored)
-            live += record.end() > now
+            live += record.expiry() > now
             found.keys.append(key)
             found.records.append(record)
             found.size += PyBytes_GET_SIZE(key) - skipped + record.value_bytes()
@@ -140,13 +140,13 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
         return table.fail_store(conn, id, error)
     if found.last is None and digest == found.digest:
         rows = True
-    elif found.size >= LARGE and table.room is None and not conn.has_room(id, found.size):
+    elif found.size >= LARGE and table.memory is None and not conn.can_hold(id, found.size):
         later = DeferredSlice.__new__(DeferredSlice)
         later.span, later.digest = span, digest
         later.bind(table, conn, id, span.key, span.head)
         return later.await_memory(found.size, DEFERRED_MS)
     else:
-        answer.room = conn.hold(found.size) if found.size >= LARGE else None
+        answer.memory = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
         if injected("range-without-tombstones"): rows = wrong.live_rows(rows, found.records, table.clock.now())
     answer.conn, answer.id, answer.result = conn, id, [seats, table.replica.round, found.last is None, rows]

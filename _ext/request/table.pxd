@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer
 from dynafast._ext.data.change cimport Change
-from dynafast._ext.data.record cimport REPEAT_ENDING_MS, REPEAT_MS, Local, Record
+from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Local, Record
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.backlog cimport Backlog
@@ -43,7 +43,7 @@ cdef class RequestTable(Handler):
     cdef Backlog backlog
     cdef Stats stats
     cdef dict crowded               # as keys: connections whose requests were put off until there is room
-    cdef Held room                  # counted already for the request that now begins, if it was put off; else None
+    cdef Held memory                # counted already for the request that now begins, if it was put off; else None
     cdef int64_t arrived_ns         # of the deferred request that now begins; 0: it arrives now
     cdef list dirty                 # connections with new output
     cdef Buffer scratch
@@ -78,4 +78,4 @@ cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:
 
 cdef inline uint64_t max_age(uint64_t ttl_ms) noexcept:
     """Return how long after it was first sent a write may take effect, as a difference of timestamps."""
-    return ms_to_time(min(<uint64_t>REPEAT_MS, max(ttl_ms, <uint64_t>REPEAT_ENDING_MS)) if ttl_ms else REPEAT_MS)
+    return ms_to_time(min(<uint64_t>RETRY_MS, max(ttl_ms, <uint64_t>RETRY_EXPIRING_MS)) if ttl_ms else RETRY_MS)

@@ -38,25 +38,25 @@ cdef class RequestTable(Handler):
 
     cdef Record peek(self, bytes object_key, Local *local):
         """Return the record to answer with, which the store has accepted; None: call `await_read` first."""
-        return self.replica.peek(object_key, local, False) if self.settle(object_key) else None
+        return self.replica.peek(object_key, local, borrow=False) if self.settle(object_key) else None
 
     cdef Record borrow(self, bytes object_key):
         """Do as `peek`, but the result may be `Records.lent`: use it at once, and keep no reference to it."""
         cdef Local local
-        return self.replica.peek(object_key, &local, True) if self.settle(object_key) else None
+        return self.replica.peek(object_key, &local, borrow=True) if self.settle(object_key) else None
 
     cdef Record peek_staged(self, bytes object_key, Local *local):
         """Return the record that a write changes, which may only be staged yet; None: call `await_read` first."""
         if self.backlog.reads and object_key in self.backlog.reads:
             return None
-        return self.replica.peek(object_key, local, False)
+        return self.replica.peek(object_key, local, borrow=False)
 
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1:
         """Count *size* bytes as all large values that a request has in memory; False if there is no room for them."""
-        if request.room is None and not conn.has_room(id, size):
+        if request.memory is None and not conn.can_hold(id, size):
             return False
-        if request.room is None or request.room.size < size:
-            request.room = conn.hold(size)
+        if request.memory is None or request.memory.size < size:
+            request.memory = conn.hold(size)
         return True
 
     cdef bint refuses_early(self, Connection conn, uint64_t id) except -1:
@@ -90,9 +90,9 @@ cdef class RequestTable(Handler):
     @property
     def time(self):
         """The current timestamp."""
-        return self.hybrid_now()
+        return self.timestamp()
 
-    cdef uint64_t hybrid_now(self) noexcept:
+    cdef uint64_t timestamp(self) noexcept:
         return self.clock.now()
 
     # ---- where requests start

@@ -56,8 +56,8 @@ cdef struct Options:
     uint64_t sent                   # of a put: the timestamp at which it was first sent; 0: now
     uint64_t ttl_ms                 # of a put: how long after `sent` its value expires; 0: never
     bint overwrite
-    bint give                       # respond with the live versions
-    bint repeat                     # an earlier copy of this put has an unknown outcome
+    bint returns                    # respond with the live versions
+    bint retry                      # an earlier copy of this put has an unknown outcome
     bint newest                     # of a get: respond with the newest version alone, or none if that one has expired
     bint only                       # refuse the put if the key has a version that the client was not shown
 
@@ -76,11 +76,11 @@ cdef class MemoryAccount
 cdef class MemoryBudget:
     cdef readonly Py_ssize_t held   # bytes of large values that requests hold and of unsent output, of all connections
     cdef Py_ssize_t output_max      # a connection with more bytes of unsent output has no request handled
-    cdef Py_ssize_t begun           # bytes of large messages that have arrived in part, on all connections
+    cdef Py_ssize_t partial_bytes   # bytes of large messages that have arrived in part, on all connections
     cdef Py_ssize_t paused_bytes    # of large values that have arrived whole, but wait for a write stall to end
     cdef MemoryAccount receiving    # while these are too many: the one client that may send the rest of its message
     cdef list queue                 # the clients that wait until they may
-    cdef int let_in(self) except -1
+    cdef int admit_queued(self) except -1
     cdef void count(self, Py_ssize_t change) noexcept
 
 
@@ -113,10 +113,10 @@ cdef class Handler(MemoryBudget):
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1
-    cdef int answer(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1
+    cdef int response(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1
     cdef int touched(self, Connection conn) except -1
     cdef int failed(self, str code) except -1       # counts an error that a client gets
-    cdef uint64_t hybrid_now(self) noexcept
+    cdef uint64_t timestamp(self) noexcept
     # What the compiled part of the shell asks.
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1      # tells the time, before anything else
     cdef int sent(self, int64_t now_ns) noexcept    # tells that all responses so far were sent
@@ -137,9 +137,9 @@ cdef class MemoryAccount:
     cdef Py_ssize_t stuck           # bytes of output that the shell has taken and the socket has not
     cdef Py_ssize_t ready_bytes     # of responses that wait for their turn, in a protocol that keeps them in order
     cdef Py_ssize_t counted         # bytes of unsent output that the budget's `held` includes
-    cdef Py_ssize_t begun           # bytes of a large message that has arrived in part; the budget includes them
+    cdef Py_ssize_t partial_bytes   # bytes of a large message that has arrived in part; the budget includes them
     cdef bint queued                # in the budget's `queue`
-    cdef list put_off               # requests that wait for memory: objects of the handler; None: there are none
+    cdef list deferred              # requests that wait for memory: objects of the handler; None: there are none
     cdef int touch(self) except -1
     cpdef bint may_read(self) noexcept
     cpdef void left(self, Py_ssize_t stuck) noexcept
@@ -147,9 +147,9 @@ cdef class MemoryAccount:
     cdef void count_output(self) noexcept
     cdef int count_input(self, Py_ssize_t size) except -1
     cdef bint in_turn(self, uint64_t id) noexcept
-    cdef bint has_room(self, uint64_t id, Py_ssize_t size) noexcept
+    cdef bint can_hold(self, uint64_t id, Py_ssize_t size) noexcept
     cdef Held hold(self, Py_ssize_t size)
-    cdef int wait_for_room(self, object request) except -1
+    cdef int defer(self, object request) except -1
 
 
 cdef class Connection(MemoryAccount):

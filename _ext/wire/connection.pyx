@@ -128,7 +128,7 @@ cdef class Connection(MemoryAccount):
                 _receive(self, &body)
                 self.full = self.crowded()
             self.splitter.finish()
-            if self.splitter.rest.size >= LARGE or self.begun:
+            if self.splitter.rest.size >= LARGE or self.partial_bytes:
                 self.count_input(self.splitter.rest.size)
         except PeerProtocolError as error:
             self.refuse(0, "bad-request", str(error), {})
@@ -140,7 +140,7 @@ cdef class Connection(MemoryAccount):
 
         The connection can stay `full`, because its requests wait. Then call this again when it is dirty again.
         """
-        if self.put_off and not self.closing:
+        if self.deferred and not self.closing:
             self.handler.proceed(self)
         self.full = self.crowded()
         return self.feed_raw(<const uint8_t *>b"", 0)
@@ -172,7 +172,7 @@ cdef class Connection(MemoryAccount):
             self.lost = True
             self.closing = True
             self.out = Buffer()
-            self.put_off = None
+            self.deferred = None
             self.stuck = self.ready_bytes = 0
             self.count_output()
             self.count_input(0)
@@ -323,7 +323,7 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
     if op == PART and (conn.role_code == PEER or conn.role_code == LINK):
         return _parse_part(conn, &c, id[0], fields, why)
     if conn.role_code == LINK:
-        conn.handler.answer(conn, <int>op if op < 0xFF else 0xFF, id[0], body, &c)
+        conn.handler.response(conn, <int>op if op < 0xFF else 0xFF, id[0], body, &c)
         return True
     if not _permits(conn, op, fields, c, why):
         return False

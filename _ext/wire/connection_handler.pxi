@@ -46,7 +46,7 @@ cdef class Handler(MemoryBudget):
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, bytes proposal) except -1:
         raise NotImplementedError
 
-    cdef int answer(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1:
+    cdef int response(self, Connection conn, int op, uint64_t id, Cursor *body, Cursor *rest) except -1:
         raise NotImplementedError
 
     cdef int touched(self, Connection conn) except -1:
@@ -58,7 +58,7 @@ cdef class Handler(MemoryBudget):
     cdef int sent(self, int64_t now_ns) noexcept:
         return 0
 
-    cdef uint64_t hybrid_now(self) noexcept:
+    cdef uint64_t timestamp(self) noexcept:
         return 0
 
     cdef int turn(self, int64_t now_ns, int64_t wall_ms) except -1:

@@ -29,14 +29,14 @@ cdef class MemoryBudget:
         self.held += change
         self.output_max = READ_BELOW if self.held <= NODE_SOFT_MAX else LARGE
 
-    cdef int let_in(self) except -1:
+    cdef int admit_queued(self) except -1:
         """Let queued clients send the rest of their large messages, as far as the budget allows.
 
         If slow senders use up the budget, one client at a time may still continue. But during a write stall all wait.
         """
         cdef MemoryAccount next
         while self.queue and (
-            self.begun + self.paused_bytes <= PARTIAL_MAX or (self.receiving is None and self.paused_bytes == 0)
+            self.partial_bytes + self.paused_bytes <= PARTIAL_MAX or (self.receiving is None and not self.paused_bytes)
         ):
             next = self.queue.pop(0)
             next.queued = False
@@ -78,12 +78,12 @@ cdef class MemoryAccount:
     @cython.final
     cdef bint crowded(self) noexcept:
         """Whether the rest of the input must wait."""
-        if self.out.size <= self.handler.output_max and self.held == 0 and self.put_off is None and not self.queued:
+        if self.out.size <= self.handler.output_max and self.held == 0 and self.deferred is None and not self.queued:
             return False                    # the usual case
         if self.role_code == LINK:
             return False
         return (
-            self.out.size > self.handler.output_max or bool(self.put_off) or self.queued
+            self.out.size > self.handler.output_max or bool(self.deferred) or self.queued
             or self.held >= (HELD_MAX if self.handler.held <= NODE_SOFT_MAX else LARGE)
         )
 
@@ -99,15 +99,17 @@ cdef class MemoryAccount:
         cdef MemoryBudget budget = self.handler
         if size < LARGE:
             size = 0
-        budget.begun += size - self.begun
-        self.begun = size
+        budget.partial_bytes += size - self.partial_bytes
+        self.partial_bytes = size
         if size == 0 and budget.receiving is self:
             budget.receiving = None
         if size == 0 and self.queued:
             self.queued = False
             budget.queue.remove(self)
-        budget.let_in()
-        if budget.begun + budget.paused_bytes > PARTIAL_MAX and size and self.role_code == CLIENT and not self.queued:
+        budget.admit_queued()
+        if not size or self.role_code != CLIENT or self.queued:
+            return 0
+        if budget.partial_bytes + budget.paused_bytes > PARTIAL_MAX:
             if budget.receiving is None and budget.paused_bytes == 0:
                 budget.receiving = self
             elif budget.receiving is not self:
@@ -119,7 +121,7 @@ cdef class MemoryAccount:
         """Whether the response to a request can be sent next: always, in a protocol whose responses have no order."""
         return True
 
-    cdef bint has_room(self, uint64_t id, Py_ssize_t size) noexcept:
+    cdef bint can_hold(self, uint64_t id, Py_ssize_t size) noexcept:
         """Whether a request may take *size* bytes of values into memory, to respond with them."""
         cdef Py_ssize_t draining        # bytes that will be freed in any case, which wakes the deferred requests
         self.count_output()
@@ -140,13 +142,13 @@ cdef class MemoryAccount:
         self.handler.count(size)
         return held
 
-    cdef int wait_for_room(self, object request) except -1:
+    cdef int defer(self, object request) except -1:
         """Defer *request*: the handler's `proceed` starts it again once it fits. Until then no input is read."""
         if self.lost:
             return 0
-        if self.put_off is None:
-            self.put_off = []
-        self.put_off.append(request)
+        if self.deferred is None:
+            self.deferred = []
+        self.deferred.append(request)
         self.full = True
         return self.touch()
 

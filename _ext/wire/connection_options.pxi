@@ -70,9 +70,9 @@ cdef bint _read_put_option(Cursor *c, const uint8_t *name, uint64_t size, Option
     if _is(name, size, b"overwrite"):
         return read_bool(c, &to.overwrite) or _bad(why, b"option overwrite must be a boolean")
     if _is(name, size, b"return"):
-        return read_bool(c, &to.give) or _bad(why, b"option return must be a boolean")
+        return read_bool(c, &to.returns) or _bad(why, b"option return must be a boolean")
     if _is(name, size, b"repeat"):
-        return read_bool(c, &to.repeat) or _bad(why, b"option repeat must be a boolean")
+        return read_bool(c, &to.retry) or _bad(why, b"option repeat must be a boolean")
     if _is(name, size, b"only"):
         return read_bool(c, &to.only) or _bad(why, b"option only must be a boolean")
     return _bad(why, b"unknown option")
@@ -92,7 +92,7 @@ cdef bint _read_options(Cursor *c, int op, Options *to, Problem *why) noexcept:
     if c.at != c.end:
         return _malformed(op, why)
     to.sent = to.time
-    if to.repeat and to.time == 0:
+    if to.retry and to.time == 0:
         return _bad(why, b"option repeat needs option time: when the put was first sent")
     if to.only and to.overwrite:
         return _bad(why, b"options overwrite and only exclude each other")

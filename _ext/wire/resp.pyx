@@ -340,7 +340,7 @@ cdef class RespConnection(Connection):
     cpdef int resume(self) except -1:
         if not self.full or self.lost or self.closing:
             return 0
-        if self.put_off:
+        if self.deferred:
             self.handler.proceed(self)
         return self._run_rest()
 
@@ -359,7 +359,7 @@ cdef class RespConnection(Connection):
         return self._count_rest()
 
     cdef int _count_rest(self) except -1:
-        return self.count_input(self.rest.size) if self.rest.size >= LARGE or self.begun else 0
+        return self.count_input(self.rest.size) if self.rest.size >= LARGE or self.partial_bytes else 0
 
     cdef bint in_turn(self, uint64_t id) noexcept:
         return (id & SLOT_MASK) == (self.head & SLOT_MASK)
@@ -398,7 +398,7 @@ cdef class RespConnection(Connection):
                 self._reject(_line("ERR", self.reader.problem))
             elif parsed == WRONG:
                 self._lose(self.reader.problem)
-        self.full = self.full or self.queued or bool(self.put_off)
+        self.full = self.full or self.queued or bool(self.deferred)
         self.reader.release()
         return size if self.ending else at - data
 
@@ -1021,7 +1021,7 @@ cdef class RespConnection(Connection):
             return -2
         if end == 0:
             return -1
-        left_ms = <int64_t>time_to_ms(end) - <int64_t>time_to_ms(self.handler.hybrid_now())
+        left_ms = <int64_t>time_to_ms(end) - <int64_t>time_to_ms(self.handler.timestamp())
         if left_ms < 0:
             return 0
         return left_ms if kind == MS_LEFT else (left_ms + 500) // 1000
@@ -1037,7 +1037,7 @@ cdef class RespConnection(Connection):
         if kind == STEPS:
             return self._part_answered(id, (
                 None if size < 0 else PyBytes_FromStringAndSize(<const char *>value, size),
-                time_to_ms(end), time_to_ms(self.handler.hybrid_now()), context,
+                time_to_ms(end), time_to_ms(self.handler.timestamp()), context,
             ))
         out = self._open(slot)
         if kind == LENGTH:
@@ -1069,11 +1069,11 @@ cdef class RespConnection(Connection):
         cdef const Version *newest
         if self.lost:
             return 0
-        newest = outcome.versions().latest(self.handler.hybrid_now())
+        newest = outcome.versions().latest(self.handler.timestamp())
         context = outcome.context() if self._writes_next(id) else None
         if newest == NULL:
             return self._found(id, NULL, -1, 0, context)
-        return self._found(id, newest.value, newest.size, newest.end, context)
+        return self._found(id, newest.value, newest.size, newest.expiry, context)
 
     cdef int written(self, uint64_t id, Outcome outcome, bint large) except -1:
         return 0 if self.lost else self._written(id)

@@ -323,14 +323,8 @@ class Node:
     def answer_request(self, connection: Connection, op: int, id: int, fields: list[Any]) -> None:
         """Answer a rare request. Raises RequestError, which becomes an error answer."""
         self.coordinator.commit()  # background tasks may only read what the store has accepted
-        answering = self.runner.answering(Op(op))
-        if answering is None:
-            raise BadRequestError(f"{Op(op).name} is not a request")
-        count, answer = answering
-        if len(fields) != count:
-            raise BadRequestError(f"{Op(op).name} cannot have {len(fields)} fields after its id")
         try:
-            answer(connection, id, fields)
+            self.runner.answering(Op(op))(connection, id, fields)
         except PeerProtocolError as error:
             raise BadRequestError(str(error)) from error
         except StoreError as error:

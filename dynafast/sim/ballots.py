@@ -273,7 +273,7 @@ def _accept(stage: Stage, host: Host, ballot: int, value: bytes) -> str:
 def _rows(record: Record) -> list[list[object]]:
     return [
         [*version, b"", end] if end else list(version)
-        for version, end in zip(record.versions, record.ends, strict=True)
+        for version, end in zip(record.versions, record.expiries, strict=True)
     ]
 
 

@@ -39,7 +39,9 @@ def retried_later_with_a_ttl(stage: Stage) -> None:
     stage.put(here[0], key, b"short", ttl=30_000)
     stage.wait(3)
     _retry(stage, there[0], key)
-    stage.expect(_record(stage, here[0], key).ends == _record(stage, there[0], key).ends, "the copies expire together")
+    stage.expect(
+        _record(stage, here[0], key).expiries == _record(stage, there[0], key).expiries, "the copies expire together"
+    )
     stage.unite(here, there)
 
 

@@ -43,7 +43,7 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
         if partition not in corrupt and not _has_true_pieces(replica, partition, held):
             raise ViolationError("trees-true", f"a piece in partition {partition} at {name} differs from its records")
         for key, record in held.items():
-            if record.end() != NEVER and (key not in indexed or indexed[key] > record.last + GROUP):
+            if record.expiry() != NEVER and (key not in indexed or indexed[key] > record.last + GROUP):
                 raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
 
 

@@ -175,7 +175,7 @@ def _plain(content: dict[bytes, bytes]) -> dict[bytes, bytes]:
         if record is None:
             result[key] = data
             continue
-        versions = [(*version, (), end) for version, end in zip(record.versions, record.ends, strict=True)]
+        versions = [(*version, (), end) for version, end in zip(record.versions, record.expiries, strict=True)]
         result[key] = Record(record.context, versions).encode()
     return result
 

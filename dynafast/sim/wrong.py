@@ -59,7 +59,7 @@ def current(replica: Replica, object_key: bytes, found: Record) -> Record:
 
 def live_rows(rows: list[object], records: list[Record], now: int) -> list[object]:
     """Leave the tombstones out of a slice of a range."""
-    return [row for row, record in zip(rows, records, strict=True) if record.end() > now]
+    return [row for row, record in zip(rows, records, strict=True) if record.expiry() > now]
 
 
 def forget_corrupt(readable: dict[bytes, bool]) -> None:

@@ -95,7 +95,7 @@ def test_a_delete_has_no_end() -> None:
     assert cluster.client(0).ask(Op.PUT, b"k", None, context, W2, {"ttl": 500})[LIVE] == 0
     record = stored(cluster.members[0], b"k")
     assert record is not None
-    assert record.ends == (0,)
+    assert record.expiries == (0,)
 
 
 def test_a_scan_lists_no_ended_value() -> None:

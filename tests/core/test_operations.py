@@ -8,6 +8,7 @@ import pytest
 
 from dynafast.access import NOBODY, Level
 from dynafast.core.cluster.formats import Stage
+from dynafast.core.tasks import TASKS
 from dynafast.protocol import Op, Role, Scope
 from tests.core.harness import Cluster, Pipe
 from tests.core.test_access import Issued, made
@@ -128,7 +129,7 @@ def test_every_request_must_have_the_fields_of_its_row(role: Role) -> None:
 
 def test_every_request_has_a_handler_and_nothing_else_has() -> None:
     runner = Cluster(1, replicas=1, r=1, w=1).members[0].node.runner
-    assert {op for op in Op if runner.answering(op)} == {op for op in Op if op.roles} - COMPILED
+    assert {op for task in TASKS for op in runner.task(task).ops()} == {op for op in Op if op.roles} - COMPILED
 
 
 @pytest.mark.parametrize("header", ["_ext/wire/connection.pxd", "_ext/client/messages.pxd"])

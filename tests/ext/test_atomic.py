@@ -109,7 +109,7 @@ def test_a_record_carries_the_state(changes: list[tuple[tuple[int, bytes | int |
         assert getattr(found, name) == getattr(held, name)
     assert found.end == (held.end if held.value is not None else 0)
     assert holds_value(record) == (held.value is not None)
-    assert record.end() == (max(1, held.version) if held.value is None else held.end or 2**64 - 1)
+    assert record.expiry() == (max(1, held.version) if held.value is None else held.end or 2**64 - 1)
 
 
 def test_a_merge_keeps_the_state_of_the_higher_ballot() -> None:

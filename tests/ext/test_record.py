@@ -216,17 +216,17 @@ def test_the_end_of_a_value_is_stored_merged_and_hides_it() -> None:
     one = Record([(1, 1, 5)], [(1, 1, 5, b"a" * 16, b"short", (), 1000)])
     two = Record([(2, 1, 6)], [(2, 1, 6, b"b" * 16, b"long", (7, 8), 2000)])
     both = Record.decode(one.merge(two).encode())
-    assert (both.ends, both.replaced) == ((1000, 2000), ((), (7, 8)))
+    assert (both.expiries, both.replaced) == ((1000, 2000), ((), (7, 8)))
     assert both.encode() == two.merge(one).encode()
     assert [[row[4:] for row in both.shown_at(now)] for now in (999, 1000, 2000)] == [
         [[b"short", 1000], [b"long", 2000]],
         [[b"long", 2000]],
         [],
     ]
-    assert (one.end(), both.end(), Record().end()) == (1000, 2000, 0)
+    assert (one.expiry(), both.expiry(), Record().expiry()) == (1000, 2000, 0)
     lasting = Record([(3, 1, 7)], [(3, 1, 7, b"c" * 16, b"for ever")])
-    assert both.merge(lasting).end() == TOP
-    assert both.without([9]).ends == both.ends
+    assert both.merge(lasting).expiry() == TOP
+    assert both.without([9]).expiries == both.expiries
 
 
 @pytest.mark.parametrize("end", [0, -1, None, b"", 1.0, TOP + 1])

@@ -176,7 +176,9 @@ class ReplicaMachine(RuleBasedStateMachine):
             if actors is None:
                 del self.model.held[key]
             else:
-                it.record = Record([e for e in it.record.context if e[0] not in actors], it.record.versions)
+                it.record = Record(
+                    [e for e in it.record.context if e[0] not in actors], it.record.versions, it.record.last
+                )
 
     @rule(key=keys, right=st.booleans())
     def compare(self, key: bytes, right: bool) -> None:
@@ -402,7 +404,7 @@ class ReplicaMachine(RuleBasedStateMachine):
         indexed = self.replica.gc.index.items()
         for key, it in self.model.held.items():
             if self.replica.trees.root(partition_of(key)) is not None and key not in self.model.damaged:
-                assert it.record.end() > 0 or key in indexed
+                assert it.record.expiry() > 0 or key in indexed
 
     @invariant()
     def finished_trees_are_those_of_a_fresh_build(self) -> None:

@@ -16,11 +16,11 @@ from dynafast.core.background.admission import Admission, Piece, Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.meter import Meter
 from dynafast.core.cluster.state import ClusterState, Trace
-from dynafast.errors import DynafastError, PeerProtocolError, RequestError, StoreError
+from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
 
 Answering = Callable[[Connection, int, list[Any]], None]
-Ops = Mapping[Op, tuple[int, Answering]]
+Ops = Mapping[Op, Answering | tuple[int, Answering]]
 
 # Requests of the background work of peers. Those that only read wait for admission; the others are charged.
 BULK_READS = frozenset({Op.KEYS, Op.READ})
@@ -76,7 +76,7 @@ class BackgroundRunner:
         self.computations = Computations()
         self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
         self._ticks: list[Callable[[int], None]] = [self.admission.tick]
-        self._answers: dict[Op, tuple[int, Answering]] = {}
+        self._answers: dict[Op, Answering] = {}
 
     def start(self, kinds: Sequence[type["BackgroundTask"]]) -> None:
         """Create one task of each kind. The tasks get their ticks in the order of *kinds*."""
@@ -84,9 +84,10 @@ class BackgroundRunner:
             task = self._tasks[kind] = kind(self._cluster, self)
             if kind.tick is not BackgroundTask.tick:
                 self._ticks.append(task.tick)
-            for op, (count, answer) in task.ops().items():
+            for op, listed in task.ops().items():
+                answer = listed[1] if isinstance(listed, tuple) else listed
                 bulk = op in BULK_READS or op in BULK_OTHERS
-                self._answers[op] = (count, partial(self._answer_bulk, op, answer) if bulk else answer)
+                self._answers[op] = partial(self._answer_bulk, op, answer) if bulk else answer
 
     def _answer_bulk(self, op: Op, answer: Answering, connection: Connection, id: int, fields: list[Any]) -> None:
         piece = partial(answer, connection, id, fields)
@@ -143,12 +144,11 @@ class BackgroundRunner:
         for task in self._tasks.values():
             task.changed(partitions)
 
-    def answering(self, op: Op) -> tuple[int, Answering] | None:
-        """Return how many fields a request has after its id, and the method that answers it.
-
-        Return None if no task answers such requests.
-        """
-        return self._answers.get(op)
+    def answering(self, op: Op) -> Answering:
+        """Return the handler of a request. Raises RefusedError if no task has one."""
+        if op not in self._answers:
+            raise RefusedError(f"this node has no handler for {op.name}", code="unknown-op")
+        return self._answers[op]
 
     def figures(self) -> dict[str, object]:
         """Return what ``status`` shows of admission and of all tasks."""
@@ -220,10 +220,10 @@ class BackgroundTask:
         self.runner = runner
 
     def ops(self) -> Ops:
-        """Return the requests that this task answers: for each, its number of fields after the id and a method.
+        """Return the handler of each request that this task serves. The request has passed its row in `Op` by then.
 
-        The method gets (connection, id, fields), and replies through the connection, now or later. It may raise
-        RequestError, PeerProtocolError or StoreError, which becomes an error answer.
+        A handler gets (connection, id, fields), and responds through the connection, now or later. It may raise
+        RequestError, PeerProtocolError or StoreError, which becomes an error response.
         """
         return {}
 

@@ -68,11 +68,11 @@ class Changes(BackgroundTask):
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
         return {
-            Op.LEAVE: (1, self._leave),
-            Op.REMOVE: (2, self._remove),
-            Op.WEIGHT: (2, self._weight),
-            Op.PERMIT: (2, self._permit_asked),
-            Op.UNPERMIT: (1, self._permit_returned),
+            Op.LEAVE: self._leave,
+            Op.REMOVE: self._remove,
+            Op.WEIGHT: self._weight,
+            Op.PERMIT: self._permit_asked,
+            Op.UNPERMIT: self._permit_returned,
         }
 
     def tick(self, now_ns: int) -> None:

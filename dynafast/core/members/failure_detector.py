@@ -16,7 +16,7 @@ from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
 from dynafast.core.members.timekeeper import Timekeeper
@@ -80,9 +80,9 @@ class FailureDetector(BackgroundTask):
         self._ticked_ns = 0
         self._stalled_since_ns = 0  # when this node first saw its unfinished flush; 0: no flush is unfinished
 
-    def ops(self) -> dict[Op, tuple[int, Answering]]:
+    def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.PING: (0, self._ping)}
+        return {Op.PING: self._ping}
 
     def dialled(self, connection: Connection) -> None:
         """A connection to a peer was opened. The peer should answer the hello soon."""

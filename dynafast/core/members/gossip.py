@@ -11,7 +11,7 @@ from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.membership import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
@@ -36,9 +36,9 @@ class Gossip(BackgroundTask):
         self._round_ns = 0  # when the last exchange began
         self._next_round_ns = 0
 
-    def ops(self) -> dict[Op, tuple[int, Answering]]:
+    def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.GOSSIP: (1, self._answer)}
+        return {Op.GOSSIP: self._answer}
 
     def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
         answer = self.receive(fields[0])

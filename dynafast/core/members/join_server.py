@@ -40,7 +40,7 @@ class JoinServer(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.JOIN: (1, self._receive)}
+        return {Op.JOIN: self._receive}
 
     def tick(self, now_ns: int) -> None:
         """Remove replaced nodes of which this node has heard only after they were replaced."""

@@ -27,7 +27,7 @@ class Plan(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.PLAN: (1, self._receive)}
+        return {Op.PLAN: self._receive}
 
     def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
         cluster = self.cluster

@@ -31,7 +31,7 @@ class StatusAnswers(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.RING: (1, self._ring), Op.STATUS: (1, self._status)}
+        return {Op.RING: self._ring, Op.STATUS: self._status}
 
     def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it may be empty: an address has changed
         """See `BackgroundTask`."""

@@ -29,7 +29,7 @@ class StorageAnswers(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.COMPACT: (1, self._compact)}
+        return {Op.COMPACT: self._compact}
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""

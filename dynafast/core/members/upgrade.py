@@ -47,7 +47,7 @@ class Upgrade(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.UPGRADE: (2, self._answer)}
+        return {Op.UPGRADE: self._answer}
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""

@@ -58,7 +58,7 @@ class Census:
             examined += len(page)
             for key, record in page:
                 size += record.size()
-                if (end := record.end()) > now and (database := self._database_of(key[8:])) is not None:
+                if (end := record.expiry()) > now and (database := self._database_of(key[8:])) is not None:
                     count = counts.setdefault(database, Count())
                     count.keys += 1
                     if end != _NEVER:

@@ -46,7 +46,7 @@ class Channels(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.PUBLISH: (2, self._answer)}
+        return {Op.PUBLISH: self._answer}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """Tell the members that have missed a message, and notice which members are lost."""

@@ -186,13 +186,12 @@ class Redis:
             done(error)
 
     def _list(self, connection: RespConnection, id: int, page: Page) -> None:
-        cluster, answering = self._node.cluster, self._node.runner.answering(Op.SCAN)
-        assert answering is not None
+        cluster, scan = self._node.cluster, self._node.runner.answering(Op.SCAN)
         cursor = None
         if page.position:  # continue after all keys with a lower position
             last = (page.position - 1).to_bytes(8, "big") + b"\xff" * KEY_MAX
             cursor = cursor_at(cluster.facts.cluster, cluster.partition_of(last), last)
-        answering[1](connection, id, [{"prefix": page.prefix, "cursor": cursor}])
+        scan(connection, id, [{"prefix": page.prefix, "cursor": cursor}])
 
     def listed(self, response: dict[str, Any]) -> tuple[Words, int]:
         """Return the keys in the response to a SCAN, and the position of the next ones; 0: there are no more."""

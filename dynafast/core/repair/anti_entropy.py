@@ -273,7 +273,7 @@ class AntiEntropy(BackgroundTask):
         def skips(key: bytes, record: Record) -> bool:
             if record.digest() == theirs.get(key):
                 return True
-            return record.end() <= self.runner.requests.time and key not in theirs and self._hold_back(pair, key)
+            return record.expiry() <= self.runner.requests.time and key not in theirs and self._hold_back(pair, key)
 
         left: Sequence[bytes] = keys
         while left:

@@ -11,7 +11,7 @@ from typing import Any
 
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import ROOTS_MAX, roots_of
 from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError
@@ -149,9 +149,9 @@ class Checks(BackgroundTask):
         super().__init__(cluster, runner)
         self._checks: list[Check] = []
 
-    def ops(self) -> dict[Op, tuple[int, Answering]]:
+    def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.CHECK: (0, self._check)}
+        return {Op.CHECK: self._check}
 
     def tick(self, now_ns: int) -> None:
         """Answer the checks that are done or out of time; let the others ask again."""

@@ -37,13 +37,13 @@ class SyncServer(BackgroundTask):
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
         return {
-            Op.ROOTS: (1, self._roots),
-            Op.TREE: (4, self._tree),
-            Op.KEYS: (4, self._keys),
-            Op.PIECES: (5, self._pieces),
-            Op.READ: (3, self._read),
-            Op.MERGE: (3, self._merge),
-            Op.HINT: (2, self._hint),
+            Op.ROOTS: self._roots,
+            Op.TREE: self._tree,
+            Op.KEYS: self._keys,
+            Op.PIECES: self._pieces,
+            Op.READ: self._read,
+            Op.MERGE: self._merge,
+            Op.HINT: self._hint,
         }
 
     def _after_flush(self, done: "Callable[[], None]") -> None:

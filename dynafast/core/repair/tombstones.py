@@ -40,7 +40,7 @@ from dynafast._ext.data.atomic import holds_value, is_atomic_key
 from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
 from dynafast._ext.data.record import CONTEXT_MAX_COUNT, NEVER, Record
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.background.runner import Answering, BackgroundRunner, BackgroundTask
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
 from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
@@ -113,7 +113,7 @@ def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
     means that nothing is to be done. If the context has more than CONTEXT_MAX_COUNT entries, the surplus goes: the
     oldest of the entries that no version needs any more.
     """
-    if record.end() <= ended:
+    if record.expiry() <= ended:
         return None
     too_many = max(0, len(record.context) - CONTEXT_MAX_COUNT)
     oldest = sorted((time, actor) for actor, _, time in record.dead())[:too_many]
@@ -139,9 +139,9 @@ class TombstoneCollection(BackgroundTask):
         self._news: dict[bytes, dict[bytes, Item]] = {}  # node -> deletions by earlier collections that it has missed
         self.changed(set(range(cluster.facts.partitions)))
 
-    def ops(self) -> dict[Op, tuple[int, Answering]]:
+    def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.ROUND: (1, self._answer_round), Op.REAP: (1, self._answer_reap)}
+        return {Op.ROUND: self._answer_round, Op.REAP: self._answer_reap}
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""

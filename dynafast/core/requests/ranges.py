@@ -30,7 +30,7 @@ class Ranges(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.RANGE: (2, self._range), Op.SLICE: (7, self._slice)}
+        return {Op.RANGE: self._range, Op.SLICE: self._slice}
 
     def _range(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """RANGE [key, options] -> [rows, cursor, time, replicas]."""

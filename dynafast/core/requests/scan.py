@@ -83,7 +83,7 @@ class Scans(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.SCAN: (1, self._scan), Op.SAME: (2, self._same), Op.LIST: (3, self._list)}
+        return {Op.SCAN: self._scan, Op.SAME: self._same, Op.LIST: self._list}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
         """See `BackgroundTask`."""
@@ -315,7 +315,7 @@ class Scans(BackgroundTask):
             for key, record in held:
                 records[key] = record if key not in records else records[key].merge(record)
         for key, record in records.items():
-            if record.end() > self.runner.requests.time:
+            if record.expiry() > self.runner.requests.time:
                 found[key] = record if wanted.values and not is_atomic_key(key) else None
         return found if not records else dict(sorted(found.items()))
 

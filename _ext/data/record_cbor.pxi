@@ -1,0 +1,180 @@
+# Part of record.pyx: a record in CBOR, as nodes send and store it (docs/internals/peer-protocol.md, "Records").
+
+from libc.string cimport memset
+
+from dynafast._ext.codec cimport (
+    ARRAY,
+    BYTES,
+    CBOR_NULL,
+    HEAD_MAX,
+    UINT,
+    decode_item,
+    encode_item,
+    head_at,
+    load_be,
+    read_bytes,
+    read_expect,
+    read_null,
+    read_uint,
+    reserve,
+    store_be,
+)
+
+
+cdef int put_record(Buffer out, Record record) except -1:
+    """Append the canonical encoding."""
+    cdef Py_ssize_t i, j
+    cdef Version *dot
+    cdef uint8_t *to
+    # Reserve space for the whole record at once, as if every head had its full size.
+    reserve(
+        out,
+        HEAD_MAX * (4 + 4 * record.entry_count)
+        + (8 * HEAD_MAX + ID_SIZE + REPLACED_MAX * NAME_SIZE) * record.dot_count + record.value_bytes(),
+    )
+    if record.last == UINT64_MAX or record.entry_count == 0:
+        to = head_at(out.data + out.size, ARRAY, 2)
+    else:
+        to = head_at(out.data + out.size, ARRAY, 3)
+        to = head_at(to, UINT, record.last)
+    to = head_at(to, ARRAY, <uint64_t>record.entry_count)
+    for i in range(record.entry_count):
+        to = head_at(to, ARRAY, 3)
+        to = head_at(to, UINT, record.entries[i].actor)
+        to = head_at(to, UINT, record.entries[i].counter)
+        to = head_at(to, UINT, record.entries[i].time)
+    to = head_at(to, ARRAY, <uint64_t>record.dot_count)
+    for i in range(record.dot_count):
+        dot = &record.dots[i]
+        to = head_at(to, ARRAY, 7 if dot.expiry else 6 if dot.replaced_count else 5)
+        to = head_at(to, UINT, dot.actor)
+        to = head_at(to, UINT, dot.counter)
+        to = head_at(to, UINT, dot.time)
+        to = head_at(to, BYTES, ID_SIZE)
+        memcpy(to, dot.id, ID_SIZE)
+        to += ID_SIZE
+        if dot.size < 0:
+            to[0] = CBOR_NULL
+            to += 1
+        else:
+            to = head_at(to, BYTES, <uint64_t>dot.size)
+            memcpy(to, dot.value, dot.size)
+            to += dot.size
+        if dot.replaced_count or dot.expiry:
+            to = head_at(to, BYTES, <uint64_t>(NAME_SIZE * dot.replaced_count))
+            for j in range(dot.replaced_count):
+                store_be(to, dot.replaced[j], NAME_SIZE)
+                to += NAME_SIZE
+        if dot.expiry:
+            to = head_at(to, UINT, dot.expiry)
+    out.size = to - out.data
+    return 0
+
+
+cdef Record decode_record(bytes data):
+    """Return the record that *data* holds in any valid CBOR encoding. Raises ValueError."""
+    cdef Record record = _decode_usual(data)
+    cdef Buffer canonical
+    if record is not None:
+        return record
+    canonical = Buffer()
+    try:
+        encode_item(canonical, decode_item(<const uint8_t *>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data)), 0)
+    except (TypeError, OverflowError) as error:
+        raise ValueError(f"not a record: {error}") from error
+    record = _decode_usual(canonical.take())
+    if record is None:
+        raise ValueError(
+            "a record is [[[actor, counter, time], ...], [[actor, counter, time, write id, value], ...]], perhaps with"
+            " a timestamp before these"
+        )
+    return record
+
+
+cdef inline Record _decode_usual(bytes data):
+    """Do as `decode_record`, but return None if *data* is not in the usual encoding."""
+    cdef Record record = Record.__new__(Record)
+    cdef Cursor c = _whole(data)
+    if not _read_into(record, &c, data):
+        return None
+    _check(record)
+    if c.at != c.end:
+        raise ValueError(f"{c.end - c.at} bytes after the record")
+    return record
+
+
+cdef inline Cursor _whole(bytes data) noexcept:
+    cdef Cursor c
+    c.at = <const uint8_t *>PyBytes_AS_STRING(data)
+    c.end = c.at + PyBytes_GET_SIZE(data)
+    return c
+
+
+cdef bint _read_version(Cursor *c, Version *to) noexcept:
+    """Read one version, whose value points into the input. False if it is not in the usual encoding."""
+    cdef uint64_t length
+    cdef const uint8_t *id
+    cdef Py_ssize_t size
+    if not read_expect(c, ARRAY, &length) or not 5 <= length <= 7:
+        return False
+    if not (read_uint(c, &to.actor) and read_uint(c, &to.counter) and read_uint(c, &to.time)):
+        return False
+    if not read_bytes(c, &id, &size) or size != ID_SIZE:
+        return False
+    memcpy(to.id, id, ID_SIZE)
+    if read_null(c):
+        to.value = NULL
+        to.size = -1
+    elif not read_bytes(c, &to.value, &to.size):
+        return False
+    if length > 5 and not _read_names(c, to, may_be_empty=length == 7):
+        return False
+    return length < 7 or (read_uint(c, &to.expiry) and to.expiry > 0)
+
+
+cdef bint _read_names(Cursor *c, Version *to, bint may_be_empty) noexcept:
+    cdef const uint8_t *names
+    cdef Py_ssize_t size
+    cdef int i
+    if not read_bytes(c, &names, &size) or size % NAME_SIZE or size > REPLACED_MAX * NAME_SIZE:
+        return False
+    if size == 0 and not may_be_empty:
+        return False
+    to.replaced_count = <int>(size // NAME_SIZE)
+    for i in range(to.replaced_count):
+        to.replaced[i] = load_be(names + NAME_SIZE * i, NAME_SIZE)
+    return True
+
+
+cdef bint _read_into(Record record, Cursor *c, bytes owner) except -1:
+    """Fill a new record from the usual encoding (definite lengths); False if the input has another one."""
+    cdef uint64_t n, i, length, last = UINT64_MAX
+    cdef Version version
+    cdef Entry *entry
+    if not read_expect(c, ARRAY, &length):
+        return False
+    if not (length == 2 or (length == 3 and read_uint(c, &last) and last != UINT64_MAX)):
+        return False
+    if not read_expect(c, ARRAY, &n):
+        return False
+    record.last = last if n else 0
+    if n > <uint64_t>(c.end - c.at) or (n == 0 and last != UINT64_MAX):
+        return False
+    record.allocate_entries(<Py_ssize_t>n)
+    for i in range(n):
+        entry = &record.entries[i]
+        if not read_expect(c, ARRAY, &length) or length != 3:
+            return False
+        if not (read_uint(c, &entry.actor) and read_uint(c, &entry.counter) and read_uint(c, &entry.time)):
+            return False
+        record.entry_count += 1
+    if not read_expect(c, ARRAY, &n) or n > <uint64_t>(c.end - c.at):
+        return False
+    record.allocate_dots(<Py_ssize_t>n)
+    for i in range(n):
+        memset(&version, 0, sizeof(Version))
+        if not _read_version(c, &version):
+            return False
+        version.owner = NULL if version.size < 0 or owner is None else <PyObject *>owner
+        record.keep(&version)
+    return True

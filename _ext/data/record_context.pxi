@@ -1,0 +1,138 @@
+# Part of record.pyx: contexts for clients, which are opaque bytes that a checksum binds to their key and cluster.
+
+from dynafast.errors import BadContextError
+
+from dynafast._ext.codec cimport load_be, store_be
+from dynafast._ext.xxh3 cimport hash_bytes, hash_under
+
+cdef enum:
+    CONTEXT_FORMAT = 4
+    HEADER_SIZE = 17                # format, number of entries, number of names, `Record.last`
+    PLAIN_FORMAT = 2                # of contexts that programs may have saved: no names, and no `Record.last`
+    PLAIN_HEADER_SIZE = 5           # format, number of entries
+    ENTRY_SIZE = 24                 # actor, counter, time
+    SEAL_SIZE = 8
+    SEALED_MAX = 1000               # entries of a client's context; GC keeps those of records at about ten
+
+cdef bytes _PURPOSE = b"dynafast-context"       # in the checksum, so that no other checksum fits a context
+cdef str _INVALID = "invalid context: pass one that a get or put of this key returned"
+
+
+cdef uint64_t context_seal(bytes cluster) except? 0:
+    """Return the seed of the checksums of a cluster's contexts, for `close_context` and `read_context`."""
+    return hash_bytes(_PURPOSE + cluster, 0)
+
+
+cdef uint64_t _checksum(const uint8_t *body, Py_ssize_t size, bytes key, uint64_t seal) except? 0:
+    # The checksum finds mistakes and corruption. It does not stop attackers, who could send a false context anyway:
+    # a keyed hash of cryptographic strength cost 5,000 instructions per put.
+    return hash_under(key, body, size, seal)
+
+
+cdef bytes close_context(Record record, bytes key, uint64_t seal):
+    """Return a record's context as a client gets it: the entries, and the names of the writes that the client is shown.
+
+    Layout: format, number of entries, number of names, `last`, entries, names, checksum of all this and the key. The
+    names of the versions' writes come first, the newest ahead; some names of writes that those replaced follow.
+
+    The record keeps the result: a record is immutable and belongs to one node, and so to one cluster.
+    """
+    cdef Version earlier
+    cdef const Version *newest[REPLACED_MAX]
+    cdef Py_ssize_t i, names, size
+    cdef int j, count = 0
+    cdef bytes body
+    cdef uint8_t *to
+    cdef uint8_t *at
+    if record.sealed is not None and record.sealed_key == key:
+        return record.sealed
+    earlier.replaced_count = 0
+    for i in range(record.dot_count):
+        count = _newest_first(newest, count, &record.dots[i])
+    _add_earlier(&earlier, newest, count)
+    names = record.dot_count + earlier.replaced_count
+    size = HEADER_SIZE + ENTRY_SIZE * record.entry_count + NAME_SIZE * names
+    body = PyBytes_FromStringAndSize(NULL, size + SEAL_SIZE)
+    to = <uint8_t *>PyBytes_AS_STRING(body)
+    to[0] = CONTEXT_FORMAT
+    store_be(to + 1, <uint64_t>record.entry_count, 4)
+    store_be(to + 5, <uint64_t>names, 4)
+    store_be(to + 9, record.last, 8)
+    at = to + HEADER_SIZE
+    for i in range(record.entry_count):
+        store_be(at, record.entries[i].actor, 8)
+        store_be(at + 8, record.entries[i].counter, 8)
+        store_be(at + 16, record.entries[i].time, 8)
+        at += ENTRY_SIZE
+    for i in range(count):
+        store_be(at, write_name(newest[i].id), NAME_SIZE)
+        at += NAME_SIZE
+    for i in range(record.dot_count if record.dot_count > count else 0):
+        for j in range(count):
+            if newest[j] == &record.dots[i]:
+                break
+        else:
+            store_be(at, write_name(record.dots[i].id), NAME_SIZE)
+            at += NAME_SIZE
+    for i in range(earlier.replaced_count):
+        store_be(at, earlier.replaced[i], NAME_SIZE)
+        at += NAME_SIZE
+    store_be(at, _checksum(to, size, key, seal), SEAL_SIZE)
+    record.sealed = body
+    record.sealed_key = key
+    return record.sealed
+
+
+cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
+    """Return a record without versions that has the entries and the names of a sealed context.
+
+    Raises:
+        BadContextError: the context is corrupt, belongs to another key or cluster, or was not made by a node.
+    """
+    cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(sealed)
+    cdef Py_ssize_t i, entries = 0, names = 0, size = PyBytes_GET_SIZE(sealed) - SEAL_SIZE
+    cdef Py_ssize_t header = -1
+    cdef uint64_t last = UINT64_MAX
+    cdef Record record
+    if size >= HEADER_SIZE and at[0] == CONTEXT_FORMAT:
+        header, entries, names = HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4), <Py_ssize_t>load_be(at + 5, 4)
+        last = load_be(at + 9, 8)
+    elif size >= PLAIN_HEADER_SIZE and at[0] == PLAIN_FORMAT:
+        header, entries = PLAIN_HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4)
+    if header < 0 or size != header + ENTRY_SIZE * entries + NAME_SIZE * names:
+        raise BadContextError("the context is corrupt: pass on exactly the bytes that a get returned")
+    if load_be(at + size, SEAL_SIZE) != _checksum(at, size, key, seal):
+        raise BadContextError("the context is corrupt, or belongs to another key or cluster")
+    if names and not entries:
+        raise BadContextError(f"{_INVALID} (it names writes that it has not seen)")
+    if entries > SEALED_MAX or names > SEALED_MAX:
+        raise BadContextError(f"{_INVALID} (more than {SEALED_MAX} entries)")
+    record = Record.__new__(Record)
+    record.allocate_entries(entries)
+    record.last = last if entries else 0
+    if record.last >> 63 and record.last != UINT64_MAX:
+        raise BadContextError(f"{_INVALID} (a number is out of range)")
+    at += header
+    for i in range(entries):
+        record.entries[i].actor = load_be(at, 8)
+        record.entries[i].counter = load_be(at + 8, 8)
+        record.entries[i].time = load_be(at + 16, 8)
+        if record.entries[i].counter >> 63 or record.entries[i].time >> 63:
+            raise BadContextError(f"{_INVALID} (a number is out of range)")
+        record.entry_count += 1
+        at += ENTRY_SIZE
+    if names:
+        record.named = PyBytes_FromStringAndSize(<const char *>at, NAME_SIZE * names)
+    if _flaw(record) != NULL:               # anybody can compute the checksum, and no malformed context may be stored
+        raise BadContextError(f"{_INVALID} ({_flaw(record).decode()})")
+    return record
+
+
+def seal_context(Record record not None, bytes key not None, bytes cluster not None):
+    """Return the opaque context of a record for a client, bound to *key* and the cluster's id by its checksum."""
+    return close_context(record, key, context_seal(cluster))
+
+
+def open_context(bytes sealed not None, bytes key not None, bytes cluster not None):
+    """Return the entries of an opaque context. Raises BadContextError."""
+    return read_context(sealed, key, context_seal(cluster)).context

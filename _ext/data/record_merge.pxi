@@ -1,0 +1,142 @@
+# Part of record.pyx: the algebra of dotted version sets (docs/internals/peer-protocol.md, "Records").
+
+
+cdef Record with_put(Record record, const Version *version, Record seen):
+    """Return the record with *version*, and without the versions that the context of *seen* covers or names."""
+    cdef Record result = Record.__new__(Record)
+    cdef Record joined = record
+    cdef Version added = version[0]
+    cdef Version *dot
+    cdef Py_ssize_t i, left = 0
+    cdef bint placed = False
+    if record.covers(version.actor, version.counter) or seen.covers(version.actor, version.counter):
+        raise InvariantViolation(f"dot ({version.actor:016x}, {version.counter}) exists already")
+    if seen is not record and seen.entry_count:
+        joined = Record.__new__(Record)
+        joined.allocate_entries(record.entry_count + seen.entry_count)
+        _join_entries(joined, record, seen)
+    for i in range(record.dot_count):
+        left += not supersedes(seen, &record.dots[i])
+    _name_replaced(&added, record, seen)
+    result.allocate_entries(joined.entry_count + (joined.counter_of(version.actor) == 0))
+    result.allocate_dots(left + 1)
+    _add_entry(result, joined, version)
+    for i in range(record.dot_count):
+        dot = &record.dots[i]
+        if supersedes(seen, dot):
+            continue
+        if not placed and order(added.actor, added.counter, dot.actor, dot.counter) < 0:
+            result.keep(&added)
+            placed = True
+        result.keep(dot)
+    if not placed:
+        result.keep(&added)
+    result.last = max(record.last, seen.last, last_of(&added))
+    return result
+
+
+cdef void _join_entries(Record result, Record a, Record b) noexcept:
+    """Merge two sorted lists of entries. Where both have an actor, the entry with the larger counter stays."""
+    cdef Py_ssize_t i = 0, j = 0
+    cdef Entry *chosen
+    while i < a.entry_count or j < b.entry_count:
+        if j == b.entry_count or (i < a.entry_count and a.entries[i].actor < b.entries[j].actor):
+            chosen = &a.entries[i]
+            i += 1
+        elif i == a.entry_count or b.entries[j].actor < a.entries[i].actor:
+            chosen = &b.entries[j]
+            j += 1
+        else:
+            chosen = &a.entries[i]
+            if order(chosen.counter, chosen.time, b.entries[j].counter, b.entries[j].time) < 0:
+                chosen = &b.entries[j]
+            i += 1
+            j += 1
+        result.entries[result.entry_count] = chosen[0]
+        result.entry_count += 1
+
+
+cdef void _join_dots(Record result, Record a, Record b) noexcept:
+    """Keep the versions that both records have, and those that the other one neither covers nor has outlived."""
+    cdef Py_ssize_t i = 0, j = 0
+    cdef const Version *last = NULL         # the newest version that the other record has outlived
+    cdef bint a_names = _has_names(a), b_names = _has_names(b)
+    cdef int side
+    while i < a.dot_count or j < b.dot_count:
+        if j == b.dot_count:
+            side = -1
+        elif i == a.dot_count:
+            side = 1
+        else:
+            side = order(a.dots[i].actor, a.dots[i].counter, b.dots[j].actor, b.dots[j].counter)
+        if side == 0:
+            result.keep(&a.dots[i])
+        elif side < 0 and not b.covers(a.dots[i].actor, a.dots[i].counter):
+            if b_names and outlived(b, a.dots[i].id):
+                last = _newer(last, &a.dots[i])
+            else:
+                result.keep(&a.dots[i])
+        elif side > 0 and not a.covers(b.dots[j].actor, b.dots[j].counter):
+            if a_names and outlived(a, b.dots[j].id):
+                last = _newer(last, &b.dots[j])
+            else:
+                result.keep(&b.dots[j])
+        if side <= 0:
+            i += 1
+        if side >= 0:
+            j += 1
+    if result.dot_count == 0 and a.dot_count and b.dot_count:
+        # Overwrites that were written again have replaced each other, here or at other nodes: one must stay.
+        if last == NULL:
+            for i in range(a.dot_count):
+                last = _newer(last, &a.dots[i])
+            for j in range(b.dot_count):
+                last = _newer(last, &b.dots[j])
+        result.keep(last)
+
+
+cdef const Version *_newer(const Version *one, const Version *two) noexcept:
+    if one == NULL or one.time < two.time:
+        return two
+    if one.time == two.time and order(one.actor, one.counter, two.actor, two.counter) < 0:
+        return two
+    return one
+
+
+cdef void _add_entry(Record result, Record joined, const Version *version) noexcept:
+    """Copy the entries of *joined*, with a new or higher one for the dot of *version*, which they do not cover."""
+    cdef Py_ssize_t i
+    cdef bint placed = False
+    cdef Entry entry
+    entry.actor = version.actor
+    entry.counter = version.counter
+    entry.time = version.time
+    for i in range(joined.entry_count):
+        if not placed and joined.entries[i].actor >= entry.actor:
+            result.entries[result.entry_count] = entry
+            result.entry_count += 1
+            placed = True
+            if joined.entries[i].actor == entry.actor:
+                continue
+        result.entries[result.entry_count] = joined.entries[i]
+        result.entry_count += 1
+    if not placed:
+        result.entries[result.entry_count] = entry
+        result.entry_count += 1
+
+
+cdef bint _dominates(Record a, Record b) noexcept:
+    """Whether merging b into a would change nothing."""
+    cdef Py_ssize_t i
+    if a.last < b.last:
+        return False
+    for i in range(b.entry_count):          # these cover all versions of b
+        if not a.covers(b.entries[i].actor, b.entries[i].counter):
+            return False
+    for i in range(a.dot_count):
+        if b.covers(a.dots[i].actor, a.dots[i].counter):
+            if b.find(a.dots[i].actor, a.dots[i].counter) == NULL:
+                return False
+        elif outlived(b, a.dots[i].id):
+            return False
+    return True
