@@ -3,8 +3,7 @@
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.data.record cimport Record
-from dynafast._ext.request.operation cimport Operation
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport Operation, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
 

@@ -8,10 +8,8 @@ from libc.stdint cimport uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.atomic cimport accepted, is_atomic, promise_of, promised, with_promise
 from dynafast._ext.data.record cimport Local, Record, decode_record
-from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
-from dynafast._ext.request.operation cimport Operation, object_key_of
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
-from dynafast._ext.request.table cimport RequestTable, position_in
+from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of, position_in
 from dynafast._ext.wire.connection cimport Connection
 
 

@@ -14,10 +14,8 @@ from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
-from dynafast._ext.request.operation cimport STALE_WAIT_NS
-from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport ASKED
-from dynafast._ext.request.table cimport RequestTable, max_age
+from dynafast._ext.request.table cimport BUCKET_NS, STALE_WAIT_NS, RequestTable, max_age
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 

@@ -22,8 +22,7 @@ from dynafast._ext.data.change cimport READ, RUN
 from dynafast._ext.data.record cimport Record, decode_record
 from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot, count_bits
-from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport ATOMIC_CHANGING, ATOMIC_READING, Request, RequestTable
 from dynafast._ext.request.view cimport Peer, count_seats
 from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED
 

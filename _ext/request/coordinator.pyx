@@ -31,13 +31,8 @@ from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport name_offset
 from dynafast._ext.request.acceptor cimport on_ballot
 from dynafast._ext.request.agreement cimport Proposer
-from dynafast._ext.request.backlog cimport Backlog
-from dynafast._ext.request.commit cimport GroupCommit
-from dynafast._ext.request.deferred cimport Deferred, start_waiting, wake_crowded
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.get cimport Reader
-from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, deadline_of, object_key_of
-from dynafast._ext.request.pending cimport Pending
 from dynafast._ext.request.put cimport Writer
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.ranges cimport Query, Range
@@ -45,8 +40,23 @@ from dynafast._ext.request.register cimport coordinate_change
 from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
 from dynafast._ext.request.slices cimport Span, on_slice
-from dynafast._ext.request.stats cimport SCANNING, Stats
-from dynafast._ext.request.table cimport Request, RequestTable, position_in
+from dynafast._ext.request.table cimport (
+    RETRY_AFTER_MS,
+    SCANNING,
+    Backlog,
+    Deferred,
+    GroupCommit,
+    Operation,
+    Pending,
+    Request,
+    RequestTable,
+    Stats,
+    deadline_of,
+    object_key_of,
+    position_in,
+    start_waiting,
+    wake_crowded,
+)
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport ERROR, OK, Connection, Options
 

@@ -15,13 +15,17 @@ from libc.string cimport memset
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
-from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
-from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout_of
-from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SPARE, Quorum, Slot, count_bits, put_receipt
-from dynafast._ext.request.stats cimport READING
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport (
+    BUCKET_NS,
+    READING,
+    Deferred,
+    RequestTable,
+    deadline_of,
+    object_key_of,
+    timeout_of,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connection, Options
 

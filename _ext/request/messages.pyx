@@ -7,7 +7,7 @@ from libc.stdint cimport uint8_t, uint64_t
 
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, Buffer, put_byte, put_bytes, put_head, put_uint, store_be
 from dynafast._ext.data.record cimport Record, Version, close_context, put_record
-from dynafast._ext.request.operation cimport ID_SIZE
+from dynafast._ext.request.table cimport ID_SIZE
 from dynafast._ext.wire.connection cimport FETCH, STORE, Connection
 
 DIRECT_MAX = FRAME_MAX // 2

@@ -17,9 +17,7 @@ from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.messages cimport put_context, put_live
-from dynafast._ext.request.operation cimport timeout_of
-from dynafast._ext.request.stats cimport RANGING
-from dynafast._ext.request.table cimport Request
+from dynafast._ext.request.table cimport RANGING, Request, timeout_of
 from dynafast._ext.wire.connection cimport LARGE
 from dynafast._ext.xxh3 cimport hash_bytes
 

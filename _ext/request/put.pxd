@@ -3,10 +3,9 @@
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from dynafast._ext.data.record cimport Local, Record, Version
-from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.quorum cimport Quorum
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
 

@@ -14,14 +14,20 @@ from libc.string cimport memcpy
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, Version, decode_record, outlived, read_context, supersedes
-from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.messages cimport DIRECT_MAX, STORED_KEPT, STORED_SYNCED, put_given, put_store, put_written
-from dynafast._ext.request.operation cimport ID_SIZE, STALE_WAIT_NS, Operation
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot, too_many
 from dynafast._ext.request.retry cimport inquire, later_put
-from dynafast._ext.request.stats cimport REMOVING, WRITING
-from dynafast._ext.request.table cimport RequestTable, position_in
+from dynafast._ext.request.table cimport (
+    ID_SIZE,
+    REMOVING,
+    STALE_WAIT_NS,
+    WRITING,
+    Deferred,
+    Operation,
+    RequestTable,
+    position_in,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, ERROR, LARGE, REPAIR, REPORT, STORED, Connection, Options
 

@@ -13,8 +13,7 @@ from libc.string cimport memcpy, memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, put_head, put_uint
-from dynafast._ext.request.operation cimport object_key_of
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport Request, RequestTable, object_key_of
 from dynafast._ext.request.view cimport Peer, View, count_seats
 from dynafast._ext.wire.connection cimport PEER, Connection
 

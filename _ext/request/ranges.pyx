@@ -12,15 +12,12 @@ from libc.stdint cimport uint8_t, uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
 from dynafast._ext.data.record cimport Record
-from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.get cimport Get
-from dynafast._ext.request.operation cimport timeout_of
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
 from dynafast._ext.request.slices cimport Slice, Span, decode_slice, read_slice
-from dynafast._ext.request.stats cimport RANGING
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable, timeout_of
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
 
@@ -49,7 +46,7 @@ cdef class Query:
             except RequestError as error:
                 conn.fail(id, error.code, str(error), error.details)
         elif conn.role_code == PEER:
-            conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
+            conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
         else:
             relay = RangeRelay.__new__(RangeRelay)
             relay.query, relay.client, relay.client_id, relay.memory = self, conn, id, table.memory

@@ -14,13 +14,19 @@ from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
-from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.messages cimport send_fetch
-from dynafast._ext.request.operation cimport deadline_of, object_key_of, timeout_of
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
-from dynafast._ext.request.stats cimport ATOMIC_CHANGING, ATOMIC_READING
-from dynafast._ext.request.table cimport RequestTable, position_in
+from dynafast._ext.request.table cimport (
+    ATOMIC_CHANGING,
+    ATOMIC_READING,
+    Deferred,
+    RequestTable,
+    deadline_of,
+    object_key_of,
+    position_in,
+    timeout_of,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CHANGE, DEFAULT_TIMEOUT_MS, ERROR, LARGE, PEER, Connection, Held
 
@@ -81,7 +87,7 @@ cdef int _relay_change(
 ) except -1:
     cdef ChangeRelay relay
     if conn.role_code == PEER:
-        conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
+        conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
         return 0
     relay = ChangeRelay.__new__(ChangeRelay)
     relay.client = conn

@@ -25,10 +25,18 @@ from dynafast._ext.codec cimport (
 )
 from dynafast._ext.request.get cimport DeferredGet, coordinate_get
 from dynafast._ext.request.messages cimport DIRECT_MAX
-from dynafast._ext.request.operation cimport ID_SIZE, object_key_of, timeout_of
-from dynafast._ext.request.pending cimport BUCKET_NS
-from dynafast._ext.request.stats cimport READING, REMOVING, WRITING
-from dynafast._ext.request.table cimport Request, RequestTable, position_in
+from dynafast._ext.request.table cimport (
+    BUCKET_NS,
+    ID_SIZE,
+    READING,
+    REMOVING,
+    WRITING,
+    Request,
+    RequestTable,
+    object_key_of,
+    position_in,
+    timeout_of,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, PUT, WRITTEN, Connection, Options
 
@@ -128,7 +136,7 @@ cdef class Relayer:
         """Return a relay that passes a request on to a replica. If it was relayed before, refuse it and return None."""
         cdef Relay relay
         if conn.role_code == PEER:
-            conn.fail(id, "not-replica", "this node is no replica of the key: the asking node's view is old")
+            conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
             return None
         relay = Relay.__new__(Relay)
         relay.relayer = self

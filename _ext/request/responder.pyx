@@ -13,10 +13,8 @@ from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_ite
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, put_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
-from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
-from dynafast._ext.request.operation cimport object_key_of
-from dynafast._ext.request.table cimport Request, RequestTable, position_in
+from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Request, RequestTable, object_key_of, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
 

@@ -3,8 +3,7 @@
 from libc.stdint cimport uint8_t, uint64_t
 
 from dynafast._ext.data.record cimport Record
-from dynafast._ext.request.deferred cimport Deferred
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport Deferred, RequestTable
 from dynafast._ext.wire.connection cimport Connection, Options
 
 

@@ -7,12 +7,9 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
 from dynafast._ext.data.record cimport Record
-from dynafast._ext.request.deferred cimport Deferred
 from dynafast._ext.request.get cimport Get
-from dynafast._ext.request.operation cimport ID_SIZE, timeout_of
-from dynafast._ext.request.pending cimport BUCKET_NS
 from dynafast._ext.request.quorum cimport Quorum
-from dynafast._ext.request.table cimport RequestTable, position_in
+from dynafast._ext.request.table cimport BUCKET_NS, ID_SIZE, Deferred, RequestTable, position_in, timeout_of
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
 

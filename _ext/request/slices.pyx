@@ -12,9 +12,7 @@ from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
 from dynafast._ext.keys cimport position_of
-from dynafast._ext.request.deferred cimport DEFERRED_MS, Deferred
-from dynafast._ext.request.operation cimport Operation, object_key_of
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of
 from dynafast._ext.wire.connection cimport LARGE, Connection
 from dynafast._ext.xxh3 cimport hash_bytes
 

@@ -1,22 +1,155 @@
-"""See ``_ext/request/table.pyx``."""
+"""See ``_ext/request/table.pyx`` and the files that it includes."""
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t, uint8_t
 
 from dynafast._ext.clock cimport Clock, ms_to_time
-from dynafast._ext.codec cimport Buffer
+from dynafast._ext.codec cimport Buffer, Cursor
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Local, Record
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport position_of
-from dynafast._ext.request.backlog cimport Backlog
-from dynafast._ext.request.commit cimport GroupCommit
-from dynafast._ext.request.operation cimport Operation
-from dynafast._ext.request.pending cimport Pending
-from dynafast._ext.request.stats cimport Stats
 from dynafast._ext.request.view cimport Peer, View
-from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options
+from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options, Outcome
 from dynafast._ext.xxh3 cimport hash_bytes
 
+
+# ---- table_operation.pxi
+
+cdef enum:
+    ID_SIZE = 16                    # of a write id
+    RETRY_AFTER_MS = 50             # what an overloaded node tells clients
+    STALE_WAIT_NS = 200_000_000     # how long this node waits to be asked to a GC epoch before it adopts that epoch
+
+
+cdef class Operation(Outcome):      # `Quorum` must be an Outcome as well, and a Cython class has only one base
+    cdef uint64_t rid
+    cdef uint64_t sequence          # of the store: this waits for a flush that covers it
+    cdef int64_t deadline_ns
+    cdef bytes object_key
+    cdef Record held                # the record of the key before `written`
+    cdef Record written             # the record that is staged; None: none is
+    cdef Py_ssize_t deferred_bytes  # of the write that waits for the disk
+    cdef Held memory                # counts the large values that this has in memory; None: there are none
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1
+    cdef int gone(self, Peer who) except -1
+    cdef int suspected(self, Peer who) except -1
+    cdef int expired(self) except -1
+    cdef int covered(self) except -1
+    cdef int accepted(self) except -1
+    cdef int rejected(self, object error) except -1
+    cdef int arrived(self, object error) except -1
+
+
+cdef inline int64_t deadline_of(int64_t now_ns, int64_t timeout_ms) noexcept:
+    """Return the deadline of a request that has *timeout_ms* left: 5 % early, so that the response arrives in time."""
+    return now_ns + timeout_ms * 950_000
+
+
+cdef inline int timeout_of(int64_t deadline_ns, int64_t now_ns) noexcept:
+    """Return the timeout for which `deadline_of` returns the same deadline, for a request that starts again."""
+    return <int>max(1, (deadline_ns - now_ns) // 950_000)
+
+
+cdef bytes object_key_of(uint64_t position, bytes key)
+
+
+# ---- table_pending.pxi
+
+cdef enum:
+    BUCKET_NS = 8_000_000           # the precision of timers: coarse, but cheap
+
+
+cdef class Pending:
+    cdef list slots                 # at ``rid & mask`` the Operation, else None; at most half are in use
+    cdef uint64_t mask
+    cdef uint64_t next_rid
+    cdef Py_ssize_t count
+    cdef dict wheel                 # bucket of time -> Buffer of request ids, 8 bytes each
+    cdef Buffer last_rids           # the buffer of `last_bucket` in the wheel; None: look it up
+    cdef int64_t last_bucket
+    cdef uint64_t new_rid(self) noexcept
+    cdef int add(self, Operation request) except -1
+    cdef int grow(self) except -1
+    cdef Operation get(self, uint64_t rid)
+    cdef bint has(self, Operation request) noexcept
+    cdef int remove(self, Operation request) except -1
+    cdef list all(self)
+    cdef int remind(self, Operation request, int64_t when_ns) except -1
+    cdef int expire(self, int64_t now_ns) except -1
+
+
+# ---- table_commit.pxi
+
+cdef class GroupCommit:
+    cdef Replica replica
+    cdef object store
+    cdef list staged                # Operations whose writes wait for the next `commit`
+    cdef Py_ssize_t staged_bytes
+    cdef list waiting               # Operations that wait for an fsync, by sequence
+    cdef int stage(self, Operation request) except -1
+    cdef int bound_staged(self) except -1
+    cdef int commit(self) except -1
+    cdef int await_sync(self, Operation request) except -1
+    cdef int synced(self, uint64_t sequence) except -1
+
+
+# ---- table_backlog.pxi
+
+cdef class Backlog:
+    cdef Handler handler
+    cdef Pending pending
+    cdef GroupCommit commits
+    cdef Replica replica
+    cdef object store
+    cdef dict reads                 # object key -> list of Operations that wait until its record has been read
+    cdef object unread              # deque of the keys in `reads` that no thread is reading yet
+    cdef Py_ssize_t read_size       # of the largest object that was read lately
+    cdef bint stalled               # the store has refused a write because it needs a pause
+    cdef object paused              # deque of Deferreds that begin once the store takes writes again
+    cdef Py_ssize_t deferred        # number of Operations in `reads` and `paused`
+    cdef Py_ssize_t deferred_bytes  # of the writes among them
+    cdef int check_deferred(self, Py_ssize_t size) except -1
+    cdef Py_ssize_t read_room(self) noexcept
+    cdef int await_read(self, Operation request) except -1
+    cdef int pause(self, Operation request) except -1
+    cdef int resume(self) except -1
+
+
+# ---- table_stats.pxi
+
+cdef enum:
+    SAMPLES_MAX = 4096              # durations of requests that are kept until `take_latencies`
+    BUCKET_FIRST_BIT = 13           # the first bucket of latencies ends at 2**13 ns, the last begins at 2**36 ns
+    BUCKETS = 2 + 4 * (36 - BUCKET_FIRST_BIT)
+    NOTED_MAX = 256                 # answers of one turn whose time of sending is not known yet
+
+
+cdef enum Kind:                     # of a request from a client, in `Stats`
+    READING = 0
+    WRITING = 1
+    REMOVING = 2
+    ATOMIC_READING = 3
+    ATOMIC_CHANGING = 4
+    SCANNING = 5
+    RANGING = 6
+    KINDS = 7
+
+
+cdef class Stats:
+    cdef uint64_t[KINDS][BUCKETS] buckets   # numbers of answers by latency
+    cdef uint64_t[KINDS] total_ns
+    cdef int[NOTED_MAX] kinds
+    cdef int64_t[NOTED_MAX] arrivals
+    cdef int noted
+    cdef dict errors                # code -> how often a client got it
+    cdef double[SAMPLES_MAX] samples
+    cdef int sample_count
+    cdef void sample(self, int64_t took_ns) noexcept
+    cdef void note(self, Connection client, int kind, int64_t arrived_ns) noexcept
+    cdef void count(self, int64_t now_ns) noexcept
+
+
+# ---- table.pyx
 
 cdef class RequestTable
 
@@ -79,3 +212,26 @@ cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:
 cdef inline uint64_t max_age(uint64_t ttl_ms) noexcept:
     """Return how long after it was first sent a write may take effect, as a difference of timestamps."""
     return ms_to_time(min(<uint64_t>RETRY_MS, max(ttl_ms, <uint64_t>RETRY_EXPIRING_MS)) if ttl_ms else RETRY_MS)
+
+
+# ---- table_deferred.pxi
+
+cdef enum:
+    DEFERRED_MS = 5000              # deadline of deferred requests of other nodes, which do not name one
+
+
+cdef class Deferred(Request):
+    cdef Connection conn
+    cdef uint64_t id
+    cdef bytes key
+    cdef Py_ssize_t needed          # bytes of values that it waits to have room for; 0: it waits for the disk
+    cdef int64_t arrived_ns
+    cdef int start(self) except -1
+    cdef int begin(self) except -1
+    cdef int bind(self, RequestTable table, Connection conn, uint64_t id, bytes key, bytes object_key) except -1
+    cdef int await_record(self, Py_ssize_t size, int timeout_ms) except -1
+    cdef int await_memory(self, Py_ssize_t needed, int timeout_ms) except -1
+
+
+cdef int start_waiting(RequestTable table, Connection conn) except -1
+cdef int wake_crowded(RequestTable table) except -1

@@ -2,12 +2,11 @@
 
 from dynafast.errors import CorruptRecordError, HintsFullError, StoreBusyError
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-
-from dynafast._ext.data.change cimport Change
-from dynafast._ext.data.record cimport Local, Record
-from dynafast._ext.request.operation cimport RETRY_AFTER_MS, Operation, deadline_of
-from dynafast._ext.wire.connection cimport Connection, Handler, Options
+include "table_operation.pxi"       # the base of everything that waits
+include "table_pending.pxi"         # operations in flight, and their timers
+include "table_commit.pxi"          # group commit
+include "table_backlog.pxi"         # operations that wait for the disk
+include "table_stats.pxi"           # latencies and errors
 
 
 cdef class Request(Operation):
@@ -114,3 +113,6 @@ cdef class RequestTable(Handler):
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         raise NotImplementedError
+
+
+include "table_deferred.pxi"        # requests that have not started; last, since it derives from `Request`

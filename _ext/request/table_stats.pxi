@@ -1,8 +1,7 @@
-"""How many requests of clients this node has answered, of which kind, how fast, and with which errors."""
+# Part of table.pyx: how many requests of clients this node has answered, of which kind, how fast, and with which
+# errors.
 
-from libc.stdint cimport int64_t, uint64_t
-
-from dynafast._ext.wire.connection cimport CLIENT, Connection
+from dynafast._ext.wire.connection cimport CLIENT
 
 cdef extern from *:
     int __builtin_clzll(unsigned long long) noexcept nogil

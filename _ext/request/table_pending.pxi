@@ -1,12 +1,8 @@
-"""The operations in flight, by request id, and their timers.
+# Part of table.pyx: the operations in flight, by request id, and their timers.
+#
+# Ids are chosen so that no two operations share a slot of the table: a lookup is one index and one comparison.
 
-Ids are chosen so that no two operations share a slot of the table: a lookup is one index and one comparison.
-"""
-
-from libc.stdint cimport int64_t, uint64_t
-
-from dynafast._ext.codec cimport Buffer, put_raw
-from dynafast._ext.request.operation cimport Operation
+from dynafast._ext.codec cimport put_raw
 
 cdef enum:
     SLOTS_FIRST = 64

@@ -1,14 +1,8 @@
-"""Group commit: the store accepts the writes of one turn together, and one fsync covers all that wait for it.
-
-No message that mentions a write is sent before the store has accepted it.
-"""
+# Part of table.pyx: group commit. The store accepts the writes of one turn together, and one fsync covers them all.
+#
+# No message that mentions a write is sent before the store has accepted it.
 
 from dynafast.errors import StoreError
-
-from libc.stdint cimport uint64_t
-
-from dynafast._ext.data.replica cimport Replica
-from dynafast._ext.request.operation cimport Operation
 
 cdef enum:
     STAGED_MAX = 256                # writes that the store accepts together

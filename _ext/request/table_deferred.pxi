@@ -1,10 +1,6 @@
-"""Requests that have not started: they wait for their record to be read, or for memory for a large value."""
+# Part of table.pyx: requests that have not started, and wait for their record or for memory for a large value.
 
-from libc.stdint cimport uint64_t
-
-from dynafast._ext.request.operation cimport RETRY_AFTER_MS
-from dynafast._ext.request.table cimport Request, RequestTable
-from dynafast._ext.wire.connection cimport LARGE, Connection
+from dynafast._ext.wire.connection cimport LARGE
 
 
 cdef class Deferred(Request):

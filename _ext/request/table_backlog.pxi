@@ -1,16 +1,10 @@
-"""Operations that wait for the disk: for their record to be read, or for the store to take writes again.
-
-A slow disk holds up only these. They share one bound; beyond it requests are refused as ``overloaded``.
-"""
+# Part of table.pyx: operations that wait for their record to be read, or for a write stall to end.
+#
+# A slow disk holds up only these. They share one bound; beyond it requests are refused as ``overloaded``.
 
 from collections import deque
 
 from dynafast.errors import StoreBusyError
-
-from dynafast._ext.request.commit cimport GroupCommit
-from dynafast._ext.request.operation cimport Operation
-from dynafast._ext.request.pending cimport Pending
-from dynafast._ext.wire.connection cimport Handler
 
 cdef enum:
     DEFERRED_MAX = 8192             # requests that wait for the disk, including those that have ended meanwhile
