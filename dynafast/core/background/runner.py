@@ -20,7 +20,7 @@ from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, Requ
 from dynafast.protocol import Op
 
 Answering = Callable[[Connection, int, list[Any]], None]
-Ops = Mapping[Op, Answering | tuple[int, Answering]]
+Ops = Mapping[Op, Answering]
 
 # Requests of the background work of peers. Those that only read wait for admission; the others are charged.
 BULK_READS = frozenset({Op.KEYS, Op.READ})
@@ -84,8 +84,7 @@ class BackgroundRunner:
             task = self._tasks[kind] = kind(self._cluster, self)
             if kind.tick is not BackgroundTask.tick:
                 self._ticks.append(task.tick)
-            for op, listed in task.ops().items():
-                answer = listed[1] if isinstance(listed, tuple) else listed
+            for op, answer in task.ops().items():
                 bulk = op in BULK_READS or op in BULK_OTHERS
                 self._answers[op] = partial(self._answer_bulk, op, answer) if bulk else answer
 

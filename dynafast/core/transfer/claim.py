@@ -47,7 +47,7 @@ class Claim(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.CLAIM: (2, self._claim), Op.UNCLAIM: (1, self._unclaim)}
+        return {Op.CLAIM: self._claim, Op.UNCLAIM: self._unclaim}
 
     def granted(self, partition: int) -> bool:
         """Whether another node claims a seat of *partition* with this node's consent."""

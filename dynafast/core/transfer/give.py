@@ -52,7 +52,7 @@ class Give(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.GIVE: (2, self._give), Op.REMIND: (2, self._reminded_by)}
+        return {Op.GIVE: self._give, Op.REMIND: self._reminded_by}
 
     def changed(self, partitions: set[int]) -> None:
         """Note which gifts have been taken."""

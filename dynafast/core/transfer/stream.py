@@ -38,7 +38,7 @@ class StreamServer(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.STREAM: (3, self._stream)}
+        return {Op.STREAM: self._stream}
 
     def _stream(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """STREAM [partition, after, round] -> [round, page, last key read, done, keys of corrupt records].
