@@ -28,6 +28,16 @@ LISTEN = "127.0.0.1:8000"
     help="With TLS: a write token without a prefix, for cleaning up in the background. Requests never get its rights. "
     "DYNAFAST_TOKEN also sets it.",
 )
+@click.option(
+    "--operator-backups",
+    is_flag=True,
+    help="You back up the cluster yourself: let tables switch on point-in-time recovery, which is only recorded.",
+)
+@click.option(
+    "--operator-encryption",
+    is_flag=True,
+    help="The nodes' disks are encrypted: let tables switch on encryption, which is only recorded.",
+)
 @click.pass_context
 def dynamodb(
     ctx: click.Context,
@@ -39,6 +49,8 @@ def dynamodb(
     trusted_network: bool,
     data: Path | None,
     token: str | None,
+    operator_backups: bool,
+    operator_encryption: bool,
 ) -> None:
     """Serve DynamoDB's API, until SIGTERM or Ctrl-C.
 
@@ -52,6 +64,7 @@ def dynamodb(
         ca = token = None  # the environment describes some other cluster
     with needing("botocore httptools lark orjson uvicorn uvloop"):
         from dynafast.dynamodb.gateway import Gateway
+        from dynafast.dynamodb.provided import BACKUPS, ENCRYPTION
         from dynafast.dynamodb.server import serve
         from dynafast.http.server import Listener
     from dynafast.net.logs import configure_logging
@@ -63,4 +76,5 @@ def dynamodb(
             from dynafast.net.child import child_node  # here: it imports trio
 
             at = (stack.enter_context(child_node(data)),)
-        serve(listener, Gateway(at, ca, read_token(token)), announce)
+        provided = [flag for flag, given in ((BACKUPS, operator_backups), (ENCRYPTION, operator_encryption)) if given]
+        serve(listener, Gateway(at, ca, read_token(token), provided), announce)

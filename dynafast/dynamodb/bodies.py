@@ -80,7 +80,7 @@ def count_values(text: bytes) -> int:
     """Return a measure of what it costs to parse and check JSON, without parsing it.
 
     Objects and arrays count one. Numbers count two, and so does any other member that is not an object. No item counts
-    much more than its size by Amazon's rules. A small count may be too high, since it includes the text of strings.
+    more than twice its size by Amazon's rules. A small count may be too high, since it includes the text of strings.
     """
     rough = text.count(b"{") + text.count(b"[") + 2 * text.count(b",")
     if rough <= _FEW_VALUES:
@@ -142,7 +142,7 @@ class Body(NamedTuple):
 
     @classmethod
     def _without_items(cls, text: bytes) -> "Body":
-        """Replace each item by its number, in a form that a request could not have there."""
+        """Replace each item by its number, under an empty attribute name, which no valid item has."""
         items: list[bytes] = []
         rest, end = bytearray(), 0
         for _, match in zip(range(2 * _ITEMS_MAX), _ATTRIBUTES.finditer(text), strict=False):

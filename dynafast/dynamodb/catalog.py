@@ -25,6 +25,7 @@ from dynafast.errors import AccessDeniedError
 
 KEY = layout.CATALOG_KEY
 FORMAT = b"DT1"
+COMPOUND_FORMAT = b"DT2"  # with an index key of several attributes, whose entries an older gateway would get wrong
 LEASE_S = 0.25
 READS_S = 1.0  # for so long after the end of a lease, the items of a deleted table are still whole
 DRIFT = 1.2  # allows for clocks that run at different rates
@@ -169,7 +170,7 @@ def successor(context: Context, table: Table) -> Operation[Table | None]:
 def confirm_read(context: Context, table: Table) -> Operation[None]:
     """Raise `ResourceNotFound` if the janitor may have purged items of a table before they were read."""
     cached: _Cached | None = context.tables.get(table.name)
-    if cached is not None and cached.table is table and context.monotonic() < cached.until:
+    if cached is not None and cached.table is table and context.monotonic() < cached.until + READS_S:
         return
     if (yield from successor(context, table)) is None:
         raise ResourceNotFound
@@ -197,7 +198,7 @@ def decode(value: bytes | None) -> Record:
     """Return the record in a stored value."""
     if value is None:
         return Record()
-    if not value.startswith(FORMAT):
+    if not value.startswith((FORMAT, COMPOUND_FORMAT)):
         raise unknown_format("The catalog's record of this name")
     table, entries = orjson.loads(value[len(FORMAT) :])
     listed = [[str(one[0]), float(one[1]), *one[2:]] for entry in entries for one in entry.get("receipts", ())]
@@ -216,7 +217,10 @@ def _store(name: str, record: Record, version: int, now: float) -> Write:
     if not record.table and not entries:
         return Write(address, None, version)
     ttl = None if record.table or record.dropped else needed_s
-    return Write(address, FORMAT + orjson.dumps([record.table, entries]), version, ttl)
+    compound = record.table and any(index.key.is_compound for index in Table(record.table).indexes.values())
+    return Write(
+        address, (COMPOUND_FORMAT if compound else FORMAT) + orjson.dumps([record.table, entries]), version, ttl
+    )
 
 
 def checked(name: str, value: bytes | None) -> Record:
@@ -303,7 +307,7 @@ def records(
     while True:
         rows, step.cursor = yield step
         for stored, value, _ in rows:
-            if not value.startswith(FORMAT):  # other programs may use the empty key too
+            if not value.startswith((FORMAT, COMPOUND_FORMAT)):  # other programs may use the empty key too
                 continue
             name = stored.decode(errors="replace")
             try:

@@ -5,6 +5,7 @@ A definition holds the lasting part of Amazon's ``TableDescription``. Capacity s
 
 from uuid import UUID
 
+from dynafast.dynamodb import provided
 from dynafast.dynamodb import table_rules as rules
 from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.errors import ResourceNotFound, ValidationError, invalid
@@ -44,7 +45,7 @@ def create(context: Context, name: str, request: Json) -> Definition:
         "request": context.request_id,
     }
     _set_capacity(description, request)
-    _set_options(description, request)
+    _set_options(context, description, request)
     if request.get("BillingMode") == ON_DEMAND:
         _set_billing(context, description, ON_DEMAND)
     for kind in (LOCAL, GLOBAL):
@@ -86,7 +87,9 @@ def _set_capacity(described: Json, request: Json) -> None:
         described["OnDemandThroughput"] = limits
 
 
-def _set_options(description: Json, request: Json) -> None:
+def _set_options(context: Context, description: Json, request: Json) -> None:
+    if "SSESpecification" in request:
+        provided.set_encryption(context, description, request["SSESpecification"])
     if "DeletionProtectionEnabled" in request:
         description["DeletionProtectionEnabled"] = request["DeletionProtectionEnabled"]
     if "TableClass" in request:
@@ -123,7 +126,7 @@ def update(context: Context, record: Record, definition: Definition, request: Js
     if on_demand != was_on_demand:
         _set_billing(context, description, request["BillingMode"])
     _change_capacity(context, description, request, "table")
-    _set_options(description, request)
+    _set_options(context, description, request)
     deleted = []
     for one in updates:
         if "Update" in one:

@@ -35,7 +35,7 @@ class Driver:
     def __init__(self, client: AsyncClient) -> None:
         self._items = client.atomic.sorted_map
         self._queues: dict[Address, _Queue] = {}
-        self._cluster_time = lambda: (client._core.time >> 16) / 1000 or None
+        self._cluster_time = client.cluster_time
         self._tables: dict[str, Any] = {}
         self._random = Random()  # noqa: S311 - for ids and pauses, which are no secrets
 

@@ -118,7 +118,7 @@ class ConditionalCheckFailed(ApiError):
 
     code = "ConditionalCheckFailedException"
 
-    def __init__(self, item: dict[str, Any] | None = None) -> None:
+    def __init__(self, item: object = None) -> None:
         super().__init__("The conditional request failed", **({"Item": item} if item else {}))
 
 

@@ -1,7 +1,7 @@
 """The gateway without HTTP: a session for each token, the janitor, and the cluster's errors in Amazon's terms."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -11,7 +11,7 @@ import structlog
 from dynafast import AsyncClient
 from dynafast.dynamodb import errors, janitor
 from dynafast.dynamodb.driver import Driver
-from dynafast.dynamodb.operations import perform
+from dynafast.dynamodb.operations import is_write, perform
 from dynafast.dynamodb.steps import Context
 from dynafast.errors import (
     AccessDeniedError,
@@ -23,6 +23,7 @@ from dynafast.errors import (
     UnavailableError,
 )
 from dynafast.http.clients import TIMEOUT_S, Clients
+from dynafast.tokens import check_may_write
 
 REQUEST_S = 30.0  # for a whole operation; boto3 waits for 60 s
 DISCOVERY_S = 10.0  # between two reads of the cluster's members
@@ -70,12 +71,16 @@ class Gateway:
         addresses: nodes of the cluster, as for `AsyncClient`.
         ca: the certificate of the cluster's CA; None: the cluster has no TLS, and requests need no token.
         token: with *ca*: the janitor's token; None: other gateways must clean up.
+        provided: the flags for what the operator provides; see `dynafast.dynamodb.provided`.
 
     Raises:
         ConfigError: the arguments do not go together.
     """
 
-    def __init__(self, addresses: Sequence[str], ca: Path | None, token: str | None) -> None:
+    def __init__(
+        self, addresses: Sequence[str], ca: Path | None, token: str | None, provided: Collection[str] = ()
+    ) -> None:
+        self._provided = provided
         self._own = Session(AsyncClient(addresses, timeout=TIMEOUT_S, ca=ca, token=token))
         self._sessions = Clients(addresses, ca, Session)
         self._secure = ca is not None
@@ -119,8 +124,17 @@ class Gateway:
             raise translate(error) from error
         return session
 
+    def check_rights(self, token: str, operation: str, request: object) -> None:
+        """Refuse a read token's write, even one that would change nothing and so reach no node."""
+        if self._secure and is_write(operation, request):
+            try:
+                check_may_write(token)
+            except AccessDeniedError as error:
+                raise translate(error) from error
+
     async def perform(self, session: Session, context: Context, operation: str, request: object) -> dict[str, Any]:
         """Return the response to a request. Raises `ApiError`."""
+        context.provided = self._provided
         try:
             async with asyncio.timeout(REQUEST_S):
                 return await session.driver.run(perform(context, operation, request))

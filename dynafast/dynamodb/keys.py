@@ -1,6 +1,7 @@
 """How DynamoDB keys become the names of items, whose byte order is DynamoDB's order. This is a stored format."""
 
 from base64 import b64decode
+from collections.abc import Sequence
 from decimal import Decimal
 from hashlib import blake2b
 from typing import Any
@@ -48,6 +49,15 @@ def name_of(partition: Value, sort: Value | None) -> bytes:
     return start if sort is None else start + _escaped(sort) + _END
 
 
+def compound_name(partition: Sequence[Value], sort: Sequence[Value]) -> bytes:
+    """Do as `name_of` for a key of any number of attributes. Leading sort attributes give a prefix of the name."""
+    return digest(encode(partition[0]) if len(partition) == 1 else _joined(partition)) + _joined(sort)
+
+
+def _joined(values: Sequence[Value]) -> bytes:
+    return b"".join(_escaped(value) + _END for value in values)
+
+
 def successor(prefix: bytes) -> bytes:
     """Return the lowest name that follows all names with this prefix."""
     kept = prefix.rstrip(b"\xff")
@@ -61,7 +71,11 @@ def bounds(partition: Value, condition: tuple[Any, ...] | None) -> tuple[bytes, 
         partition: the partition key.
         condition: on the sort key: an operator with its one or two operands; None: any sort key.
     """
-    first = name_of(partition, None)
+    return bounds_after(name_of(partition, None), condition)
+
+
+def bounds_after(first: bytes, condition: tuple[Any, ...] | None) -> tuple[bytes, bytes]:
+    """Do as `bounds` for the names with the prefix *first*, and a condition on the attribute that follows it."""
     last = successor(first)
     if condition is None:
         return first, last

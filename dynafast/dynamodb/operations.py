@@ -5,6 +5,7 @@ from typing import Any
 
 from dynafast.dynamodb import shapes, tables
 from dynafast.dynamodb.errors import UnknownOperation
+from dynafast.dynamodb.partiql import requests as partiql
 from dynafast.dynamodb.requests import batches, items, pages, transact
 from dynafast.dynamodb.steps import Context, Operation
 
@@ -20,10 +21,14 @@ _ITEM_OPERATIONS: dict[str, Callable[[Context, dict[str, Any]], Operation[dict[s
     "TransactGetItems": transact.transact_get_items,
     "TransactWriteItems": transact.transact_write_items,
 }
+_STATEMENT_OPERATIONS: dict[str, Callable[[Context, dict[str, Any]], Operation[dict[str, Any]]]] = {
+    "ExecuteStatement": partiql.execute_statement,
+    "BatchExecuteStatement": partiql.batch_execute_statement,
+    "ExecuteTransaction": partiql.execute_transaction,
+}
 _READING = ("Get", "BatchGet", "TransactGet", "Query", "Scan", "Describe", "List")  # how the names of reads begin
 # A part of an operation's name -> the missing feature to which it belongs.
 _MISSING = {
-    "Execute": "PartiQL",
     "Kinesis": "Kinesis streaming",
     "Stream": "DynamoDB Streams",
     "GetRecords": "DynamoDB Streams",
@@ -42,11 +47,13 @@ _MISSING = {
 
 def names() -> list[str]:
     """Return the names of all supported operations."""
-    return [*_ITEM_OPERATIONS, *tables.OPERATIONS]
+    return [*_ITEM_OPERATIONS, *_STATEMENT_OPERATIONS, *tables.OPERATIONS]
 
 
-def is_write(operation: str) -> bool:
-    """Whether an operation needs a token that may write, even if it finds nothing to change."""
+def is_write(operation: str, request: Any = None) -> bool:
+    """Whether a request needs a token that may write, even if it finds nothing to change."""
+    if operation in _STATEMENT_OPERATIONS:
+        return partiql.has_writes(request)
     return (operation in _ITEM_OPERATIONS or operation in tables.OPERATIONS) and not operation.startswith(_READING)
 
 
@@ -55,6 +62,9 @@ def perform(context: Context, operation: str, request: Any) -> Operation[dict[st
     if operation in _ITEM_OPERATIONS:
         shapes.validate_item_request(operation, request)
         return _ITEM_OPERATIONS[operation](context, request)
+    if operation in _STATEMENT_OPERATIONS:
+        shapes.validate_table_request(operation, request)
+        return _STATEMENT_OPERATIONS[operation](context, request)
     if operation in tables.OPERATIONS:
         shapes.validate_table_request(operation, request)
         return tables.OPERATIONS[operation](context, request)

@@ -144,7 +144,23 @@ def query(
         limit: the largest number of items.
         whole: return all attributes, not just those that the index projects.
     """
-    start, stop = keys.bounds(partition, condition)
+    bounds = keys.bounds(partition, condition)
+    return read_range(context, table, index, bounds, forward=forward, start_key=start_key, limit=limit, whole=whole)
+
+
+def read_range(
+    context: Context,
+    table: Table,
+    index: Index | None,
+    bounds: tuple[bytes, bytes],
+    *,
+    forward: bool,
+    start_key: Item | None,
+    limit: int | None,
+    whole: bool,
+) -> Operation[Page]:
+    """Do as `query` for a range of names within one partition; see `keys.bounds`."""
+    start, stop = bounds
     if start_key is not None:
         place = _place(table, index, start_key)
         start, stop = (max(start, keys.successor(place)), stop) if forward else (start, min(stop, place))

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from dynafast.dynamodb import keys
 from dynafast.dynamodb.sized import Sized as Sized
 from dynafast.dynamodb.steps import Address
-from dynafast.dynamodb.values import Item, item_size
+from dynafast.dynamodb.values import Item, item_size, value_size
 
 PARTITION_KEY_MAX = 2048
 SORT_KEY_MAX = 1024
@@ -34,21 +34,41 @@ class Space(NamedTuple):
 
 @dataclass(slots=True)
 class KeySchema:
-    """The key attributes of a table or an index."""
+    """The key attributes of a table or an index.
+
+    Attributes:
+        partition: the first partition attribute.
+        sort: the first sort attribute.
+        names: the partition attributes, then the sort attributes.
+        is_compound: whether there are several of either, as only in a global index.
+    """
 
     partition: str
     sort: str | None
     names: tuple[str, ...]
+    partitions: tuple[str, ...]
+    sorts: tuple[str, ...]
+    is_compound: bool
 
     @classmethod
     def parse(cls, elements: list[dict[str, str]]) -> "KeySchema":
         """Return the schema for a validated ``KeySchema`` parameter."""
         names = tuple(element["AttributeName"] for element in elements)
-        return cls(names[0], names[1] if len(names) > 1 else None, names)
+        partitions = names[: sum(element["KeyType"] == "HASH" for element in elements)]
+        sorts = names[len(partitions) :]
+        is_compound = len(partitions) > 1 or len(sorts) > 1
+        return cls(partitions[0], sorts[0] if sorts else None, names, partitions, sorts, is_compound)
 
     def name_of(self, attributes: Item) -> bytes:
         """Return the encoded key of an item."""
+        if self.is_compound:
+            partition, sort = ([attributes[name] for name in names] for names in (self.partitions, self.sorts))
+            return keys.compound_name(partition, sort)
         return keys.name_of(attributes[self.partition], None if self.sort is None else attributes[self.sort])
+
+    def parts(self) -> tuple[tuple[tuple[str, ...], int], ...]:
+        """Return the partition attributes and the sort attributes, each with the largest size of them together."""
+        return (self.partitions, PARTITION_KEY_MAX), (self.sorts, SORT_KEY_MAX)
 
 
 class Index:
@@ -77,10 +97,13 @@ class Index:
 
     def covers(self, attributes: Item) -> bool:
         """Whether an item belongs in the index. One that is older than the index may have a key that does not fit."""
-        for name, size_max in zip(self.key.names, (PARTITION_KEY_MAX, SORT_KEY_MAX), strict=False):
-            value = attributes.get(name)
-            if value is None or self._types[name] not in value or not 0 < len(keys.encode(value)) <= size_max:
-                return False
+        for names, size_max in self.key.parts():
+            room = size_max
+            for name in names:
+                value = attributes.get(name)
+                if value is None or self._types[name] not in value or not 0 < (size := value_size(value)) <= room:
+                    return False
+                room -= size
         return True
 
     def project(self, attributes: Item) -> Item:

@@ -21,6 +21,7 @@ from dynafast.dynamodb import errors
 from dynafast.dynamodb.bodies import BODY_MAX, VALUES_MAX, Body, Inflater, too_large
 from dynafast.dynamodb.connections import ARRIVED, IDLE_S, Connection
 from dynafast.dynamodb.gateway import Gateway
+from dynafast.dynamodb.sized import forget_parsed
 from dynafast.http.origins import is_foreign, is_local
 from dynafast.http.server import Listener
 
@@ -137,10 +138,13 @@ class Application:
             host = _endpoint(scope, headers) if operation == "DescribeEndpoints" else ""
             request_id = _request_id(headers, text)
             context = session.context(region=region, request_id=request_id, host=host, arrived=scope.get(ARRIVED))
-            return orjson.dumps(await self._gateway.perform(session, context, operation, body.parse()))
+            request = body.parse()
+            self._gateway.check_rights(token, operation, request)
+            return orjson.dumps(await self._gateway.perform(session, context, operation, request))
         finally:
             self._bodies -= len(text)
             self._values -= body.values
+            forget_parsed()
 
     async def _check_health(self, scope: _Message) -> bytes:
         """Respond to a load balancer. HAProxy uses OPTIONS by default."""

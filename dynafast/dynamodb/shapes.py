@@ -188,7 +188,7 @@ def _check_of(operation: str) -> _Check:
 
 
 def validate_table_request(operation: str, request: Any) -> None:
-    """Refuse a request that does not fit the model, as the operations on tables do. Null members are removed."""
+    """Refuse a request that does not fit the model, as for tables and statements. Null members are removed."""
     faults = _check_of(operation)(request)
     if operation == "CreateTable" and not faults and len(request.get("KeySchema", ())) > 2:
         faults = [Fault(request["KeySchema"], "have length less than or equal to 2", path=("KeySchema",))]

@@ -17,6 +17,11 @@ def _parse(text: bytes) -> Item:
     return attributes
 
 
+def forget_parsed() -> None:
+    """Free the large items that were parsed last."""
+    _parse.cache_clear()
+
+
 class Sized:
     """An item, given parsed or as JSON, with its size by Amazon's rules."""
 

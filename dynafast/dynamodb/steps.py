@@ -5,7 +5,7 @@ the client raised. Operations have no I/O of their own and take time and randomn
 simulator can kill a gateway between any two steps. Everything that they store is an atomic item.
 """
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Collection, Generator, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
@@ -107,7 +107,8 @@ class Context:
         tables: the cache of table definitions, which outlives the request. Each token has its own.
         region: the region in the ARN of a new table.
         request_id: the same for an SDK's resends of a request, and for no other request; None: unknown.
-        host: the request's ``Host`` header.
+        host: the address by which the client has reached the gateway, for DescribeEndpoints.
+        provided: the gateway's flags for what the operator provides; see `dynafast.dynamodb.provided`.
         arrived: when the request reached the gateway's host, on the monotonic clock; None: it may take any time.
     """
 
@@ -118,6 +119,7 @@ class Context:
     region: str = "us-east-1"
     request_id: str | None = None
     host: str = "localhost"
+    provided: Collection[str] = ()
     arrived: float | None = None
 
 

@@ -11,11 +11,13 @@ from dynafast.dynamodb.errors import LimitExceeded, ValidationError, invalid, un
 LOCAL, GLOBAL = "LocalSecondaryIndexes", "GlobalSecondaryIndexes"
 LOCAL_MAX_COUNT = 5
 GLOBAL_MAX_COUNT = 20
+KEY_PART_MAX_COUNT = 4  # partition attributes of a global index, and sort attributes
 PROJECTED_MAX_COUNT = 100
 TAGS_MAX_COUNT = 50
 CAPACITY_MAX = 10**12
 UNITS = ("ReadCapacityUnits", "WriteCapacityUnits")
 ON_DEMAND = "PAY_PER_REQUEST"
+_CHECKED_MAX_COUNT = 50  # more indexes are refused for their number before each is checked
 _UNSUPPORTED = (
     "GlobalTableSettingsReplicationMode",
     "GlobalTableSourceArn",
@@ -72,6 +74,8 @@ def check_create(request: Json) -> None:
     check_capacity(request, on_demand=on_demand)
     if not on_demand and "ProvisionedThroughput" not in request:
         raise invalid("ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED")
+    if len(all_indexes(request)) > _CHECKED_MAX_COUNT:
+        check_index_limits(request)
     defined = names(request["AttributeDefinitions"])
     if len(request["KeySchema"]) > len(defined):
         raise ValidationError("Invalid KeySchema: Some index key attribute have no definition")
@@ -118,20 +122,29 @@ def _check_bounds(request: Json) -> None:
             raise ValidationError(f"Given value {value} for {unit} is out of bounds")
 
 
-def _check_key(key: list[Json], defined: list[str]) -> None:
+def _check_key(key: list[Json], defined: list[str], *, compound: bool = False) -> None:
     used = names(key)
     if not set(used) <= set(defined):
         raise invalid(
             "Some index key attributes are not defined in AttributeDefinitions. "
             f"Keys: {_listed(used)}, AttributeDefinitions: {_listed(defined)}"
         )
-    if len(key) > 2:
-        raise unsupported("An index key of more than two attributes")
+    kinds = [element["KeyType"] for element in key]
     if len(set(used)) < len(used):
+        if len(key) > 2 or (compound and kinds[1] == "HASH"):
+            raise invalid(f"Duplicate attribute name in KeySchema: {_listed(used)}")
         raise ValidationError("Both the Hash Key and the Range Key element in the KeySchema have the same name")
-    if key[0]["KeyType"] != "HASH":
+    if kinds[0] != "HASH":
         raise ValidationError("Invalid KeySchema: The first KeySchemaElement is not a HASH key type")
-    if key[1:] and key[1]["KeyType"] != "RANGE":
+    if compound:
+        if kinds != sorted(kinds):
+            raise ValidationError("Invalid KeySchema: All HASH key attributes must precede the RANGE key attributes")
+        for kind, count in Counter(kinds).items():
+            if count > KEY_PART_MAX_COUNT:
+                raise invalid(f"The KeySchema of an index can have at most {KEY_PART_MAX_COUNT} {kind} key attributes")
+    elif len(key) > 2:
+        raise invalid("The KeySchema of a local secondary index must have one HASH and one RANGE key attribute")
+    elif kinds[1:] == ["HASH"]:
         raise ValidationError("Invalid KeySchema: The second KeySchemaElement is not a RANGE key type")
 
 
@@ -158,7 +171,7 @@ def _check_local_indexes(request: Json, defined: list[str]) -> None:
 
 def check_global_index(index: Json, defined: list[str], *, on_demand: bool) -> None:
     """Check a new global index. *defined* are the attributes that the request defines."""
-    _check_key(index["KeySchema"], defined)
+    _check_key(index["KeySchema"], defined, compound=True)
     _check_projection(index["Projection"])
     check_index_capacity(index, on_demand=on_demand)
 
@@ -182,7 +195,8 @@ def _check_projection(projection: Json) -> None:
         raise invalid(f"ProjectionType is {kind}, but NonKeyAttributes is specified")
     if kind == "INCLUDE" and "NonKeyAttributes" not in projection:
         raise invalid("ProjectionType is INCLUDE, but NonKeyAttributes is not specified")
-    for name, count in Counter(projection.get("NonKeyAttributes", ())).items():
+    included: list[str] = projection.get("NonKeyAttributes", [])
+    for name, count in Counter(included).items():
         if count > 1:
             raise invalid(f"Duplicate element in NonKeyAttributes: {name}")
 
@@ -212,8 +226,6 @@ def _refuse_features(request: Json) -> None:
         raise unsupported("StreamSpecification (DynamoDB Streams)")
     if "StreamViewType" in stream:
         raise invalid("Table is being created with a stream disabled, UpdateViewType should not be specified")
-    if request.get("SSESpecification", {}).get("Enabled"):
-        raise unsupported("SSESpecification (encryption with a KMS key)")
     for member in _UNSUPPORTED:
         if member in request:
             raise unsupported(member)

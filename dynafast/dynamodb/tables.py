@@ -8,7 +8,7 @@ is sent.
 import re
 from collections.abc import Callable
 
-from dynafast.dynamodb import catalog, definitions, table_rules
+from dynafast.dynamodb import catalog, definitions, provided, table_rules
 from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.errors import ApiError, ResourceInUse, ResourceNotFound, ValidationError
 from dynafast.dynamodb.schema import Definition, Table
@@ -176,20 +176,31 @@ def describe_time_to_live(context: Context, request: Json) -> Operation[Json]:
     return {"TimeToLiveDescription": {"TimeToLiveStatus": status}}
 
 
-# Tools such as Terraform ask for the following after creating a table. All say that the feature is off.
+def _with_backups(record: Record, name: str) -> Definition:
+    if record.table is None:
+        raise TableNotFound(f"Table not found: {name}")
+    return record.table
+
+
+def update_continuous_backups(context: Context, request: Json) -> Operation[Json]:
+    """UpdateContinuousBackups. See `dynafast.dynamodb.provided`."""
+    name = _name(request)
+
+    def switch(record: Record) -> Json:
+        definition = _with_backups(record, name)
+        provided.set_recovery(context, definition, request["PointInTimeRecoverySpecification"])
+        return provided.describe_recovery(definition)
+
+    return catalog.answer(context, name, switch)
 
 
 def describe_continuous_backups(context: Context, request: Json) -> Operation[Json]:
     """DescribeContinuousBackups."""
     name = _name(request)
-    if (yield from catalog.current(context, name)).table is None:
-        raise TableNotFound(f"Table not found: {name}")
-    return {
-        "ContinuousBackupsDescription": {
-            "ContinuousBackupsStatus": "DISABLED",
-            "PointInTimeRecoveryDescription": {"PointInTimeRecoveryStatus": "DISABLED"},
-        }
-    }
+    return provided.describe_recovery(_with_backups((yield from catalog.current(context, name)), name))
+
+
+# Tools such as Terraform ask for the following after creating a table. All say that the feature is off.
 
 
 def describe_contributor_insights(context: Context, request: Json) -> Operation[Json]:
@@ -233,6 +244,7 @@ OPERATIONS: dict[str, Callable[[Context, Json], Operation[Json]]] = {
     "ListTagsOfResource": list_tags_of_resource,
     "TagResource": tag_resource,
     "UntagResource": untag_resource,
+    "UpdateContinuousBackups": update_continuous_backups,
     "UpdateTable": update_table,
     "UpdateTimeToLive": update_time_to_live,
 }

@@ -81,16 +81,21 @@ def normal_value(value: Any, depth: int = 1) -> Value:
         raise AmbiguousValue(empty=True) if value is None else wrong_json_type(value, "Structure")
     if depth > DEPTH_MAX:
         raise NestedTooDeeply
-    if len(value) == 1 and type(value.get("S")) is str:
-        return value
-    normal = {
+    if len(value) == 1:
+        ((kind, content),) = value.items()
+        if kind == "S" and type(content) is str:
+            return value
+        if content is not None and kind in TYPES:
+            normal = _normal_content(kind, content, depth)
+            return value if normal == content else {kind: normal}  # spares the memory of a copy
+    given = {
         kind: _normal_content(kind, content, depth)
         for kind, content in value.items()
         if content is not None and kind in TYPES
     }
-    if len(normal) != 1:
-        raise AmbiguousValue(empty=not normal)
-    return value if normal == value else normal  # spares the memory of a copy
+    if len(given) != 1:
+        raise AmbiguousValue(empty=not given)
+    return given
 
 
 def _normal_content(kind: str, content: Any, depth: int) -> Any:

@@ -65,7 +65,7 @@ class Guard:
         elif is_foreign(scope["method"], headers, encrypted=scope["scheme"] == "https"):
             refusal = problem("cross-origin", "pages of other sites may not write: name this server by its IP address")
             await refusal(scope, receive, send_guarded)
-        elif scope["path"].startswith(("/keys/", "/atomic/")):
+        elif scope["path"].startswith(("/keys/", "/atomic/")) or scope["path"] == "/key":
             with anyio.move_on_after(KEYS_S):  # if the answer has begun, the server closes the connection
                 async with self._room:
                     await self._app(scope, receive, send_guarded)

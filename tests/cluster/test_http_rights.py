@@ -30,7 +30,6 @@ ROUTES = [
     if isinstance(route, Route) and route.path != "/"  # the dashboard's own files are public
     for method in sorted(route.methods)
 ]
-GATEWAY_CHECKS = False
 OWN, OTHER = "shop1", "hidden"
 ARN = "arn:aws:dynamodb:us-east-1:000000000000:table/"
 KEY = {"id": {"S": "missing"}}
@@ -131,8 +130,12 @@ def test_the_client_refuses_a_read_tokens_write_that_would_change_nothing(cluste
 def request_for(operation: str, table: str) -> dict[str, Any]:
     """Return a valid request that changes nothing, if the operation has one. Only rights can make it fail then."""
     about = {"TableName": table, "Key": KEY}
-    members = about | TABLE | NEVER
+    statement = {"Statement": f"DELETE FROM {table} WHERE id = 'missing'"}
+    members = about | TABLE | NEVER | statement
     members |= {
+        "Statements": [statement],
+        "TransactStatements": [statement],
+        "PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": False},
         "Item": KEY,
         "ResourceArn": ARN + table,
         "Tags": [{"Key": "a", "Value": "b"}],
@@ -157,16 +160,16 @@ def gateway(cluster: Cluster, tokens: dict[str, str]) -> Iterator[Any]:
             }
             response = client.post("/", json=request, headers=headers)
             assert response.status_code < 500, response.text
+            if '"Code":"AccessDenied"' in response.text:  # a batch refuses each statement by itself
+                return "AccessDeniedException", response.text
             return response.json().get("__type", "").rpartition("#")[2], response.text
 
         yield ask
 
 
 @pytest.mark.parametrize("operation", operations.names())
-def test_every_operation_of_the_gateway_against_every_token(gateway: Any, operation: str, request: Any) -> None:
+def test_every_operation_of_the_gateway_against_every_token(gateway: Any, operation: str) -> None:
     writes = not any(word in operation for word in ("Get", "Query", "Scan", "Describe", "List"))
-    if writes and not GATEWAY_CHECKS:
-        request.applymarker(pytest.mark.xfail(reason="the gateway serves a read token's write that changes nothing"))
     own, other = f"{OWN}{operation}", f"{OTHER}{operation}"
     for table in (own, other):
         assert gateway("admin", "CreateTable", {"TableName": table, **TABLE})[0] == ""
@@ -180,3 +183,13 @@ def test_every_operation_of_the_gateway_against_every_token(gateway: Any, operat
             else:
                 assert (error == "AccessDeniedException") == (foreign or (writes and "read" in name)), (name, text)
                 assert foreign or "-" not in name or OTHER not in text
+
+
+@pytest.mark.parametrize("operation", ["ExecuteStatement", "BatchExecuteStatement", "ExecuteTransaction"])
+def test_a_select_needs_only_the_right_to_read_its_table(gateway: Any, operation: str) -> None:
+    for table, expected in ((f"{OWN}Select{operation}", ""), (f"{OTHER}Select{operation}", "AccessDeniedException")):
+        gateway("admin", "CreateTable", {"TableName": table, **TABLE})
+        gateway("admin", "PutItem", {"TableName": table, "Item": {"id": {"S": "a"}, "text": {"S": "secret"}}})
+        select = {"Statement": f"SELECT * FROM {table} WHERE id = 'a'"}
+        error, text = gateway("shop-read", operation, select | {"Statements": [select], "TransactStatements": [select]})
+        assert (error, "secret" in text) == (expected, not expected)

@@ -55,13 +55,14 @@ class Service:
     """An endpoint in memory that has `TABLE`."""
 
     def __init__(self) -> None:
-        self._memory = Memory()
+        self.memory = Memory()
         assert "TableDescription" in self.send("CreateTable", TABLE)
 
-    def send(self, operation: str, request: Any) -> Json:
+    def send(self, operation: str, request: Any, request_id: str | None = None) -> Json:
         """The body of the response, which may be an error. Both pass through JSON."""
+        context = self.memory.context(request_id)
         try:
-            body = self._memory.run(perform(self._memory.context(), operation, orjson.loads(orjson.dumps(request))))
+            body = self.memory.run(perform(context, operation, orjson.loads(orjson.dumps(request))))
         except ApiError as error:
             body = error.body()
         return orjson.loads(orjson.dumps(body))

@@ -32,7 +32,7 @@ def compile_condition(scope: Scope, parameter: str) -> Node | None:
 
 
 def _bind(tree: Node, scope: Scope) -> Node:
-    return scope.bind(tree, _check)
+    return scope.bind(tree, check)
 
 
 def _known_type(node: Node) -> str | None:
@@ -41,7 +41,8 @@ def _known_type(node: Node) -> str | None:
     return type_of(node.operands[0]) if node.operator == VALUE else "N"
 
 
-def _check(node: Node) -> None:
+def check(node: Node) -> None:
+    """Refuse an operator whose operands, with their values in place, do not suit it."""
     name, operands = node.operator, node.operands
     if name in CONNECTIVES:
         return

@@ -21,14 +21,15 @@ def split(condition: Node) -> KeyConditions:
         if node.operator == "AND":
             pending.extend(reversed(node.operands))
             continue
-        name, comparison = _comparison(node)
+        name, demanded = comparison(node)
         if name in found:
             raise ValidationError("KeyConditionExpressions must only contain one condition per key")
-        found[name] = comparison
+        found[name] = demanded
     return found
 
 
-def _comparison(node: Node) -> tuple[str, tuple[Any, ...]]:
+def comparison(node: Node) -> tuple[str, tuple[Any, ...]]:
+    """The attribute that a condition is about, and its operator and values."""
     operator = node.operator
     if operator not in OPERATORS:
         raise ValidationError(f"Invalid operator used in KeyConditionExpression: {operator}")

@@ -213,7 +213,12 @@ def _check_condition(nodes: list[Node]) -> None:
                     f"The function is not allowed to be used this way in an expression; function: {node.operator}"
                 )
     _check_reserved(nodes)
-    _check_operator_count(
+    check_operator_count(nodes)
+
+
+def check_operator_count(nodes: list[Node]) -> None:
+    """Refuse a condition, given as all its nodes, that has too many operators."""
+    _check_count(
         sum(
             len(node.operands) - 1 if node.operator in ("AND", "OR") else node.operator not in (PATH, VALUE)
             for node in nodes
@@ -229,10 +234,10 @@ def _check_update(nodes: list[Node]) -> None:
         if clause.operator in seen:
             raise ExpressionError(f'The "{clause.operator}" section can only be used once in an update expression;')
         seen.add(clause.operator)
-    _check_operator_count(sum(node.is_call or node.operator in ("+", "-") for node in nodes))
+    _check_count(sum(node.is_call or node.operator in ("+", "-") for node in nodes))
 
 
-def _check_operator_count(count: int) -> None:
+def _check_count(count: int) -> None:
     if count > OPERATORS_MAX:
         raise ExpressionError(f"The expression contains too many operators; operator count: {count}")
 

@@ -160,7 +160,7 @@ def _build(tree: Node, scope: Scope) -> Update:
         if operand is not None and verb != "SET":
             _check_change(verb, type_of(operand.operands[0]))
     for node in operators:
-        _check_operator(node)
+        check(node)
     return update
 
 
@@ -172,7 +172,8 @@ def _check_change(verb: str, kind: str) -> None:
         )
 
 
-def _check_operator(node: Node) -> None:
+def check(node: Node) -> None:
+    """Refuse an operator whose operands, with their values in place, do not suit it."""
     if node.is_call:
         check_operands(node)
     expected = _OPERAND_TYPES.get(node.operator)

@@ -3,12 +3,14 @@
 Each is validated in two stages: by itself when it is made, then against its table.
 """
 
+from typing import Any
+
 from dynafast.dynamodb.bodies import UnparsedItem
 from dynafast.dynamodb.errors import ConditionalCheckFailed, ValidationError, invalid
-from dynafast.dynamodb.expressions import legacy, paths
+from dynafast.dynamodb.expressions import legacy, paths, updates
 from dynafast.dynamodb.expressions.conditions import compile_condition, holds
 from dynafast.dynamodb.expressions.scope import Scope
-from dynafast.dynamodb.expressions.syntax import VALUE
+from dynafast.dynamodb.expressions.syntax import VALUE, Node
 from dynafast.dynamodb.expressions.updates import TooLarge, compile_update
 from dynafast.dynamodb.requests import rules
 from dynafast.dynamodb.requests.rules import Json
@@ -37,6 +39,11 @@ def selected(item: Sized, tree: paths.Tree | None) -> Sized:
 class Check:
     """A condition on an item, which stays as it is. The base of all writes.
 
+    Args:
+        request: a request, or its entry for this item.
+        alone: whether it is a whole request.
+        condition: that of a PartiQL statement, instead of one in *request*.
+
     Attributes:
         key: the primary key, once `check` has passed.
         size: what the write adds to the size of a transaction.
@@ -46,12 +53,14 @@ class Check:
     is_large = False
     expressions: tuple[str, ...] = ("ConditionExpression",)
 
-    def __init__(self, request: Json, *, alone: bool = False) -> None:
+    def __init__(self, request: Json, *, alone: bool = False, condition: Node | None = None) -> None:
         scope = Scope(request, self.expressions, _LEGACY, blame_placeholder=not alone)
         self.key: Item = normal_item(request.get("Key", {}))
         self.size = 0
         self._parse(request, scope)
-        self._condition = compile_condition(scope, "ConditionExpression") or legacy.condition(request, "Expected")
+        self._condition = (
+            condition or compile_condition(scope, "ConditionExpression") or legacy.condition(request, "Expected")
+        )
         self._show_failure = request.get("ReturnValuesOnConditionCheckFailure") == "ALL_OLD"
         scope.close()
 
@@ -65,7 +74,7 @@ class Check:
     def decide(self, table: Table, old: Sized | None) -> Sized | None:
         """What becomes of the item, if the condition holds."""
         if self._condition is not None and not holds(self._condition, old.attributes if old else {}):
-            raise ConditionalCheckFailed(old.shown if old and self._show_failure else None)  # type: ignore[arg-type]
+            raise ConditionalCheckFailed(old.shown if old and self._show_failure else None)
         return self._result(table, old)
 
     def _result(self, _table: Table, old: Sized | None, /) -> Sized | None:
@@ -111,8 +120,12 @@ class Update(Check):
 
     expressions = ("UpdateExpression", "ConditionExpression")
 
+    def __init__(self, request: Json, *, update: updates.Update | None = None, **options: Any) -> None:
+        self._given = update  # that of a PartiQL statement
+        super().__init__(request, **options)
+
     def _parse(self, request: Json, scope: Scope) -> None:
-        self.update = compile_update(scope) or legacy.update(request.get("AttributeUpdates", {}))
+        self.update = self._given or compile_update(scope) or legacy.update(request.get("AttributeUpdates", {}))
         self._constants = {
             path[0]: operand.operands[0]
             for path, (verb, operand) in self.update.actions.items()
@@ -128,13 +141,13 @@ class Update(Check):
         for name in table.key.names:
             if name in self.update.tree:
                 raise invalid(f"Cannot update attribute {name}. This attribute is part of the key")
-        rules.check_index_keys(table, self._constants, updating=True)
+        rules.check_index_keys(table, self._constants, updating=self._constants)
 
     def _result(self, table: Table, old: Sized | None, /) -> Sized | None:
         if old is None and self.update.only_removes():
             return None
         item = self.update.apply(old.attributes if old else self.key)
-        rules.check_index_keys(table, {name: item[name] for name in self.update.tree if name in item}, updating=True)
+        rules.check_index_keys(table, item, updating=self.update.tree)
         size = item_size(item)
         if size > ITEM_MAX:
             raise TooLarge

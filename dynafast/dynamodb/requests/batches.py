@@ -5,12 +5,12 @@ from itertools import starmap
 
 from dynafast.dynamodb import shapes, storage
 from dynafast.dynamodb.errors import ValidationError, detected
-from dynafast.dynamodb.requests import actions, capacity, rules
+from dynafast.dynamodb.requests import actions, capacity, items, rules
 from dynafast.dynamodb.requests.rules import Json
 from dynafast.dynamodb.schema import Sized, Table
 from dynafast.dynamodb.sized import PARSED_MAX
 from dynafast.dynamodb.steps import Context, Operation, Pause, together
-from dynafast.dynamodb.values import AmbiguousValue, Item, normal_item
+from dynafast.dynamodb.values import AmbiguousValue, Item, item_size, normal_item
 
 GETS_MAX = 100
 WRITES_MAX = 25
@@ -34,7 +34,8 @@ def _find_tables(context: Context, batch: Json) -> Operation[dict[str, Table]]:
     return dict(zip(batch, tables, strict=True))
 
 
-def _check_distinct(keys: Iterable[tuple[Table, Item]]) -> None:
+def check_distinct(keys: Iterable[tuple[Table, Item]]) -> None:
+    """Refuse a batch that names an item twice."""
     addresses = [table.address(key) for table, key in keys]
     if len(set(addresses)) < len(addresses):
         raise ValidationError("Provided list of item keys contains duplicates")
@@ -53,7 +54,7 @@ def batch_get_item(context: Context, request: Json) -> Operation[Json]:
     tables = yield from _find_tables(context, batch)
     for name, key in wanted:
         rules.check_key(tables[name], key)
-    _check_distinct((tables[name], key) for name, key in wanted)
+    check_distinct((tables[name], key) for name, key in wanted)
     meter, room = capacity.Meter(request), RESPONSE_MAX
 
     def get(name: str, key: Item) -> Operation[Sized | bool]:
@@ -114,19 +115,24 @@ def batch_write_item(context: Context, request: Json) -> Operation[Json]:
             if write.key:  # the primary key has passed
                 raise
             raise rules.SchemaMismatch from None
-    _check_distinct((table, write.key) for table, write in writes)
+    check_distinct((table, write.key) for table, write in writes)
     meter = capacity.Meter(request)
-    yield from together(_apply(context, table, write, meter) for table, write in writes)
+    yield from together(apply(context, table, write, meter) for table, write in writes)
     return {"UnprocessedItems": {}, **meter.report_all()}
 
 
-def _apply(context: Context, table: Table, write: actions.Check, meter: capacity.Meter) -> Operation[None]:
-    replaced: Sized | None = None
+def apply(
+    context: Context, table: Table, write: actions.Check, meter: capacity.Meter, wanted: str = "NONE"
+) -> Operation[Json]:
+    """Perform a checked write of a batch, and return its ``Attributes``, as `items.apply` does."""
+    change: tuple[Sized | None, Sized | None] = None, None  # stays so for a resend
 
     def decide(old: Sized | None) -> tuple[Sized | None, Json]:
-        nonlocal replaced
-        replaced = old
-        return write.decide(table, old), {}
+        nonlocal change
+        change = old, write.decide(table, old)
+        attributes = items.returned(write, wanted, *change)
+        return change[1], {"Attributes": Sized(attributes, item_size(attributes)).shown} if attributes else {}
 
-    yield from storage.change(context, table, write.key, decide)
-    meter.write(table, write.key, replaced, write.decide(table, replaced))
+    response = yield from storage.change(context, table, write.key, decide)
+    meter.write(table, write.key, *change)
+    return response

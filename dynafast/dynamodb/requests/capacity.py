@@ -41,6 +41,17 @@ class Meter:
             2 if self._transaction else 1 if consistent else 0.5
         )
 
+    def read_page(
+        self, table: Table, index: Index | None, items: list[Sized], *, consistent: bool, whole: bool
+    ) -> None:
+        """Charge for a page. *whole*: a local index has fetched its items from the table."""
+        if not self._wanted:
+            return
+        size = sum((index.show(item) if index else item).size for item in items)
+        self.read(table, size, consistent=consistent, index=index)
+        for item in items if whole else ():
+            self.read(table, item.size, consistent=consistent)
+
     def write(self, table: Table, key: Item, old: Sized | None, new: Sized | None) -> None:
         """Charge for replacing an item, and for the index entries that this changes."""
         self._kind = "WriteCapacityUnits"

@@ -5,7 +5,7 @@ from dynafast.dynamodb.errors import ValidationError, detected
 from dynafast.dynamodb.expressions import paths
 from dynafast.dynamodb.requests import actions, capacity, rules
 from dynafast.dynamodb.requests.rules import Json
-from dynafast.dynamodb.schema import Sized
+from dynafast.dynamodb.schema import Sized, Table
 from dynafast.dynamodb.steps import Context, Operation
 from dynafast.dynamodb.values import AmbiguousValue, Item, normal_item
 
@@ -52,20 +52,27 @@ def _write(context: Context, request: Json, kind: type[actions.Check]) -> Operat
         raise detected(error.message) from None
     table = yield from rules.find_table(context, request["TableName"])
     write.check(table)
+    return (yield from apply(context, table, write, request, wanted))
+
+
+def apply(context: Context, table: Table, write: actions.Check, request: Json, wanted: str) -> Operation[Json]:
+    """Perform a checked write, and return the response. *wanted* is a value of ``ReturnValues``."""
 
     def decide(old: Sized | None) -> tuple[Sized | None, Json]:
         new = write.decide(table, old)
         meter = capacity.Meter(request)
         meter.write(table, write.key, old, new)
         response = meter.report()
-        if attributes := _returned(write, wanted, old if wanted.endswith("OLD") else new):
+        if attributes := returned(write, wanted, old, new):
             response["Attributes"] = attributes
         return new, response
 
-    return (yield from storage.change(context, table, write.key, decide))
+    return storage.change(context, table, write.key, decide)
 
 
-def _returned(write: actions.Check, wanted: str, item: Sized | None) -> Item | None:
+def returned(write: actions.Check, wanted: str, old: Sized | None, new: Sized | None) -> Item | None:
+    """The attributes that a write returns."""
+    item = old if wanted.endswith("OLD") else new
     if item is None or wanted == "NONE":
         return None
     if wanted.startswith("ALL") or not isinstance(write, actions.Update):

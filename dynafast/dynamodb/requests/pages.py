@@ -1,8 +1,6 @@
 """Query and Scan. ``Limit`` and the 1 MB of a page apply before the filter, and so does the capacity."""
 
-from typing import Any
-
-from dynafast.dynamodb import queries, storage
+from dynafast.dynamodb import keys, queries, storage
 from dynafast.dynamodb.errors import ValidationError, detected, invalid
 from dynafast.dynamodb.expressions import key_conditions, legacy, paths
 from dynafast.dynamodb.expressions.conditions import TESTS, compile_condition, holds
@@ -10,16 +8,16 @@ from dynafast.dynamodb.expressions.scope import Scope
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, Node, walk
 from dynafast.dynamodb.requests import actions, capacity, rules
 from dynafast.dynamodb.requests.rules import Json
-from dynafast.dynamodb.schema import Index, KeySchema, Table
+from dynafast.dynamodb.schema import SORT_KEY_MAX, Index, KeySchema, Table
 from dynafast.dynamodb.steps import Context, Operation
-from dynafast.dynamodb.values import Item, Value, normal_item, value_size
+from dynafast.dynamodb.values import Item, normal_item, value_size
 
 _EXPRESSIONS = ("ProjectionExpression", "FilterExpression", "KeyConditionExpression")
-WORK_MAX = 2_000_000  # for the filter and the projection of one page; see `_work`
+WORK_MAX = 2_000_000  # for the filter and the projection of one page; see `affordable`
 
 
-def _work(condition: Node | None, tree: paths.Tree | None) -> int:
-    """Estimate the cost for each item: one for each operator, operand and projected path, and more for long values."""
+def affordable(limit: int | None, condition: Node | None, tree: paths.Tree | None) -> int | None:
+    """The limit of a page. An item costs one for each operator, operand and projected path; long values cost more."""
     nodes = list(walk(condition)) if condition else []
     work = len(nodes) + sum(value_size(node.operands[0]) for node in nodes if node.operator == VALUE) // 256
     pending = [tree] if tree else []
@@ -27,7 +25,7 @@ def _work(condition: Node | None, tree: paths.Tree | None) -> int:
         branch = pending.pop()
         work += len(branch)
         pending += [inner for inner in branch.values() if isinstance(inner, dict)]
-    return work
+    return min(limit or WORK_MAX, max(WORK_MAX // work, 1)) if work else limit
 
 
 class _Read:
@@ -43,10 +41,7 @@ class _Read:
         self.filtered = [node.operands[0] for node in walk(self.filter) if node.operator == PATH] if self.filter else []
         self._tree = scope.projection() or legacy.projection(request)
         scope.close()
-        self.limit: int | None = request.get("Limit")
-        if work := _work(self.filter, self._tree):
-            affordable = max(WORK_MAX // work, 1)
-            self.limit = min(self.limit or affordable, affordable)
+        self.limit = affordable(request.get("Limit"), self.filter, self._tree)
         self._select = request.get("Select")
         if self._select is not None:
             self._check_select()
@@ -79,10 +74,7 @@ class _Read:
                 raise ValidationError("Consistent reads are not supported on global secondary indexes")
         key = (self.index or table).key
         if self.start is not None:
-            if not rules.fits(table, self.start, table.key.names + key.names):
-                raise ValidationError("The provided starting key is invalid")
-            for name, value in self.start.items():
-                rules.check_key_value(name, value, is_sort=name in (key.sort, table.key.sort))
+            rules.check_start_key(table, key, self.start)
         if self.index is not None and self.index.attributes is not None:
             self._check_projection(self.index, self.index.attributes)
         return key
@@ -115,10 +107,7 @@ class _Read:
 
     def _capacity(self, page: queries.Page) -> Json:
         meter, consistent = capacity.Meter(self._request), self._request.get("ConsistentRead", False)
-        size = sum((self.index.show(item) if self.index else item).size for item in page.items)
-        meter.read(self.table, size, consistent=consistent, index=self.index)
-        for item in page.items if self.whole else ():
-            meter.read(self.table, item.size, consistent=consistent)
+        meter.read_page(self.table, self.index, page.items, consistent=consistent, whole=self.whole)
         return meter.report()
 
 
@@ -133,11 +122,13 @@ def query(context: Context, request: Json) -> Operation[Json]:
         )
     read = _Read(request, scope, "QueryFilter")
     conditions = key_conditions.split(tree) if tree else legacy.key_condition(request["KeyConditions"])
-    if len(conditions) > 2:
+    if len(conditions) > 2 and not (tree and "IndexName" in request):
         raise ValidationError("Conditions can be of length 1 or 2 only")
     table = yield from rules.find_table(context, request["TableName"], request.get("IndexName"))
     key = read.open(table)
-    partition, on_sort = _match_schema(table, key, conditions)
+    if key.is_compound and tree is None:
+        raise ValidationError("KeyConditions cannot be used with multi-attribute keys: use KeyConditionExpression")
+    bounds = _bounds(table, key, conditions)
     for name in key.names:
         if name in read.filtered:
             parameter = "QueryFilter" if "QueryFilter" in request else "Filter Expression"
@@ -145,13 +136,12 @@ def query(context: Context, request: Json) -> Operation[Json]:
                 f"{parameter} can only contain non-primary key attributes: Primary key attribute: {name}"
             )
     if read.start is not None:
-        _check_start(key, read.start, partition, on_sort)
-    page = yield from queries.query(
+        _check_start(key, read.start, conditions)
+    page = yield from queries.read_range(
         context,
         table,
         read.index,
-        partition,
-        on_sort,
+        bounds,
         forward=request.get("ScanIndexForward", True),
         start_key=read.start,
         limit=read.limit,
@@ -168,28 +158,39 @@ def query(context: Context, request: Json) -> Operation[Json]:
     return read.respond(page)
 
 
-def _match_schema(
-    table: Table, key: KeySchema, conditions: key_conditions.KeyConditions
-) -> tuple[Value, tuple[Any, ...] | None]:
-    """The partition key, and the condition on the sort key."""
-    for name in key.names[: len(conditions)]:
+def _bounds(table: Table, key: KeySchema, conditions: key_conditions.KeyConditions) -> tuple[bytes, bytes]:
+    """The range of names that key conditions select. Only the last sort attribute among them may be more than equal."""
+    if len(conditions) > 2 and not key.is_compound:
+        raise ValidationError("Conditions can be of length 1 or 2 only")
+    named = [name for name in key.sorts if name in conditions]
+    leading = key.sorts[: key.sorts.index(named[-1])] if named else ()
+    if loose := [name for name in leading if name not in conditions or conditions[name][0] != "="]:
+        raise ValidationError(
+            f"RANGE key attributes {', '.join(loose)} must have equality conditions specified in the query because a "
+            f"condition is present on key attribute {named[-1]}"
+        )
+    for name in key.names[: max(len(conditions), len(key.partitions))]:
         if name not in conditions:
             raise ValidationError(f"Query condition missed key schema element: {name}")
         for value in conditions[name][1:]:
             if table.types[name] not in value:
                 raise invalid("Condition parameter type does not match schema type")
-            rules.check_key_value(name, value, is_sort=name == key.sort)
-    if len(conditions) > len(key.names) or conditions[key.partition][0] != "=":
+            rules.check_key_value(name, value, is_sort=name in key.sorts)
+    if len(conditions) > len(key.names) or any(conditions[name][0] != "=" for name in key.partitions):
         raise ValidationError("Query key condition not supported")
-    return conditions[key.partition][1], conditions.get(key.sort) if key.sort else None
+    if sum(value_size(conditions[name][1]) for name in named) > SORT_KEY_MAX:
+        raise invalid(f"Aggregated size of all range keys has exceeded the size limit of {SORT_KEY_MAX} bytes")
+    partition, sort = ([conditions[name][1] for name in names] for names in (key.partitions, leading))
+    return keys.bounds_after(keys.compound_name(partition, sort), conditions[named[-1]] if named else None)
 
 
-def _check_start(key: KeySchema, start: Item, partition: Value, on_sort: tuple[Any, ...] | None) -> None:
-    if key.sort and on_sort and not TESTS[on_sort[0]](start[key.sort], *on_sort[1:]):
+def _check_start(key: KeySchema, start: Item, conditions: key_conditions.KeyConditions) -> None:
+    unmet = {name for name, (operator, *values) in conditions.items() if not TESTS[operator](start[name], *values)}
+    if not unmet.isdisjoint(key.sorts):
         raise ValidationError("The provided starting key does not match the range key predicate")
-    if start[key.partition] != partition:
-        if on_sort:
-            raise ValidationError("The query can return at most one row and cannot be restarted")
+    if unmet and len(conditions) > len(key.partitions):
+        raise ValidationError("The query can return at most one row and cannot be restarted")
+    if unmet:
         raise ValidationError("The provided starting key is outside query boundaries based on provided conditions")
 
 

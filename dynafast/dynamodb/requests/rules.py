@@ -1,10 +1,11 @@
 """What a table demands of keys and items."""
 
+from collections.abc import Collection
 from typing import Any
 
 from dynafast.dynamodb import catalog
 from dynafast.dynamodb.errors import ResourceNotFound, ValidationError, invalid
-from dynafast.dynamodb.schema import PARTITION_KEY_MAX, SORT_KEY_MAX, Table
+from dynafast.dynamodb.schema import PARTITION_KEY_MAX, SORT_KEY_MAX, KeySchema, Table
 from dynafast.dynamodb.steps import Context, Operation
 from dynafast.dynamodb.values import Item, Value, type_of, value_size
 
@@ -70,29 +71,43 @@ def key_of(table: Table, item: Item) -> Item:
     return {name: item[name] for name in table.key.names}
 
 
-def check_index_keys(table: Table, attributes: Item, *, updating: bool = False) -> None:
-    """Refuse values that are written to key attributes of an index, and do not suit it."""
+def check_start_key(table: Table, key: KeySchema, start: Item) -> None:
+    """Refuse anything but the last key of a page that was read by *key*."""
+    if not fits(table, start, table.key.names + key.names):
+        raise ValidationError("The provided starting key is invalid")
+    for name, value in start.items():
+        check_key_value(name, value, is_sort=name in key.sorts or name == table.key.sort)
+
+
+def check_index_keys(table: Table, attributes: Item, *, updating: Collection[str] | None = None) -> None:
+    """Refuse values that are written to key attributes of an index, and do not suit it.
+
+    *updating* names the attributes that an update writes. The others only count for the size of a key.
+    """
     for index in sorted(table.indexes.values(), key=lambda index: index.name):
-        for name, size_max in zip(index.key.names, (PARTITION_KEY_MAX, SORT_KEY_MAX), strict=False):
-            value = attributes.get(name)
-            if value is None:
-                continue
-            where = f"IndexName: {index.name}"
-            if table.types[name] not in value:
-                text = f"Type mismatch for Index Key {name} Expected: {table.types[name]} Actual: {type_of(value)}"
-                raise SchemaMismatch(invalid(f"{text} {where}").message)
-            if (complaint := _empty(value)) and updating:
-                raise ValidationError(
-                    f"{_NOT_VALID} The update expression attempted to update a secondary index key to a value that "
-                    f"is not supported. {complaint}"
-                )
-            if complaint:
-                raise ValidationError(
-                    f"{_NOT_VALID} A value specified for a secondary index key is not supported. "
-                    f"{complaint} {where}, IndexKey: {name}"
-                )
-            if (size := value_size(value)) > size_max:
+        for names, size_max in index.key.parts():
+            present = [name for name in names if name in attributes]
+            written = present if updating is None else [name for name in present if name in updating]
+            for name in written:
+                _check_index_value(table, index.name, name, attributes[name], updating=updating is not None)
+            if written and (size := sum(value_size(attributes[name]) for name in present)) > size_max:
                 raise invalid(
-                    f"Size limit exceeded for Index Key {name} Actual Size: {size} bytes "
-                    f"Max Size: {size_max} bytes {where}"
+                    f"Size limit exceeded for Index Key {', '.join(present)} Actual Size: {size} bytes "
+                    f"Max Size: {size_max} bytes IndexName: {index.name}"
                 )
+
+
+def _check_index_value(table: Table, index: str, name: str, value: Value, *, updating: bool) -> None:
+    if table.types[name] not in value:
+        text = f"Type mismatch for Index Key {name} Expected: {table.types[name]} Actual: {type_of(value)}"
+        raise SchemaMismatch(invalid(f"{text} IndexName: {index}").message)
+    if (complaint := _empty(value)) and updating:
+        raise ValidationError(
+            f"{_NOT_VALID} The update expression attempted to update a secondary index key to a value that "
+            f"is not supported. {complaint}"
+        )
+    if complaint:
+        raise ValidationError(
+            f"{_NOT_VALID} A value specified for a secondary index key is not supported. "
+            f"{complaint} IndexName: {index}, IndexKey: {name}"
+        )

@@ -19,10 +19,11 @@ HELD_MAX = 64 * 1024 * 1024  # bytes of JSON in the items that a transaction mee
 _KINDS = {"ConditionCheck": actions.Check, "Put": actions.Put, "Update": actions.Update, "Delete": actions.Delete}
 
 
-def _find_tables(context: Context, parts: Sequence[Json]) -> Operation[list[Table]]:
-    names = list(dict.fromkeys(part["TableName"] for part in parts))
-    tables = yield from together(rules.find_table(context, name) for name in names)
-    return [tables[names.index(part["TableName"])] for part in parts]
+def find_tables(context: Context, names: Sequence[str]) -> Operation[list[Table]]:
+    """Return the table of each action."""
+    distinct = list(dict.fromkeys(names))
+    tables = yield from together(rules.find_table(context, name) for name in distinct)
+    return [tables[distinct.index(name)] for name in names]
 
 
 def _check_all(checks: Sequence[Callable[[], None]]) -> None:
@@ -48,20 +49,34 @@ def _check_size(size: int) -> None:
         raise ValidationError("Transaction request cannot be larger than 4 MB")
 
 
+def add_size(size: int, write: actions.Check) -> int:
+    """Return the size of a transaction with one more action, unless that is too large."""
+    _check_size(size := size + write.size + item_size(write.key))
+    return size
+
+
 def transact_get_items(context: Context, request: Json) -> Operation[Json]:
     """Read items as they all were at one moment."""
     parts = [entry["Get"] for entry in request["TransactItems"]]
     trees = [actions.selection(part) for part in parts]
     given = [normal_item(part["Key"]) for part in parts]
-    keys = list(zip((yield from _find_tables(context, parts)), given, strict=True))
+    tables = yield from find_tables(context, [part["TableName"] for part in parts])
+    selections = [partial(actions.selected, tree=tree) for tree in trees]
+    return (yield from read(context, request, list(zip(tables, given, strict=True)), selections))
+
+
+def read(
+    context: Context, request: Json, keys: Sequence[tuple[Table, Item]], selections: Sequence[Callable[[Sized], Sized]]
+) -> Operation[Json]:
+    """Return the response to a transaction that reads. Each of *selections* returns what is shown of its item."""
     _check_all([partial(rules.check_key, table, key) for table, key in keys])
     _check_distinct(keys)
     items = yield from transactions.read(context, keys)
     _check_size(sum(map(capacity.size_of, items)))
     meter, responses = capacity.Meter(request, transaction=True), []
-    for (table, _), tree, item in zip(keys, trees, items, strict=True):
+    for (table, _), select, item in zip(keys, selections, items, strict=True):
         meter.read(table, capacity.size_of(item), consistent=True)
-        shown = actions.selected(item, tree) if item else None
+        shown = select(item) if item else None
         responses.append({"Item": shown.shown} if shown and shown.size else {})
     return {"Responses": responses, **meter.report_all()}
 
@@ -106,10 +121,17 @@ def transact_write_items(context: Context, request: Json) -> Operation[Json]:
     parsed, size = [], 0
     for kind, part in zip(kinds, parts, strict=True):
         parsed.append(write := _KINDS[kind](part))
-        _check_size(size := size + write.size + item_size(write.key))
+        size = add_size(size, write)
         if write.is_large:
             yield Pause(0)
-    writes = list(zip((yield from _find_tables(context, parts)), parsed, strict=True))
+    tables = yield from find_tables(context, [part["TableName"] for part in parts])
+    return (yield from apply(context, request, list(zip(tables, parsed, strict=True)), entries))
+
+
+def apply(
+    context: Context, request: Json, writes: Sequence[tuple[Table, actions.Check]], entries: object
+) -> Operation[Json]:
+    """Return the response to a transaction that writes. Requests with one token must have equal *entries*."""
     _check_all([partial(write.check, table) for table, write in writes])
     keys = [(table, write.key) for table, write in writes]
     _check_distinct(keys)
