@@ -95,8 +95,8 @@ class RedisSource:
             options: dict[str, Any] = parse_url(url)  # type: ignore[no-untyped-call]
             options = {"password": password, "socket_timeout": timeout, "socket_connect_timeout": timeout} | options
             self._only: int | None = options.pop("db", None)
-            pool = redis.ConnectionPool(**options | {"protocol": 2, "decode_responses": False})
-            self._connection: Any = pool.make_connection()
+            options.update(protocol=2, decode_responses=False)
+            self._connection: Any = redis.ConnectionPool(**options).make_connection()
             understood = self._only is not None or "path" in options or not urlsplit(url).path.strip("/")
         except (ValueError, TypeError, redis.RedisError):
             understood = False
