@@ -165,6 +165,9 @@ OPTIONS = {
         "Address for Redis clients on which the last write wins in database 0; port 0: any free port.",
         "none",
     ),
+    "health": Option(
+        _address, "HOST:PORT", "Address for HTTP probes, /live and /ready, which need no TLS or token.", "none"
+    ),
     "workers": Option(
         _workers,
         "N|auto",
@@ -315,6 +318,7 @@ class NodeConfig:
     listen: Address = DEFAULT_ADDRESS  # port 0: any free port
     resp: Address | None = None  # for Redis clients, with a last-write-wins database 0; port 0: any free port
     redis: Address | None = None  # for Redis clients, with atomic databases only
+    health: Address | None = None  # for liveness and readiness probes
     workers: int | Literal["auto"] | None = None  # processes, each a node; auto: one per processor; None: one node
     join: tuple[Address, ...] = ()  # members of the cluster to enter, or to find again
     replace: str | None = None  # a dead member that this new node replaces; also the default of its name
@@ -423,6 +427,8 @@ class Settings:
             changes["resp"] = _nth("resp", node.resp, index, resp_port)
         if node.redis is not None:
             changes["redis"] = _nth("redis", node.redis, index, redis_port)
+        if node.health is not None:
+            changes["health"] = _nth("health", node.health, index, 0)
         if node.advertise is not None:
             changes["advertise"] = _nth("advertise", node.advertise, index, 0)
         shown = {

@@ -22,12 +22,14 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name
 from dynafast.core.cluster import identity
+from dynafast.core.members.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
 from dynafast.net.dialling import connect
+from dynafast.net.health import serve_health
 from dynafast.net.logs import configure_logging
 from dynafast.net.notify import notify
 from dynafast.net.scripts import Scripts
@@ -110,7 +112,8 @@ def run(settings: Settings) -> bool:
                 for name, address in (("resp", settings.node.resp), ("redis", settings.node.redis))
                 if address is not None
             }
-            server = _Server(settings, store, listener, redis, keys)
+            health = settings.node.health and sockets.enter_context(_listen("health", settings.node.health))
+            server = _Server(settings, store, listener, redis, health, keys)
             ended = trio.run(server.run)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)  # a second signal must not interrupt the closing of the store
@@ -164,12 +167,14 @@ class _Server:
         store: RocksStore,
         listener: socket.socket,
         redis: dict[str, socket.socket],
+        health: socket.socket | None,
         keys: NodeKeys | None,
     ) -> None:
         self._settings = settings
         self._store = store
         self._listener = listener
         self._redis = redis  # name of the setting -> what listens for Redis clients
+        self._health = health
         self._keys = keys
         self._redis_addresses = {
             name: str(Address(getattr(settings.node, name).host, each.getsockname()[1])) for name, each in redis.items()
@@ -238,6 +243,7 @@ class _Server:
                 nursery.start_soon(self._erase)
                 nursery.start_soon(self._warn_of_expiry)
                 nursery.start_soon(self._scripts.serve)
+                nursery.start_soon(self._answer_probes)
                 nursery.start_soon(self._announce, start, address)
                 nursery.start_soon(self._await_signal, signals)
                 await self._tick()
@@ -411,6 +417,11 @@ class _Server:
             if self._days_left() < WARN_DAYS:
                 log.warning("keys.expire", days=self._days_left(), hint="renew with dynafast certs node, then SIGHUP")
             await trio.sleep(DAY_S)
+
+    async def _answer_probes(self) -> None:
+        if self._health is not None:
+            readiness = Readiness(self._node.cluster, self._node.runner)
+            await serve_health(self._health, lambda: "stopping" if self._duties.stopping else readiness.problem())
 
     async def _announce(self, start: Start, address: Address) -> None:
         """Print that the node is ready: it has its seats and has heard from its peers, or `READY_S` have passed."""

@@ -190,6 +190,10 @@ class Starts(BackgroundTask):
         self._called[id] = start
         return before is None or before.incarnation != start.incarnation
 
+    def has_called(self, id: bytes) -> bool:
+        """Whether a node has connected to this start."""
+        return id in self._called
+
     def check_answer(self, peer: Peer, fields: dict[Any, Any]) -> None:
         """Check the start in a peer's answer to this node's HELLO. Raises RequestError if it runs on an old copy."""
         try:
