@@ -1,0 +1,6 @@
+# DynamoDB's API over HTTPS. To deploy it, list this directory in ../cluster/kustomization.yaml.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+
+resources:
+  - gateway.yaml
