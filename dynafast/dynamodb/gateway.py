@@ -165,6 +165,8 @@ class Gateway:
             if self._has_rights and not self._refused:
                 log.warning("gateway.token-refused", error=str(error), remedy="check --token")
             self._refused = True
+        except OverloadedError:
+            pass
         except DynafastError as error:
             if self._reached:
                 remedy = "check --at, or pass --data DIR to run a node with the gateway"

@@ -1,4 +1,4 @@
-"""Generated requests against moto and dynalite: where those two agree, so must we.
+"""Generated requests against moto and dynalite: where those two agree, so must we. Only moto has PartiQL.
 
 DYNAFAST_DIFFERENTIAL sets the number of cases. `make test-slow` installs both.
 """
@@ -21,7 +21,8 @@ import orjson
 import pytest
 
 from tests.dynamodb import generator
-from tests.dynamodb.service import TABLE, Json, Service, item
+from tests.dynamodb.service import TABLE, Json, Service, item, key_schema
+from tests.dynamodb.test_partiql import entry
 
 CASES = int(os.environ.get("DYNAFAST_DIFFERENTIAL", "300"))
 DYNALITE = Path(sys.prefix) / "dynalite/node_modules/dynalite/cli.js"
@@ -39,6 +40,12 @@ EXCEPTIONS: dict[str, Callable[[str], object]] = {
     "an update that only removes does not create an absent item": (
         re.compile(r'^\[\["UpdateItem"(?!.*(SET|ADD|PUT))(?=.*(REMOVE|DELETE))').search
     ),
+}
+FLAT = {
+    "TableName": "flat",
+    "BillingMode": "PAY_PER_REQUEST",
+    "KeySchema": key_schema("pk"),
+    "AttributeDefinitions": TABLE["AttributeDefinitions"][:1],
 }
 Send = Callable[[str, Json], Json]
 
@@ -105,6 +112,55 @@ def case(seed: int) -> list[tuple[str, Json]]:
     key = item(pk="changing", sk=seed)
     creation = [("PutItem", {"Item": key | generator.attributes(random)})] if random.random() < 0.85 else []
     return [*creation, generator.on_item(random, key), ("DeleteItem", {"Key": key, "ReturnValues": "ALL_OLD"})]
+
+
+def statements(random: Random) -> Iterator[tuple[str, Json]]:
+    """Requests in the part of PartiQL that moto gets right: string keys, simple conditions, and writes that succeed."""
+    live: set[str] = set()
+    for _ in range(CASES // 3):
+        pk, text, number = f"k{random.randrange(8)}", random.choice("xyz"), random.randrange(1, 4)
+        write = random.choice(
+            [
+                entry(f"DELETE FROM flat WHERE pk = '{pk}'"),
+                entry(f"UPDATE flat SET text = '{text}' WHERE pk = '{pk}'"),
+                entry("UPDATE flat SET amount = ? WHERE pk = ?", number, pk),
+                entry("UPDATE flat SET extra = ? WHERE pk = ?", text, pk),
+            ]
+        )
+        if pk not in live:
+            write = entry(f"INSERT INTO flat VALUE {{'pk': '{pk}', 'text': '{text}', 'amount': {number}}}")
+        (live.discard if write["Statement"].startswith("DELETE") else live.add)(pk)
+        yield random.choice(
+            [
+                ("ExecuteStatement", write),
+                ("BatchExecuteStatement", {"Statements": [write]}),
+                ("ExecuteTransaction", {"TransactStatements": [write]}),
+            ]
+        )
+        columns = random.choice(["*", "pk, text", "amount"])
+        where = random.sample([f"pk = '{pk}'", f"text = '{text}'", f"amount {random.choice('<>')} {number}"], 2)
+        yield (
+            "ExecuteStatement",
+            entry(f"SELECT {columns} FROM flat WHERE {random.choice([' AND ', ' OR ']).join(where)}"),
+        )
+        one = entry("SELECT * FROM flat WHERE pk = ?", pk)
+        yield "BatchExecuteStatement", {"Statements": [one]}
+        if pk in live:
+            yield "ExecuteTransaction", {"TransactStatements": [one]}
+
+
+def test_statements_agree_with_moto(peers: list[Send]) -> None:
+    service, rows = Service(), 0
+    assert all("TableDescription" in send("CreateTable", FLAT) for send in (service.send, peers[1]))
+    for operation, request in statements(Random(1)):
+        ours, theirs = (comparable(send(operation, request)) for send in (service.send, peers[1]))
+        assert isinstance(ours, dict), (request, ours)
+        for body in (ours, theirs):
+            if "Items" in body:
+                body["Items"].sort(key=partial(orjson.dumps, option=orjson.OPT_SORT_KEYS))
+        assert ours == theirs, request
+        rows += len(ours.get("Items", ()))
+    assert rows > CASES / 6
 
 
 def test_we_agree_where_moto_and_dynalite_do(peers: list[Send]) -> None:

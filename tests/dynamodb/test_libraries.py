@@ -8,6 +8,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+import awswrangler
 import boto3
 import flask
 import flask_session
@@ -103,6 +104,23 @@ def test_boto3_client_and_table(gateway: Gateway, rounds: Iterator[str]) -> None
     table.delete()
     table.wait_until_not_exists()
     assert "orders" not in client.list_tables()["TableNames"]
+
+
+def test_awswrangler_reads_with_partiql(
+    gateway: Gateway, rounds: Iterator[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in gateway.environment.items():
+        monkeypatch.setenv(name, value)
+    session, table = boto3.Session(), create(gateway, "readings", sensor="S", number="N")
+    for sensor in rounds:
+        with table.batch_writer() as batch:
+            for number in range(12):  # more than one page
+                batch.put_item(Item={"sensor": sensor, "number": number, "raw": "x" * 100_000})
+        frame = awswrangler.dynamodb.read_partiql_query(
+            'SELECT "number" FROM readings WHERE sensor = ? AND "number" <> ?', [sensor, 3], boto3_session=session
+        )
+        assert list(frame["number"]) == [0, 1, 2, *range(4, 12)]
+    assert awswrangler.dynamodb.read_partiql_query("SELECT * FROM readings", boto3_session=session).shape == (24, 3)
 
 
 def test_eight_threads_of_conditional_updates_lose_none(cluster: Cluster, gateway: Gateway, kill: Kill) -> None:

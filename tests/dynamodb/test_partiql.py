@@ -4,7 +4,9 @@ from base64 import b64encode
 
 import pytest
 
+from dynafast.dynamodb import queries
 from dynafast.dynamodb.operations import is_write
+from dynafast.dynamodb.partiql import reads
 from tests.dynamodb.service import Service, item, wire
 
 KEY = "pk = 'a' AND sk = 1"
@@ -99,6 +101,23 @@ def test_select_finds_each_matching_item_once(db, where, expected, limit):
 def test_a_page_that_reaches_the_last_possible_key_has_no_token(db):
     assert db.pages("SELECT * FROM things WHERE pk = 'a' AND sk IN [1, 3]", Limit=1) == [["a1"], ["a3"]]
     assert db.pages("SELECT * FROM things WHERE pk = 'a' AND sk >= 2 ORDER BY sk DESC", Limit=2) == [["a3", "a2"]]
+
+
+def test_a_page_reads_a_bounded_number_of_ranges(db, monkeypatch):
+    monkeypatch.setattr(reads, "RANGES_MAX", 2)
+    assert db.pages("SELECT * FROM things WHERE pk IN ['x', 'y', 'a'] AND sk = 1") == [[], ["a1"]]
+
+
+def test_a_page_lists_an_item_once_that_moves_between_its_ranges(db, monkeypatch):
+    read_range = queries.read_range
+
+    def read_and_move(*arguments, **options):
+        page = yield from read_range(*arguments, **options)
+        db.rows(f"UPDATE things SET gk = 'h' WHERE {KEY}")
+        return page
+
+    monkeypatch.setattr(queries, "read_range", read_and_move)
+    assert sorted(db.pages("SELECT * FROM things.global WHERE gk IN ['g', 'h'] AND sk = 1")[0]) == ["a1", "b1"]
 
 
 def test_only_the_keys_that_a_statement_names_are_read(db):

@@ -16,11 +16,12 @@ from dynafast.dynamodb.expressions.syntax import PATH, Node, walk
 from dynafast.dynamodb.partiql.statements import Statement, check_key_type, comparison
 from dynafast.dynamodb.requests import capacity, pages, rules
 from dynafast.dynamodb.requests.rules import Json
-from dynafast.dynamodb.schema import Index, KeySchema, Table
-from dynafast.dynamodb.steps import Context, Operation
+from dynafast.dynamodb.schema import Index, KeySchema, Sized, Table
+from dynafast.dynamodb.steps import Address, Context, Operation
 from dynafast.dynamodb.values import Item, Value, normal_item, value_size
 
 BRANCHES_MAX = 1000  # beyond that, further conditions only filter
+RANGES_MAX = 500  # that one page reads
 
 _Range = tuple[bytes, bytes]
 
@@ -169,15 +170,15 @@ class Select:
         limit = pages.affordable(request.get("Limit"), statement.where, statement.tree)
         number, start = self._resume(request["NextToken"]) if "NextToken" in request else (0, None)
         meter, consistent = capacity.Meter(request), request.get("ConsistentRead", False)
-        rows, size, full = [], 0, False
+        rows, size, full, stop = [], 0, False, min(number + RANGES_MAX, len(self._ranges))
+        listed: set[Address] = set()
         if not self._ranges:
             meter.read(self._table, 0, consistent=consistent, index=self._index)
-        while number < len(self._ranges) and not full:
+        while number < stop and not full:
             page = yield from self._read(context, self._ranges[number], start, limit)
             meter.read_page(self._table, self._index, page.items, consistent=consistent, whole=self._whole)
             for item in page.items:
-                seen = self._index.show(item) if self._index and self._whole else item
-                if statement.where is None or holds(statement.where, seen.attributes):
+                if self._matches(item) and self._is_new(listed, item):
                     rows.append(statement.selected(item).shown)
                 size += item.size
             limit = limit and limit - len(page.items)
@@ -186,6 +187,15 @@ class Select:
             number += start is None
         token = {"NextToken": self._token(number, start)} if number < len(self._ranges) else {}
         return {"Items": rows, **token, **meter.report()}
+
+    def _matches(self, item: Sized) -> bool:
+        """Whether the WHERE clause holds for what the index, if any, shows of an item."""
+        seen = self._index.show(item) if self._index and self._whole else item
+        return self._statement.where is None or holds(self._statement.where, seen.attributes)
+
+    def _is_new(self, listed: set[Address], item: Sized) -> bool:
+        """Whether a page lacks an item so far. In an index it may have moved from one range to the next."""
+        return self._index is None or queries.is_new(listed, self._table.address(item.attributes))
 
     def _read(
         self, context: Context, bounds: _Range | None, start: Item | None, limit: int | None
