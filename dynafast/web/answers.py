@@ -1,10 +1,13 @@
-"""Errors of the cluster as HTTP answers."""
+"""HTTP responses: errors of the cluster, and JSON with large values."""
 
+import base64
+import json
+from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import JSONResponse
+from starlette.responses import JSONResponse, StreamingResponse
 
 from dynafast.errors import DynafastError, NotReachedError, RequestError, without_tokens
 from dynafast.protocol import Next, meaning
@@ -23,6 +26,24 @@ _STATUSES = {
     "not-found": HTTPStatus.NOT_FOUND,
     "not-reached": HTTPStatus.BAD_GATEWAY,
 }
+_PIECE = 64 * 1024
+_ENCODER = json.JSONEncoder(separators=(",", ":"), default=lambda data: base64.b64encode(data).decode())
+
+
+def streamed(content: object, status: int = 200, headers: Mapping[str, str] | None = None) -> StreamingResponse:
+    """Return a JSON response in which bytes become base64. Only one such value at a time is encoded in memory."""
+
+    async def pieces() -> AsyncIterator[str]:
+        pending = ""
+        for text in _ENCODER.iterencode(content):
+            pending += text
+            if len(pending) >= _PIECE:
+                for start in range(0, len(pending), _PIECE):
+                    yield pending[start : start + _PIECE]
+                pending = ""
+        yield pending
+
+    return StreamingResponse(pieces(), status, headers, "application/json")
 
 
 def status_of(code: str) -> HTTPStatus:

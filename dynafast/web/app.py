@@ -19,7 +19,7 @@ from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
 from dynafast.http.origins import is_foreign, is_local
 from dynafast.web import keys, metrics, search
 from dynafast.web.access import Visitors
-from dynafast.web.answers import answer_error, answer_http_error, problem
+from dynafast.web.answers import answer_error, answer_http_error, problem, streamed
 
 PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
@@ -94,7 +94,7 @@ async def _key(request: Request) -> Response:
     if not name:
         raise BadRequestError("the key must not be empty")
     view = await request.app.state.visitors.view(request)
-    return JSONResponse(await search.find(view, name))
+    return streamed(await search.find(view, name))
 
 
 async def _metrics(request: Request) -> Response:

@@ -6,14 +6,14 @@ import re
 from urllib.parse import unquote_to_bytes
 
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 
 from dynafast._ext.clock import to_seconds
 from dynafast.client.results import GetResult
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
 from dynafast.limits import VALUE_MAX
 from dynafast.web.access import Visitors
-from dynafast.web.answers import problem
+from dynafast.web.answers import problem, streamed
 
 CONTEXT = "Dynafast-Context"  # of a read, for the write that is to replace what was read
 _ETAG = re.compile(r'(?:W/)?"([0-9]{1,19})"')
@@ -40,7 +40,7 @@ async def key(request: Request) -> Response:
         answer.headers.update(_context_header(found.context))
         return answer
     if len(found.versions) > 1:
-        return JSONResponse({"versions": versions_of(found)}, 300, headers | {"Content-Type": "application/json"})
+        return streamed({"versions": versions_of(found)}, 300, headers | {"Content-Type": "application/json"})
     return Response(found.versions[0].value, headers=headers)
 
 
@@ -69,14 +69,14 @@ async def atomic(request: Request) -> Response:
 
 
 def versions_of(found: GetResult) -> list[dict[str, object]]:
-    """Return the versions of a key as JSON can have them, the oldest first."""
+    """Return the versions of a key for `streamed`, the oldest first."""
     return [
         {
             "id": version.write_id.hex(),
             "time": to_seconds(version.time),
             "expires": to_seconds(version.end) if version.end else None,
             "size": len(version.value),
-            "base64": base64.b64encode(version.value).decode(),
+            "base64": version.value,
         }
         for version in found.versions
     ]

@@ -1,6 +1,5 @@
 """The dashboard's key search: where a key belongs, what each node has of it, and what a read returns."""
 
-import base64
 from typing import Any
 
 from dynafast._ext.clock import to_seconds
@@ -16,7 +15,7 @@ ITEMS_SHOWN = 20
 
 
 async def find(view: View, key: bytes) -> dict[str, Any]:
-    """Return the result for an ordinary key.
+    """Return the result for an ordinary key, for `dynafast.web.answers.streamed`.
 
     Its field ``atomic`` has that for the atomic key, or None, and ``items`` the first items of each kind that it has.
     """
@@ -58,7 +57,7 @@ def _item(name: bytes, found: GetResult | AtomicValue) -> dict[str, Any]:
 
 
 def _encoded(data: bytes) -> dict[str, Any]:
-    return {"size": len(data), "base64": base64.b64encode(data).decode()}
+    return {"size": len(data), "base64": data}
 
 
 async def _find_atomic(view: View, key: bytes) -> dict[str, Any] | None:

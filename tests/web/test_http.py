@@ -1,6 +1,8 @@
 """Keys, metrics and readiness over HTTP, from a real cluster."""
 
+import asyncio
 import base64
+import json
 import re
 import shlex
 import signal
@@ -9,6 +11,7 @@ import ssl
 import subprocess
 import sys
 import time
+import tracemalloc
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -24,6 +27,7 @@ from dynafast.http.origins import is_foreign
 from dynafast.limits import VALUE_MAX
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
+from dynafast.web.answers import streamed
 from tests.web.conftest import web_of, web_process
 
 ROOT = Path(__file__).parents[2]
@@ -48,6 +52,25 @@ def test_a_value_comes_back_as_it_was_put_and_is_gone_after_a_delete(http: httpx
     gone = http.get("/keys/a%2Fb%00%ff")
     assert gone.status_code == 404
     assert gone.json()["error"]["code"] == "not-found"
+
+
+def test_large_versions_are_encoded_one_at_a_time() -> None:
+    values = [bytes([number]) * 2**20 for number in range(16)]
+    expected = json.dumps([base64.b64encode(value).decode() for value in values], separators=(",", ":"))
+
+    async def read() -> None:
+        at = 0
+        async for piece in streamed(values).body_iterator:
+            assert expected.startswith(piece, at)
+            at += len(piece)
+        assert at == len(expected)
+
+    tracemalloc.start()
+    try:
+        asyncio.run(read())
+        assert tracemalloc.get_traced_memory()[1] < len(expected) / 2
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_context_replaces_what_was_read_and_several_versions_are_shown_as_such(http: httpx.Client) -> None:
