@@ -53,7 +53,7 @@ class _Reader:
             yield from self._add_items(step.key, rows) if self._index is None else self._add_entries(self._index, rows)
             if self.full or step.cursor is None:
                 return
-            step.limit = min(2 * step.limit, ROWS_MAX_COUNT)  # some rows did not count
+            step.limit = min(8 * step.limit, ROWS_MAX_COUNT)  # some rows did not count
             rows, step.cursor = yield step
 
     def _add_items(self, key: bytes, rows: Rows) -> Operation[None]:

@@ -115,7 +115,9 @@ def recent(listed: list[Receipt], now: float) -> list[Receipt]:
     if not listed:
         return []
     first = next((at for at, receipt in enumerate(listed) if not receipt[0].startswith(_GROUP)), len(listed))
-    groups = [[names, min(time, now), None] for names, time, _ in listed[:first] if time > now - REMEMBERED_S]
+    groups: list[Receipt] = [
+        [names, min(time, now), None] for names, time, _ in listed[:first] if time > now - REMEMBERED_S
+    ]
     whole = [receipt for receipt in listed[first:] if receipt[1] > now - KEPT_S]
     for name, time, *_ in whole[: 1 - KEPT_MAX_COUNT]:
         if time > now - REMEMBERED_S:

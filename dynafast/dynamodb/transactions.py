@@ -30,6 +30,7 @@ from dynafast.errors import AccessDeniedError, DynafastError
 
 ID_SIZE = 16
 SIZE_MAX = 4 * 1024 * 1024  # of the items that are read together
+READS_MAX_COUNT = 3  # tries to read items together without locks
 LOCKING_S = locks.OVERDUE_S / 2  # for so long, an attempt competes for an item that others keep writing
 
 Outcome = list[tuple[Sized | None, Sized | None]]
@@ -263,14 +264,14 @@ def _roll_back(context: Context, parts: list[_Part], at: Address, version: int) 
 
 
 def read(context: Context, items: Sequence[tuple[Table, Item]]) -> Operation[list[Sized | None]]:
-    """Return items as they all were at one moment, by reading them until two rounds agree.
+    """Return items as they all were at one moment, by reading them until two rounds agree, or else under locks.
 
     Raises:
         TransactionCanceled: the items kept changing.
         ValidationError: they are larger than `SIZE_MAX`.
     """
     addresses = [table.address(key) for table, key in items]
-    backoff = Backoff(context)
+    backoff, tries = Backoff(context), 0
     while True:
         seen = dict(zip(addresses, (yield from _first_round(addresses)), strict=True))
         changed = (yield from changed_since(seen)) if len(seen) > 1 else set()
@@ -278,7 +279,20 @@ def read(context: Context, items: Sequence[tuple[Table, Item]]) -> Operation[lis
             distinct = {table.name: table for table, _ in items}.values()
             yield from together(catalog.confirm_read(context, table) for table in distinct)
             return [seen[address][0].item for address in addresses]
+        tries += 1
+        if tries == READS_MAX_COUNT and (found := (yield from read_locked(context, items))) is not None:
+            return found
         yield from backoff.pause(_conflict([address in changed for address in addresses]))
+
+
+def read_locked(context: Context, items: Sequence[tuple[Table, Item]]) -> Operation[list[Sized | None] | None]:
+    """Read items that keep changing, by a transaction that leaves them as they are. None: the token may not lock."""
+    actions = [Action(table, key, lambda old: old) for table, key in items]
+    try:
+        outcome = yield from write(replace(context, request_id=None), actions, token=None, fingerprint=b"")
+    except AccessDeniedError:
+        return None
+    return None if outcome is None else [old for old, _ in outcome]
 
 
 def _first_round(addresses: list[Address]) -> Operation[list[tuple[State, int]]]:

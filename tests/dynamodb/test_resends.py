@@ -244,9 +244,11 @@ def test_transactions_commit_while_both_gateways_keep_writing_their_items(bank):
         try:
             transaction = {"TransactItems": [{"Update": add} for add in adds]}
             outcomes = [code(response(post(addresses[0], "TransactWriteItems", transaction))) for _ in range(10)]
+            gets = {"TransactItems": [{"Get": {**NAMED, "Key": add["Key"]}} for add in adds]}
+            outcomes += [code(response(post(addresses[0], "TransactGetItems", gets))) for _ in range(5)]
         finally:
             stop.set()
-    assert outcomes == ["ok"] * 10
+    assert outcomes == ["ok"] * 15
     total = sum(int(one["n"]["N"]) for one in call(addresses[0], "Scan", NAMED)["Items"])
     assert total == 20 + sum(count.result() for count in counts)
 

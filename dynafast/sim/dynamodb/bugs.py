@@ -154,6 +154,7 @@ BUGS = {
     "write-to-a-deleted-table": Bug("creation-during-a-purge", catalog, "successor", lambda _, one: _skipped(one)()),
     "purged-fails-a-condition": Bug("refusal-during-a-purge", catalog, "confirm_read", _skipped()),
     "purged-is-absent": Bug("query-during-a-purge", catalog, "confirm_read", _skipped()),
+    "purge-overtakes-readers": Bug("read-just-after-a-lease", catalog, "outlast_readers", _skipped()),
     "commit-despite-deletion": Bug("transaction-across-a-deleted-table", transactions, "check_tables", _skipped()),
     "cached-backfilling": Bug(
         "index-becomes-active", catalog, "find_index", lambda context, name, _: catalog.find(context, name)
@@ -162,6 +163,7 @@ BUGS = {
     "listed-twice": Bug("item-moves-during-a-scan", queries, "is_new", lambda *_: True),
     "own-clock": Bug("clock-far-ahead", times, "present", lambda _, system_clock: system_clock()),
     "expiry-by-a-future-time": Bug("cluster-time-is-reset", storage, "correct_expiry", _skipped()),
+    "reads-never-lock": Bug("read-among-plain-writes", transactions, "read_locked", _skipped()),
     "transactions-start-over": Bug("transaction-among-plain-writes", transactions, "competes", lambda _: False),
     "restore-reuses-prefix": Bug("restore-during-a-purge", restore.Restore, "define", _under_the_old_prefix),
     "restore-reuses-epoch": Bug("restore-of-a-deleted-index", restore, "redefine", _in_the_same_epoch),

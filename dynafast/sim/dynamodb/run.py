@@ -154,7 +154,7 @@ def _run(sim: Simulation) -> None:
     sim.safety()
     sim.end_faults()
     sim.wait(
-        lambda: sim.unrest() if all(user.done for user in (*users, operator)) else "users are busy",
+        lambda: sim.unrest() if operator.done and all(user.done for user in users) else "users are busy",
         LIVENESS_NS,
         "comes-to-rest",
     )

@@ -401,6 +401,17 @@ def index_query_during_a_purge(script: Script) -> None:
 
 
 @scenario
+def read_just_after_a_lease(script: Script) -> None:
+    """The janitor purges as early as it may, while a read still trusts its definition."""
+    script.own_table()
+    script.do(script.create(), script.write({0: "append"}))
+    stalled = script.begin(script.get(0), elsewhere=True)
+    script.begin(script.delete(), elsewhere=True)
+    script.do(janitor.purge, elsewhere=True)
+    stalled.finish()
+
+
+@scenario
 def transaction_across_a_deleted_table(script: Script) -> None:
     """A transaction writes one table if an item of another is absent. That item is there until its table is purged."""
     lasting = script.group
@@ -482,17 +493,27 @@ def cluster_time_is_reset(script: Script) -> None:
         script.memory.advance(2 * envelope.GRACE_S)
 
 
-@scenario
-def transaction_among_plain_writes(script: Script) -> None:
-    """Another gateway writes an item of a transaction in less time than that takes to read and make its register."""
-    script.do(script.write({0: "append"}))
+def _among_plain_writes(script: Script, transaction: Request) -> None:
+    """Let another gateway write item 0 after every third step of a transaction, unless that holds it."""
+    script.do(script.write({0: "append"}), script.write({1: "append"}))
     table = script.memory.run(workload.table_of(script.group, script.memory.context()))
-    address = table.address(workload.key_of(script.group, 0))
-    running = _Running(script.memory, transaction := script.write(BOTH))
+    address, running = table.address(workload.key_of(script.group, 0)), _Running(script.memory, transaction)
     for _ in range(STEPS_MAX_COUNT):
-        for _ in range(3):
-            running.step()
         if not script.memory.contents()[address].startswith(envelope.LOCK):
             script.do(_crowd(script, 1))
-    if transaction.id not in script.workload.acknowledged:
+        for _ in range(3):
+            running.step()
+    if not running.done:
         raise ViolationError("transactions-progress", "plain writes have starved a transaction")
+
+
+@scenario
+def transaction_among_plain_writes(script: Script) -> None:
+    """An item of a transaction is written more often than that can read it, make its register and lock it."""
+    _among_plain_writes(script, script.write(BOTH))
+
+
+@scenario
+def read_among_plain_writes(script: Script) -> None:
+    """An item that is read together with others never stays the same for two rounds."""
+    _among_plain_writes(script, partial(workload.get_together, script.group, [0, 1, 2]))
