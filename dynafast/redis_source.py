@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 import redis
 from redis.connection import parse_url
 
-from dynafast.core.redis.replies import UnsupportedError
-from dynafast.core.redis.value import END_MAX as END_MAX
-from dynafast.core.redis.value import HASH, LIST, SET, ZSET, Type, Value
+from dynafast._ext.data.values import END_MAX as END_MAX
+from dynafast._ext.data.values import UnsupportedError, Value
+from dynafast.core.redis.value import HASH, LIST, SET, ZSET, Type
 from dynafast.errors import ConfigError, DynafastError, NotReachedError
 from dynafast.limits import COLLECTION_MAX, KEY_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix

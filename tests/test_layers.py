@@ -18,7 +18,7 @@ REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "rep
 NATIVE_ROOMS = {
     "": ["bugs", "xxh3", "codec", "checksum", "clock", "keys"],
     "client": ["arguments", "messages", "ring", "link", "core", "probe", "exchange", "caller", "limiter"],
-    "data": ["record", "change", "atomic", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
+    "data": ["record", "change", "atomic", "values", "cache", "listing", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
@@ -255,7 +255,7 @@ ROOMS = {
     "http": ["base", "client", "security"],
     "web": ["base", "client", "security", "http"],
     "dynamodb": ["base", "client", "http"],
-    "redis_source": ["base", "core"],
+    "redis_source": ["base", "native", "core"],
     "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http", "redis_source"],
     "demo": ["base", "client", "testing", "cli"],
 }

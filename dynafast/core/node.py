@@ -31,6 +31,7 @@ from typing import Any
 
 from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES, DEFAULT_PIECE_KEYS, Replica
+from dynafast._ext.data.values import Executor
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
@@ -45,7 +46,6 @@ from dynafast.core.members.access import Access, Keys
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.links import Links
 from dynafast.core.members.starts import Starts
-from dynafast.core.redis.operations import run
 from dynafast.core.redis.service import Redis, ScriptRunner
 from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
 from dynafast.core.tasks import TASKS
@@ -135,9 +135,9 @@ class Node:
             write_quorum=facts.write_quorum,
             group=group,
             clock=clock,
-            commands=lambda held, now, commands: run(
-                held, now, self.cluster.replica.round, commands, upgraded=self.coordinator.new_format
-            ),
+            commands=Executor(
+                epoch=lambda: self.cluster.replica.round, upgraded=lambda: self.coordinator.new_format
+            ).run,
         )
         self.runner = BackgroundRunner(
             self.cluster,

@@ -13,11 +13,11 @@ from typing import Any
 
 import lupa.lua51 as lupa
 
-from dynafast.core.redis.operations import check, joined, run_one, spread
-from dynafast.core.redis.replies import CommandError, Reply, is_error, shown, time_reply
+from dynafast._ext.data.values import CommandError, Value, run_one, shown
+from dynafast.core.redis.operations import check, joined, spread
+from dynafast.core.redis.replies import Reply, is_error, time_reply
 from dynafast.core.redis.steps import Run
 from dynafast.core.redis.table import COMMANDS, WRITE, Kind, Words, find
-from dynafast.core.redis.value import Value
 from dynafast.limits import FRAME_MAX
 from dynafast.scripts import MEMORY_MAX, OUT_OF_MEMORY, RESULT_MAX, cjson
 from dynafast.scripts.results import Result, error_line

@@ -6,8 +6,9 @@ from typing import Any
 
 import lupa.lua51 as lupa
 
+from dynafast._ext.data.values import CommandError
 from dynafast.core.redis.numbers import INT_MAX
-from dynafast.core.redis.replies import CommandError, Reply
+from dynafast.core.redis.replies import Reply
 from dynafast.scripts import RESULT_MAX
 
 DEPTH_MAX = 32  # of tables in tables

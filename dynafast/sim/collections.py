@@ -3,7 +3,8 @@
 In an `AtomicHistory`, the value of such a key is its members in alphabetical order.
 """
 
-from dynafast.core.redis.value import TYPES, Value
+from dynafast._ext.data.values import Value
+from dynafast.core.redis.value import TYPES
 
 MEMBERS = b"abcde"
 # Type -> the command that counts, the commands that insert the member M, and those that remove it.

@@ -7,11 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynafast.core.redis.operations import run_one
+from dynafast._ext.data.values import CommandError, Value, run_one
 from dynafast.core.redis.patterns import glob
-from dynafast.core.redis.replies import CommandError
 from dynafast.core.redis.table import COMMANDS
-from dynafast.core.redis.value import Value
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.oracle.resp import Error

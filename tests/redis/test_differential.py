@@ -15,9 +15,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from dynafast._ext.data.values import END_MAX
 from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.core.redis.table import COMMANDS, RANDOM, READ, REFUSED, WRITE, Words, rows
-from dynafast.core.redis.value import END_MAX
 from tests.redis.commands import CALL, FILLING, PCALL, ROWS, command_of
 from tests.redis.servers import Ours, Real, Reply, lone_node, redis_server
 
@@ -72,6 +72,8 @@ def comparable(reply: Reply, name: bytes) -> Any:
 
 def agree(ours: Reply, real: Reply, name: bytes) -> bool:
     """Return whether two replies are equal, or Redis's is the first page of a scan that ours returns whole."""
+    if (ours, real) == ((":", b"%d" % (2**63 - 1)), (":", b"%d" % -(2**63))):
+        raise Diverged("scripts")  # Redis casts a Lua number that is too large, which overflows on x86
     if name.endswith(b"SCAN") and ours.mark == real.mark == "*" and real.value[0].value != b"0":
         return ours.value[0].value == b"0" and set(real.value[1].value) <= set(ours.value[1].value)
     return comparable(ours, name) == comparable(real, name)

@@ -2,9 +2,9 @@
 
 import re
 
+from dynafast._ext.data.values import CommandError, integer, needs_upgrade, shown, syntax_error
 from dynafast.access import Level
-from dynafast.core.redis.numbers import integer
-from dynafast.core.redis.replies import CommandError, Reply, as_text, needs_upgrade, shown, syntax_error, wrong_arity
+from dynafast.core.redis.replies import Reply, as_text, wrong_arity
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import (
     ALL_KEYS,

@@ -34,7 +34,8 @@ DIFFERENCES = {
     "scripts": Difference(
         "A script that raises an error changes nothing, whereas Redis keeps its earlier writes. Scripts get RESP2"
         " replies, have no `struct`, `cmsgpack` or `bit`, and can call only commands on their key, `TIME`, `PING` and"
-        " `ECHO`. Each node has its own script cache.",
+        " `ECHO`. A number beyond 64 bits is returned as the nearest integer that fits. Each node has its own script"
+        " cache.",
         "a script may use commands on its key",
     ),
     "sizes": Difference(

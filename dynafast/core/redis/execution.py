@@ -1,4 +1,4 @@
-"""Runs commands on keys: groups their operations by key, sends them to the replicas, and joins the replies.
+"""Runs the commands on keys that are not direct: groups their operations by key, and joins the replies.
 
 All operations on one atomic key are one change of it. Several keys are not atomic together.
 """
@@ -6,22 +6,20 @@ All operations on one atomic key are one change of it. Several keys are not atom
 from collections.abc import Generator, Iterator
 from typing import Any
 
-from dynafast.core.redis.operations import joined, operation_of, run_one, spread, still_missing
-from dynafast.core.redis.replies import CommandError, Reply, UnsupportedError, is_error
+from dynafast._ext.data.values import CommandError, UnsupportedError, Value
+from dynafast._ext.wire.resp import ALTERNATIVE
+from dynafast.core.redis.operations import joined, operation_of, spread, still_missing
+from dynafast.core.redis.replies import Reply, is_error
 from dynafast.core.redis.scripting import Call, run_script, run_with_scripts
 from dynafast.core.redis.session import Job, Session, Watch
-from dynafast.core.redis.steps import BEATEN, PARTS_MAX, TRIES_MAX, Lookup, Part, Steps, Write
-from dynafast.core.redis.strings import options_of
+from dynafast.core.redis.steps import PARTS_MAX, Part, Steps
 from dynafast.core.redis.table import OPERATIONS, READ, Command, Kind, Spread, Words
-from dynafast.core.redis.value import Value
 from dynafast.errors import RequestError
-from dynafast.limits import TTL_MAX_MS
 
 PARTS_FIRST = 32  # keys that are requested before the size of their values is known
 PARTS_SIZE = 16 * 1024 * 1024  # bytes of values to request at the same time
 REPLY_MAX = 64 * 1024 * 1024  # bytes of the values in one reply
 TOO_LARGE = f"-ERR the values must have at most {REPLY_MAX} bytes together"
-ALTERNATIVE = "use the port of 'dynafast serve --redis', or database 1 of this port (SELECT 1)"
 
 
 def needs_atomic(what: str) -> UnsupportedError:
@@ -61,9 +59,6 @@ def job_of(session: Session, row: Command, words: Words) -> Job:
 def keys_of(job: Job) -> list[bytes]:
     """Return the stored keys that a job uses."""
     return [key for key, _ in job.work.operations] if isinstance(job.work, Spread) else []
-
-
-# ---- atomic keys
 
 
 def run_single(session: Session, row: Command, words: Words, key: bytes) -> Steps:
@@ -164,48 +159,3 @@ def _run_keyless(session: Session, row: Command, words: Words, call: Call | None
 
 def _size(replies: list[Reply]) -> int:
     return sum(len(it) if isinstance(it, bytes) else _size(it) for it in replies if isinstance(it, bytes | list))
-
-
-# ---- keys where the last write wins
-
-
-def run_lww(session: Session, job: Job) -> Steps:
-    """Run a command on last-write-wins keys. `RespConnection` has the plain forms of the frequent ones itself."""
-    if isinstance(job.work, str):
-        return job.work
-    replies = []
-    for key, operation in job.work.operations:
-        overwrites = operation[0] in (b"SET", b"SETEX", b"PSETEX")
-        replies.append((yield from (_overwrite(session, key, operation) if overwrites else _update(key, operation))))
-    return joined(job.work, replies)
-
-
-def _ttl_ms(value: Value) -> int:
-    return min(value.end - value.now, TTL_MAX_MS) if value.end else 0
-
-
-def _overwrite(session: Session, key: bytes, operation: Words) -> Steps:
-    if operation[0] == b"SET":
-        options = options_of(operation[2:])
-        if options.condition or options.get or options.expiry == b"KEEPTTL":
-            raise needs_atomic("SET with NX, XX, GET or KEEPTTL")
-    value = Value(None, 0, session.now_ms)
-    reply = run_one(value, operation, upgraded=False)
-    if value.data is not None:
-        yield [Write(key, value.data, None, _ttl_ms(value), overwrite=True)]
-    elif value.written:  # the expiry is in the past
-        [(_, _, _, context)] = yield [Lookup(key)]
-        if context is not None:
-            yield [Write(key, None, context, overwrite=True)]
-    return reply
-
-
-def _update(key: bytes, operation: Words) -> Steps:
-    """Read a key, and write it again if the operation changes it and nobody else has meanwhile."""
-    for _ in range(TRIES_MAX):
-        [(data, end, now, context)] = yield [Lookup(key)]
-        value = Value(data, end, now)
-        reply = run_one(value, operation, upgraded=False)
-        if not value.written or (yield [Write(key, value.data, context, _ttl_ms(value))])[0]:
-            return reply
-    return BEATEN

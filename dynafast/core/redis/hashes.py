@@ -1,10 +1,11 @@
 """Commands on hashes."""
 
-from dynafast.core.redis.numbers import INT_MAX, added, float_sum, integer, long_double
+from dynafast._ext.data.values import CommandError, Value, added, integer, syntax_error
+from dynafast.core.redis.numbers import INT_MAX, float_sum, long_double
 from dynafast.core.redis.patterns import cursor_of, scan_members
-from dynafast.core.redis.replies import CommandError, Reply, as_map, syntax_error, wrong_arity
+from dynafast.core.redis.replies import Reply, as_map, wrong_arity
 from dynafast.core.redis.table import NEW_FORMAT, RANDOM, READ, WRITE, Words, command
-from dynafast.core.redis.value import HASH, Value, bounded, flattened, sample, sample_size
+from dynafast.core.redis.value import HASH, bounded, flattened, sample, sample_size
 
 READS, WRITES = READ | NEW_FORMAT, WRITE | NEW_FORMAT
 

@@ -3,11 +3,11 @@
 from collections.abc import Generator
 from typing import Any
 
+from dynafast._ext.data.values import UnsupportedError, syntax_error
 from dynafast.core.redis.census import ORDINARY, Count
 from dynafast.core.redis.patterns import cursor_of, glob, scan_filter
-from dynafast.core.redis.replies import UnsupportedError, syntax_error
 from dynafast.core.redis.session import Session
-from dynafast.core.redis.steps import PARTS_MAX, Lookup, Page, Part, Steps, Write
+from dynafast.core.redis.steps import PARTS_MAX, Page, Part, Steps
 from dynafast.core.redis.table import LWW, NO_MULTI, READ, WRITE, Kind, Words, command
 from dynafast.protocol import ATOMIC_PREFIX, database_prefix
 
@@ -109,8 +109,6 @@ def flush(session: Session, args: Words, *, every: bool) -> Steps:
 
 def _delete(keys: Words, *, atomic: bool) -> Steps:
     if atomic:
-        yield [Part(key.removeprefix(ATOMIC_PREFIX), [[b"DEL"]], reads=False) for key in keys]
-        return
-    found = yield [Lookup(key) for key in keys]
-    # Also if the newest version has expired: it may hide older ones.
-    yield [Write(key, None, context) for key, (*_, context) in zip(keys, found, strict=True) if context is not None]
+        yield [Part(key.removeprefix(ATOMIC_PREFIX), [[b"DEL"]], reads=False, atomic=True) for key in keys]
+    else:  # unlike DEL, this also deletes a key whose newest version has expired, which may hide older ones
+        yield [Part(key, [[b"SET", b"", b"PXAT", b"1"]], reads=False, atomic=False) for key in keys]

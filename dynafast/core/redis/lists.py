@@ -1,18 +1,11 @@
 """Commands on lists."""
 
-from dynafast.core.redis.numbers import INT_MAX, count_of, double, integer, span
-from dynafast.core.redis.replies import (
-    NULL_ARRAY,
-    CommandError,
-    Reply,
-    UnsupportedError,
-    is_error,
-    syntax_error,
-    wrong_arity,
-)
+from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, syntax_error
+from dynafast.core.redis.numbers import INT_MAX, count_of, double, span
+from dynafast.core.redis.replies import NULL_ARRAY, Reply, is_error, wrong_arity
 from dynafast.core.redis.sets import COUNTED, counted_keys
 from dynafast.core.redis.table import NEW_FORMAT, READ, WRITE, Kind, Positions, Spread, Words, command
-from dynafast.core.redis.value import LIST, SET, ZSET, Value
+from dynafast.core.redis.value import LIST, SET, ZSET, type_name
 
 READS, WRITES = READ | NEW_FORMAT, WRITE | NEW_FORMAT
 TWO_KEYS = Positions(1, 2, 1)
@@ -215,7 +208,7 @@ def sort(value: Value, args: Words) -> Reply:
         else:
             raise syntax_error()
         at += 1
-    items = sorted(value.open({"set": SET, "zset": ZSET}.get(value.type_name, LIST)))
+    items = sorted(value.open({"set": SET, "zset": ZSET}.get(type_name(value), LIST)))
     if not alphabetic:
         items.sort(key=lambda item: double(item, "One or more scores can't be converted into double", lenient=True))
     return items[:: -1 if descending else 1][max(0, offset) :][: None if count < 0 else count]

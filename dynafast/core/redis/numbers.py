@@ -4,10 +4,9 @@ import math
 import re
 from fractions import Fraction
 
-from dynafast.core.redis.replies import CommandError
+from dynafast._ext.data.values import CommandError, integer
 
 INT_MAX = 2**63 - 1
-NOT_INTEGER = "value is not an integer or out of range"
 NOT_FLOAT = "value is not a valid float"
 FLOAT_SIZE_MAX = 1024  # bytes of a number with a fraction
 MANTISSA_BITS = 64  # of an x87 long double
@@ -18,27 +17,9 @@ _HEX = re.compile(rb"[+-]?0[xX](?:[\da-fA-F]+\.?[\da-fA-F]*|\.[\da-fA-F]+)(?:[pP
 _INFINITE = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 
 
-def integer(word: bytes, problem: str = NOT_INTEGER, *, least: int = -INT_MAX - 1) -> int:
-    """Parse a 64-bit integer in its shortest decimal form, not below *least*. Raises CommandError with *problem*."""
-    try:
-        number = int(word[:21])
-    except ValueError:
-        raise CommandError(problem) from None
-    if not least <= number <= INT_MAX or b"%d" % number != word:
-        raise CommandError(problem)
-    return number
-
-
 def count_of(word: bytes) -> int:
     """Parse a count that may be zero. Raises CommandError."""
     return integer(word, "value is out of range, must be positive", least=0)
-
-
-def added(number: int, more: int) -> int:
-    """Return the sum of two integers. Raises CommandError if it does not fit 64 bits."""
-    if not -INT_MAX - 1 <= number + more <= INT_MAX:
-        raise CommandError("increment or decrement would overflow")
-    return number + more
 
 
 def span(start: int, stop: int, length: int) -> slice:

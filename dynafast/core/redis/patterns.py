@@ -3,8 +3,7 @@
 import re
 from typing import NamedTuple
 
-from dynafast.core.redis.numbers import integer
-from dynafast.core.redis.replies import CommandError, UnsupportedError, syntax_error
+from dynafast._ext.data.values import CommandError, UnsupportedError, integer, syntax_error
 
 PATTERN_MAX = 256  # bytes
 _CURSOR = re.compile(rb"[+-]?\d{1,20}|")

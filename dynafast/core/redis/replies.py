@@ -7,10 +7,9 @@ types that only the client's connection needs.
 from collections.abc import Callable
 from typing import Any
 
+from dynafast._ext.data.values import CommandError
 from dynafast._ext.wire.resp import Typed
-from dynafast.errors import RefusedError, without_tokens
 
-SHOWN_MAX = 64  # characters of a client's word that an error message repeats
 ITEM_SIZE = 16  # bytes that frame an item of a reply
 
 Reply = Any  # None, an integer, bytes, a list of replies, or a ``str``: a status, or an error if it begins with a dash
@@ -19,40 +18,9 @@ Shape = Callable[[Reply, list[bytes], int], Reply]  # (reply that is no error, w
 NULL_ARRAY = Typed(b"*", None)
 
 
-class CommandError(RefusedError):
-    """A command fails and changes nothing. *word* begins the error reply."""
-
-    def __init__(self, message: str, word: str = "ERR") -> None:
-        super().__init__(message, code=word)
-
-    @property
-    def reply(self) -> str:
-        """The error as a reply."""
-        return f"-{self.code} {self}"
-
-
-class UnsupportedError(CommandError):
-    """Redis would run the command, and dynafast refuses it. A transaction that contains it is discarded."""
-
-
-def syntax_error() -> CommandError:
-    """Return the error for options that are unknown, incomplete or contradictory."""
-    return CommandError("syntax error")
-
-
 def wrong_arity(name: str) -> CommandError:
     """Return the error for a wrong number of arguments."""
     return CommandError(f"wrong number of arguments for '{name.lower()}' command")
-
-
-def needs_upgrade(what: str) -> UnsupportedError:
-    """Return the error for a feature of the new data format in a cluster that has not enabled it."""
-    return UnsupportedError(f"{what} need the new data format: run 'dynafast upgrade' once all nodes have this release")
-
-
-def shown(word: bytes) -> str:
-    """Return a client's word as an error message may repeat it."""
-    return without_tokens(word[:SHOWN_MAX].decode(errors="replace")).replace("\r", " ").replace("\n", " ")
 
 
 def is_error(reply: Reply) -> bool:

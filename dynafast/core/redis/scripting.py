@@ -1,24 +1,25 @@
 """Lua scripts. `dynafast.scripts` runs them in another process, on a copy of the value of their key.
 
-The result is written only if nobody else has changed the key meanwhile; otherwise the script runs again.
+The result is written only if nobody else has changed the key meanwhile; otherwise the script runs again. So that the
+scripts of one node do not cause that for each other, they take turns (`dynafast.core.redis.turns`).
 """
 
 import re
 from hashlib import sha1
 from typing import NamedTuple
 
-from dynafast.core.redis.numbers import integer
-from dynafast.core.redis.operations import run_one
-from dynafast.core.redis.replies import CommandError, Reply, UnsupportedError, is_error
+from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, run_one
+from dynafast._ext.wire.resp import BEATEN, TRIES_MAX
+from dynafast.core.redis.replies import Reply, is_error
 from dynafast.core.redis.session import Session
-from dynafast.core.redis.steps import BEATEN, TRIES_MAX, Part, Run, Steps
+from dynafast.core.redis.steps import Part, Run, Steps, Turn
 from dynafast.core.redis.table import NO_MULTI, READ, WRITE, Kind, Positions, Words, command
-from dynafast.core.redis.value import Value
 
 SCRIPTS_MAX = 1000  # that a node remembers; clients send a forgotten one again
 SCRIPT_SIZE_MAX = 64 * 1024
 KEYS = Positions(counted=2)
 ARGUMENTS = "numkeys [key] [arg ...]"
+CROWDED = "-OVERLOADED too many scripts wait for this key: nothing was done"
 _NOT_COMPILED = re.compile(r"-ERR (Error compiling script|[\w ]+ shebang)")
 
 
@@ -115,6 +116,8 @@ def run_with_scripts(session: Session, part: Part, work: list[Words | Call]) -> 
 
     *part* names the key. If the key is watched, it has the version and the operations that check that.
     """
+    if any(not isinstance(item, Call) or item.mode == "write" for item in work) and not (yield Turn(part.key)):
+        return [CROWDED] * len(work)
     for _ in range(TRIES_MAX):
         [([string, end, collection], version)] = yield [
             Part(part.key, [[b"GET"], [b"PEXPIRETIME"], [b"PEEK"]], reads=True)

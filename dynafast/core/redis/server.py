@@ -2,10 +2,11 @@
 
 import re
 
+from dynafast._ext.data.values import CommandError
 from dynafast.core.redis.census import ORDINARY
 from dynafast.core.redis.connection import REDIS_VERSION
 from dynafast.core.redis.patterns import glob
-from dynafast.core.redis.replies import CommandError, Reply, as_text, time_reply
+from dynafast.core.redis.replies import Reply, as_text, time_reply
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import COMMANDS, LWW, NO_AUTH, PUBSUB, READ, WRITE, Command, Kind, Words, command, find
 from dynafast.limits import WIRE_VERSION

@@ -1,6 +1,6 @@
 """The Redis front end of a node: checks each command against the table, and hands it to its handler.
 
-``_ext/wire/resp.pyx`` calls `Redis` for everything but the plain forms of the most frequent commands.
+``_ext/wire/resp.pyx`` calls `Redis` for every command that it does not run directly.
 """
 
 import re
@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 import dynafast.core.redis.keyspace
 import dynafast.core.redis.server  # noqa: F401 - importing the families fills the table
+from dynafast._ext.data.values import CommandError
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.access import Level
@@ -19,13 +20,14 @@ from dynafast.core.members.access import CHECK_MS, Access
 from dynafast.core.members.upgrade import Upgrade
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
-from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_lww, run_single, shaped
+from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_single, shaped
 from dynafast.core.redis.operations import check
-from dynafast.core.redis.replies import CommandError, Reply, from_script
+from dynafast.core.redis.replies import Reply, from_script
 from dynafast.core.redis.session import Services, Session
-from dynafast.core.redis.steps import Page, Plan, Run
+from dynafast.core.redis.steps import Page, Plan, Run, Turn
 from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
 from dynafast.core.redis.transactions import enqueue
+from dynafast.core.redis.turns import Turns
 from dynafast.errors import AccessDeniedError, OverloadedError, RequestError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op, cursor_at, cursor_parts, meaning
@@ -58,6 +60,7 @@ class Redis:
     ) -> None:
         self._script_runner = script_runner
         self._check_ns = 0
+        self._turns = Turns()
         self._node = Services(
             cluster=cluster,
             runner=runner,
@@ -74,11 +77,12 @@ class Redis:
         return self._node.connections
 
     def tick(self, now_ns: int) -> None:
-        """Note when the node has started, and disconnect the subscribers whose tokens have ended."""
+        """Note when the node has started, disconnect subscribers whose tokens have ended, and end long waits."""
         node = self._node
         node.started_ns = node.started_ns or now_ns
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
+            self._turns.expire(now_ns)
             node.channels.close_if(partial(node.access.has_ended, now_ms=node.cluster.clock.system_ms))
 
     def accept(self, *, all_atomic: bool) -> RespConnection:
@@ -99,6 +103,7 @@ class Redis:
         self._node.access.dropped(connection)
         self._node.channels.forget(connection)
         connection.session.end_transaction()
+        self._turns.forget(connection)
 
     def authorize(self, connection: RespConnection, words: Words) -> None:
         """Raise RequestError unless the rights of a client, which does not have all of them, allow a command."""
@@ -136,7 +141,7 @@ class Redis:
             check(row, words, upgraded=self._node.upgrade.enabled)
         if connection.in_multi and kind is not _CONTROL and row.name != b"QUIT":
             return enqueue(session, row, words)
-        if kind is _KEY and connection.atomic:
+        if kind is _KEY:
             key = session.stored(words[1])
             return Plan(run_single(session, row, words, key), (key,))
         if kind is _NODE:
@@ -148,7 +153,7 @@ class Redis:
             return Plan(row.handler(session, arguments(row, words)), apart=True)
         job = job_of(session, row, words)
         keys = list(dict.fromkeys(keys_of(job)))
-        return Plan(run_job(session, job) if connection.atomic else run_lww(session, job), keys)
+        return Plan(run_job(session, job), keys)
 
     def command(self, connection: RespConnection, words: Words) -> Reply:
         """Answer a command for which `plan` has returned None. Raises RequestError."""
@@ -157,15 +162,21 @@ class Redis:
 
     # ---- steps that are not about one key
 
-    def step(self, connection: RespConnection, id: int, step: Page | Run) -> None:
+    def step(self, connection: RespConnection, id: int, step: Page | Run | Turn) -> None:
         """Do a step. The connection gets the response, now or later."""
         if isinstance(step, Run):
             self._run(connection, id, step)
-            return
-        try:
-            self._list(connection, id, step)
-        except RequestError as error:
-            connection.fail(id, error.code, str(error), error.details)
+        elif isinstance(step, Turn):
+            self._turns.take(connection, id, step.key, self._node.runner.now_ns)
+        else:
+            try:
+                self._list(connection, id, step)
+            except RequestError as error:
+                connection.fail(id, error.code, str(error), error.details)
+
+    def ended(self, connection: RespConnection, id: int) -> None:
+        """A command that had such a step has ended."""
+        self._turns.leave(connection, id)
 
     def _run(self, connection: RespConnection, id: int, script: Run) -> None:
         def done(response: list[Any] | RequestError) -> None:

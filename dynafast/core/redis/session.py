@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from dynafast._ext.clock import to_ms
+from dynafast._ext.data.values import UnsupportedError
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
@@ -12,7 +13,6 @@ from dynafast.core.members.access import Access
 from dynafast.core.members.upgrade import Upgrade
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
-from dynafast.core.redis.replies import UnsupportedError
 from dynafast.core.redis.table import Command, Words
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix
@@ -98,7 +98,7 @@ class Session:
     def select(self, database: int) -> None:
         """Switch to a database that the port has."""
         self.database = database
-        self.prefix = database_prefix(database) if self.all_atomic else b""
+        self.prefix = self.connection.key_prefix = database_prefix(database) if self.all_atomic else b""
         self.connection.atomic = self.all_atomic or database == 1
 
     def stored(self, key: bytes) -> bytes:

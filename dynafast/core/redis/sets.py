@@ -3,11 +3,12 @@
 from collections.abc import Callable
 from typing import Any
 
-from dynafast.core.redis.numbers import count_of, integer
+from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, syntax_error, wrong_type
+from dynafast.core.redis.numbers import count_of
 from dynafast.core.redis.patterns import cursor_of, scan_members
-from dynafast.core.redis.replies import CommandError, Reply, UnsupportedError, as_set, first_error, syntax_error
+from dynafast.core.redis.replies import Reply, as_set, first_error
 from dynafast.core.redis.table import NEW_FORMAT, RANDOM, READ, WRITE, Kind, Positions, Spread, Words, command
-from dynafast.core.redis.value import SET, TYPES, Type, Value, bounded, sample, sample_size, wrong_type
+from dynafast.core.redis.value import SET, TYPES, Type, bounded, sample, sample_size
 from dynafast.limits import MEMBERS_MAX_COUNT
 
 READS, WRITES = READ | NEW_FORMAT, WRITE | NEW_FORMAT

@@ -5,55 +5,38 @@ It yields a list of requests about keys, or one request to the node, receives th
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, NamedTuple
 
 from dynafast.core.redis.replies import Reply
 from dynafast.core.redis.table import Words
-from dynafast.protocol import Op
 
 PARTS_MAX = 256  # keys that are requested at the same time
-TRIES_MAX = 100  # of a command that reads a key and then writes it, while others write it too
-BEATEN = f"-OVERLOADED others changed the key {TRIES_MAX} times meanwhile: nothing was done"
 
 
 @dataclass(slots=True)
 class Part:
-    """Operations on one atomic key. The response is (replies, version of the key), or None after a conflict.
+    """Operations on one key. The response is (replies, version of the key), or None after a conflict.
 
     Attributes:
         reads: whether the operations change nothing, so that no agreement is needed.
-        version: the operations run only if the key has this version, 0: no value; None: in any case.
+        version: the operations run only if the atomic key has this version, 0: no value; None: in any case.
+        atomic: the kind of the key; None: that of the selected database. A last-write-wins key takes one operation.
     """
 
     key: bytes
     commands: list[Words]
     reads: bool
     version: int | None = None
-    op: ClassVar[Op] = Op.CHANGE
+    atomic: bool | None = None
 
 
-@dataclass(slots=True)
-class Lookup:
-    """Reads a last-write-wins key. The response is (value or None, expiry, now, context), in Unix milliseconds."""
+class Turn(NamedTuple):
+    """Waits until no other command of this node runs scripts on a key. The response is False if that took too long.
 
-    key: bytes
-    op: ClassVar[Op] = Op.GET
-
-
-@dataclass(slots=True)
-class Write:
-    """Writes a last-write-wins key; a *value* of None deletes it. A *ttl_ms* of 0 means no expiry.
-
-    Unless *overwrite* is set, the response is None if the key has versions that *context* does not cover.
+    The command has the turn until it ends, or asks for another one.
     """
 
     key: bytes
-    value: bytes | None
-    context: bytes | None
-    ttl_ms: int = 0
-    overwrite: bool = False
-    op: ClassVar[Op] = Op.PUT
-    reads: ClassVar[bool] = False
 
 
 class Page(NamedTuple):
@@ -86,7 +69,7 @@ class Run(NamedTuple):
     seed: int = 0
 
 
-Steps = Generator[Sequence[Part | Lookup | Write] | Page | Run, Any, Reply]
+Steps = Generator[Sequence[Part] | Page | Run | Turn, Any, Reply]
 
 
 class Plan(NamedTuple):

@@ -9,7 +9,9 @@ from enum import Enum, auto
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from dynafast.core.redis.replies import CommandError, Reply, Shape, UnsupportedError, shown, wrong_arity
+from dynafast._ext.data.values import CommandError, UnsupportedError, register, shown
+from dynafast._ext.wire.resp import run_directly
+from dynafast.core.redis.replies import Reply, Shape, wrong_arity
 
 # Flags are plain integers: they are tested for every command, and `enum.Flag` is slow.
 READ = 1  # reads keys and changes none
@@ -127,6 +129,8 @@ def command(
     keys: Positions | None = None,
     shape: Shape | None = None,
     internal: bool = False,
+    each: bytes | None = None,
+    family: str | None = None,
     **bound: object,
 ) -> Callable[[_Handler], _Handler]:
     """Add a row to the table. The first line of the handler's docstring is the summary.
@@ -139,6 +143,8 @@ def command(
         shape: see `Command`.
         keys: by default one key for `Kind.KEY`, all arguments for `Kind.KEYS`, and otherwise none.
         internal: an operation on one key that nodes use, and that Redis clients cannot send in this form.
+        each: the operation that a command of `Kind.KEYS` runs on each key, if connections can do that themselves.
+        family: see `Command`; by default the module of the handler.
         bound: keyword arguments for the handler, so that variants of a command can share it.
     """
     name, _, syntax = usage.partition(" ")
@@ -155,7 +161,7 @@ def command(
             partial(handler, **bound) if bound else handler,
             shape,
             (handler.__doc__ or "").partition("\n")[0],
-            handler.__module__.rpartition(".")[2],
+            family or handler.__module__.rpartition(".")[2],
         )
         if subcommand:
             if container not in COMMANDS:
@@ -165,6 +171,10 @@ def command(
             COMMANDS[container] = row
         if kind is Kind.KEY:
             OPERATIONS[container] = row
+            words = abs(arity) - (not flags & RANDOM)  # without the key; with a seed in its place
+            register(container, row.handler, words if arity > 0 else -words, new_format=bool(flags & NEW_FORMAT))
+        if each or (kind is Kind.KEY and not (internal or shape or flags & (RANDOM | NEW_FORMAT))):
+            run_directly(container, arity, reads=bool(flags & READ), lww=bool(flags & LWW), each=each)
         return handler
 
     return add

@@ -1,7 +1,8 @@
 """MULTI, EXEC and WATCH."""
 
+from dynafast._ext.data.values import CommandError, UnsupportedError
 from dynafast.core.redis.execution import job_of, needs_atomic, run
-from dynafast.core.redis.replies import NULL_ARRAY, CommandError, Reply, UnsupportedError
+from dynafast.core.redis.replies import NULL_ARRAY, Reply
 from dynafast.core.redis.session import Job, Session, Watch
 from dynafast.core.redis.steps import Part, Plan, Steps, at_once
 from dynafast.core.redis.table import ALL_KEYS, LWW, NO_MULTI, READ, Command, Kind, Words, command

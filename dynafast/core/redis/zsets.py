@@ -5,15 +5,16 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 from typing import Any
 
+from dynafast._ext.data.values import CommandError, Value, integer, syntax_error
 from dynafast._ext.wire.resp import Typed
 from dynafast.core.redis.hashes import sample_options
 from dynafast.core.redis.lists import pop_first
-from dynafast.core.redis.numbers import count_of, double, integer, span
+from dynafast.core.redis.numbers import count_of, double, span
 from dynafast.core.redis.patterns import cursor_of, scan_members
-from dynafast.core.redis.replies import NULL_ARRAY, CommandError, Reply, as_doubles, scored, syntax_error
+from dynafast.core.redis.replies import NULL_ARRAY, Reply, as_doubles, scored
 from dynafast.core.redis.sets import COUNTED, Members, combined, counted_keys, difference, intersection, limit_of
 from dynafast.core.redis.table import NEW_FORMAT, RANDOM, READ, WRITE, Kind, Spread, Words, command
-from dynafast.core.redis.value import SET, ZSET, Value, bounded, flattened, sample
+from dynafast.core.redis.value import SET, ZSET, bounded, flattened, sample
 
 READS, WRITES = READ | NEW_FORMAT, WRITE | NEW_FORMAT
 ADD_OPTIONS = (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR")

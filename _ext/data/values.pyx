@@ -1,0 +1,283 @@
+"""Runs Redis commands on the value of one key, whichever kind of key that is.
+
+An *operation* is a command without its key. The command table (`dynafast.core.redis.table`) registers a handler for
+each. Those of the most frequent commands are compiled, in the included file; all others are in `dynafast.core.redis`.
+The operations on an atomic key run at its coordinator (`Executor`), and those on a last-write-wins key at the client's
+node (``_ext/wire/resp_keys.pxi``).
+
+May not: know nodes, or read a clock.
+"""
+
+from dynafast.errors import RefusedError, without_tokens
+from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
+
+from libc.stdint cimport int64_t
+
+cimport cython
+
+from dynafast._ext.clock cimport time_to_ms
+from dynafast._ext.codec cimport Buffer, decode_item, encode_item
+from dynafast._ext.data.atomic cimport Register
+
+cdef enum:
+    WORK_MAX = 64 * 1024 * 1024     # bytes that the operations of one change may read and write
+    SHOWN_MAX = 64                  # characters of a client's word that an error message repeats
+    ITEM_COST = 64                  # work for each word of a command on a collection, and each item of a reply
+
+cdef int64_t _END_MAX = 2**48 - 2   # the latest expiry, in Unix milliseconds: a timestamp has 48 bits for them
+cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
+cdef str _TOO_MUCH = f"-ERR the commands on one key may read and write {<int>WORK_MAX} bytes at most: nothing was done"
+
+END_MAX = _END_MAX
+STILL_MISSING = b"STILL-MISSING"    # see `dynafast.core.redis.operations.still_missing`
+
+__all__ = [
+    "END_MAX",
+    "STILL_MISSING",
+    "CommandError",
+    "Executor",
+    "UnsupportedError",
+    "Value",
+    "added",
+    "check_collections",
+    "delete_one",
+    "exists_one",
+    "expire",
+    "get",
+    "get_expire",
+    "increment",
+    "integer",
+    "length",
+    "needs_upgrade",
+    "register",
+    "run_one",
+    "set_",
+    "set_expiring",
+    "shown",
+    "syntax_error",
+    "time_left",
+    "wrong_type",
+]
+
+
+class CommandError(RefusedError):
+    """A command fails and changes nothing. *word* begins the error reply."""
+
+    def __init__(self, message, word="ERR"):
+        super().__init__(message, code=word)
+
+    @property
+    def reply(self):
+        """The error as a reply."""
+        return f"-{self.code} {self}"
+
+
+class UnsupportedError(CommandError):
+    """Redis would run the command, and dynafast refuses it. A transaction that contains it is discarded."""
+
+
+def syntax_error():
+    """Return the error for options that are unknown, incomplete or contradictory."""
+    return CommandError("syntax error")
+
+
+def wrong_type():
+    """Return the error for a command on a value of another type."""
+    return CommandError("Operation against a key holding the wrong kind of value", "WRONGTYPE")
+
+
+def needs_upgrade(str what):
+    """Return the error for a feature of the new data format in a cluster that has not enabled it."""
+    return UnsupportedError(f"{what} need the new data format: run 'dynafast upgrade' once all nodes have this release")
+
+
+def shown(bytes word not None):
+    """Return a client's word as an error message may repeat it."""
+    return without_tokens(word[:SHOWN_MAX].decode(errors="replace")).replace("\r", " ").replace("\n", " ")
+
+
+@cython.final
+@cython.freelist(8)
+cdef class Value:
+    """What a key holds. Handlers check their arguments first, and change it last.
+
+    ``values.pxd`` describes the attributes. The *kind* of a collection is a `dynafast.core.redis.value.Type`.
+    """
+
+    def __init__(self, bytes data, int64_t end, int64_t now, bint collection=False):
+        self.data, self.end, self.now, self.collection = data, end, now, collection
+
+    cpdef bytes string(self):
+        """Return the string, or None. Raises CommandError if the key holds a collection."""
+        if self.collection:
+            raise wrong_type()
+        return self.data
+
+    cpdef set_string(self, bytes data):
+        """Replace the value and keep the expiry. Raises CommandError."""
+        if len(data) > _VALUE_MAX:
+            raise UnsupportedError(f"the value must have at most {VALUE_MAX} bytes")
+        self.data, self.collection, self.decoded, self.written = data, False, None, True
+        self.work += len(data)
+
+    def replace(self, bytes data, bint collection, int64_t end):
+        """Take over what a script has made of a copy of this value."""
+        self.data, self.collection, self.end, self.decoded, self.written = data, collection, end, None, True
+
+    cpdef delete(self):
+        """Delete the key, if it exists."""
+        self.written = self.written or self.data is not None
+        self.data, self.collection, self.decoded, self.end = None, False, None, 0
+
+    cpdef expire(self, end):
+        """Set the expiry of an existing key; None: never."""
+        if end is not None and <int64_t>end <= self.now:
+            self.delete()
+        else:
+            self.end, self.written = 0 if end is None else min(<int64_t>end, _END_MAX), True
+
+    def open(self, kind):
+        """Return the collection, empty if the key does not exist. To change it, call `save`. Raises CommandError."""
+        if self.data is None:
+            return kind.unpack([])
+        if not self.collection or self.data[:1] != kind.tag:
+            raise wrong_type()
+        if self.decoded is None:
+            self.decoded = kind.unpack(decode_item(<const unsigned char *>self.data + 1, len(self.data) - 1))
+        self.work += kind.cost * len(self.decoded) // 4
+        return self.decoded
+
+    def save(self, kind, members):
+        """Store a collection; an empty one deletes the key. Raises CommandError beyond the size limit."""
+        cdef Buffer out = Buffer()
+        if not members:
+            return self.delete()
+        self.decoded = None                 # `data` is still what it was, in case the limit refuses the change
+        if len(members) <= MEMBERS_MAX_COUNT:
+            encode_item(out, kind.pack(members), 0)
+        if not 0 < out.size < COLLECTION_MAX:
+            raise UnsupportedError(
+                f"a collection may have at most {MEMBERS_MAX_COUNT} members and {COLLECTION_MAX} bytes: "
+                "nothing was changed"
+            )
+        self.data, self.collection, self.decoded, self.written = kind.tag + out.take(), True, members, True
+        self.work += len(self.data) + kind.cost * len(members)
+
+    def remove(self, kind, names):
+        """Remove members from a hash, a set or a sorted set; return how many existed. Raises CommandError."""
+        members = self.open(kind)
+        before = len(members)
+        for name in names:
+            members.pop(name, None)
+        if len(members) < before:
+            self.save(kind, members)
+        return before - len(members)
+
+
+cdef Value value_of(bytes data, int64_t end, int64_t now, bint collection):
+    cdef Value value = Value.__new__(Value)
+    value.data, value.end, value.now, value.collection = data, end, now, collection
+    return value
+
+
+@cython.final
+cdef class _Handler:
+    cdef object function
+    cdef Py_ssize_t least, most     # words of the operation
+    cdef bint new_format
+
+
+cdef dict _HANDLERS = {}
+
+
+def register(bytes name not None, function, Py_ssize_t arity, *, bint new_format):
+    """Let operations with a name call ``function(value, arguments)``.
+
+    *arity* is their number of words; negative: at least that many. *new_format*: they work on collections.
+    """
+    cdef _Handler handler = _Handler()
+    handler.function, handler.new_format = function, new_format
+    handler.least, handler.most = abs(arity), arity if arity > 0 else 2**31 - 1
+    _HANDLERS[name] = handler
+
+
+def check_collections(Py_ssize_t count, *, bint upgraded):
+    """Refuse a command on collections before the format switch, or with *count* words too many. Raises CommandError."""
+    if not upgraded:
+        raise needs_upgrade("hashes, sets, sorted sets and lists")
+    if count > WORDS_LIMIT:
+        raise UnsupportedError(f"a command may have at most {<int>WORDS_LIMIT} words")
+
+
+def run_one(Value value not None, list operation not None, *, bint upgraded):
+    """Run one operation, which may come from any client of the native protocol, and return its reply."""
+    return apply(value, operation, upgraded)
+
+
+cdef inline _Handler _handler_of(bytes name):
+    found = _HANDLERS.get(name)
+    return _HANDLERS.get(name.upper()) if found is None else found
+
+
+cdef object apply(Value value, list operation, bint upgraded):
+    """See `run_one`."""
+    cdef _Handler handler = _handler_of(operation[0])
+    if handler is None or not handler.least <= len(operation) <= handler.most:
+        return f"-ERR wrong arguments for '{shown(operation[0]).lower()}' command"
+    try:
+        if handler.new_format:
+            check_collections(len(operation), upgraded=upgraded)
+            value.work += ITEM_COST * len(operation)
+        reply = handler.function(value, operation[1:])
+    except CommandError as error:
+        return error.reply
+    if isinstance(reply, bytes):
+        value.work += len(<bytes>reply)
+    elif isinstance(reply, list) and reply:
+        items = reply[len(reply) - 1]       # a page of a scan has its members in a list of their own
+        for item in items if isinstance(items, list) else reply:
+            value.work += ITEM_COST + (len(<bytes>item) if isinstance(item, bytes) else 0)
+    return reply
+
+
+@cython.final
+cdef class Executor:
+    """The *function* of a node's changes with the action RUN: see `dynafast._ext.data.change.Change`.
+
+    The replicas agree on the result as a whole, so the operations of a transaction on one key take effect together.
+
+    Args:
+        epoch: returns the GC epoch.
+        upgraded: returns whether the cluster has enabled collections.
+    """
+
+    cdef object epoch, upgraded
+
+    def __init__(self, *, epoch, upgraded):
+        self.epoch, self.upgraded = epoch, upgraded
+
+    def run(self, Register held not None, int64_t now, list operations not None):
+        """Return the new state of the key, or None if it was not written, and the replies: none if WATCH has failed."""
+        cdef Value value = value_of(held.value, <int64_t>time_to_ms(held.end), now, held.collection)
+        cdef list replies = [], operation
+        cdef _Handler handler
+        for operation in operations:
+            handler = _handler_of(operation[0])
+            if handler is not None or operation[0] != STILL_MISSING:
+                replies.append(apply(value, operation, handler is not None and handler.new_format and self.upgraded()))
+            elif self._is_untouched(held, operation):
+                replies.append("OK")
+            else:
+                return None, []
+            if value.work > WORK_MAX:
+                return None, [_TOO_MUCH] * len(operations)
+        return (value.data, value.collection, value.end) if value.written else None, replies
+
+    cdef bint _is_untouched(self, Register held, list condition) except -1:
+        if held.version:
+            return condition[1:2] == [b"%d" % held.version]
+        # Without a tombstone nothing shows whether the key came and went, unless no collection has run since.
+        return len(condition) == 3 and condition[2].isdigit() and self.epoch() <= int(condition[2][:20])
+
+
+include "values_handlers.pxi"       # the most frequent commands

@@ -1,0 +1,225 @@
+# Part of resp.pyx: the commands that need no Python code at the client's node. Each is one operation on one key, or the
+# same operation on each of several keys. The command table names them. Malformed ones are left to it, for the error.
+
+from dynafast.limits import KEY_MAX, RECORD_MAX
+from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
+
+cdef enum:
+    DIRECT_MAX = 64
+    NAME_MAX = 8                    # commands with longer names are rare
+
+cdef enum Form:
+    SINGLE                          # on one key
+    VALUES                          # the reply lists those of the keys: MGET
+    PAIRS                           # keys and values alternate, and the reply is OK: MSET
+    SUM                             # the reply adds those of the keys up
+
+cdef Py_ssize_t _KEY_MAX = KEY_MAX
+cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
+cdef uint8_t _RESERVED_BYTE = RESERVED_PREFIX[0]
+cdef Py_ssize_t _VALUES_MAX = RECORD_MAX    # bytes of the values in one reply
+
+
+@cython.final
+cdef class Direct:
+    cdef bytes operation
+    cdef list bare                  # the operations of a key if there are no arguments
+    cdef Py_ssize_t least, most     # words
+    cdef int form
+    cdef bint reads, lww
+    cdef int plain                  # the `Kind` for its shortest form on a last-write-wins key; FREE: it has none
+
+
+cdef uint64_t[DIRECT_MAX] _codes    # of the names in `_DIRECT`
+cdef list _DIRECT = []
+
+
+cdef inline uint64_t _code(const uint8_t *name, Py_ssize_t size) noexcept:
+    """Return the letters of a name, in lower case, as a number; 0 if it is too long."""
+    cdef uint64_t code = 0
+    cdef Py_ssize_t i
+    if size <= NAME_MAX:
+        for i in range(size):
+            code = code << 8 | name[i] | 0x20
+    return code
+
+
+def run_directly(bytes name not None, Py_ssize_t arity, *, bint reads, bint lww, bytes each=None):
+    """Let connections run a command without asking the node. *each*: its operation on each of several keys."""
+    cdef Direct direct = Direct()
+    if len(name) > NAME_MAX:
+        return
+    if len(_DIRECT) == DIRECT_MAX:
+        raise OverflowError("raise DIRECT_MAX")
+    direct.operation, direct.reads, direct.lww = each or name, reads, lww
+    direct.bare = [[direct.operation]]
+    direct.least, direct.most = abs(arity), arity if arity > 0 else WORDS_LIMIT
+    direct.form = {None: SINGLE, b"GET": VALUES, b"SET": PAIRS, b"DEL": SUM, b"EXISTS": SUM}[each]
+    direct.plain = {b"GET": PLAIN_GET, b"SET": PLAIN_SET}.get(name, FREE)
+    _codes[len(_DIRECT)] = _code(name, len(name))
+    _DIRECT.append(direct)
+
+
+cdef inline int _begin_direct(RespConnection conn) except -1:
+    """Begin the present command if it is direct. Return a `Progress`."""
+    cdef Argument *args = conn.reader.args
+    cdef Py_ssize_t count = conn.reader.count, i
+    cdef uint64_t code = _code(args[0].at, args[0].size)
+    cdef Direct direct
+    for i in range(len(_DIRECT)):
+        if _codes[i] == code:
+            break
+    else:
+        return NOT_MINE
+    direct = <Direct>_DIRECT[i]
+    if not (direct.least <= count <= direct.most and (conn.atomic or direct.lww)):
+        return NOT_MINE
+    if direct.form == PAIRS and count % 2 == 0:
+        return NOT_MINE
+    for i in range(1, 2 if direct.form == SINGLE else count):
+        if (i % 2 or direct.form != PAIRS) and not _is_usual_key(conn, &args[i]):
+            if conn.atomic:
+                return NOT_MINE
+            return _say(conn, _line("ERR", f"the key must have at most {_KEY_MAX} bytes" if args[i].size else _EMPTY))
+    return _begin_single(conn, direct) if direct.form == SINGLE else _begin_batch(conn, direct)
+
+
+cdef str _EMPTY = "the key must not be empty"
+
+
+cdef inline bint _is_usual_key(RespConnection conn, const Argument *key) noexcept:
+    """Whether a key has a valid size and, if it is atomic, cannot be a reserved one."""
+    cdef Py_ssize_t prefix_size = PyBytes_GET_SIZE(conn.key_prefix)
+    if not conn.atomic:
+        return 0 < key.size <= _KEY_MAX
+    return 0 < key.size <= _ATOMIC_KEY_MAX - prefix_size and (prefix_size or key.at[0] != _RESERVED_BYTE)
+
+
+cdef inline bytes _key_at(RespConnection conn, Py_ssize_t i):
+    return conn.key_prefix + _word(conn, i) if PyBytes_GET_SIZE(conn.key_prefix) else _word(conn, i)
+
+
+cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
+    cdef Py_ssize_t count = conn.reader.count, slot, i
+    cdef bytes key = _key_at(conn, 1)
+    cdef int kind = direct.plain if direct.plain != FREE and not conn.atomic and count == direct.least else ONE_KEY
+    cdef list operations = direct.bare, operation
+    cdef KeyRequest request
+    cdef bint overtakable
+    if _is_marked(conn, key):
+        return MUST_WAIT
+    slot = _take_slot(conn, kind)
+    if kind == PLAIN_GET:                   # these two are a get and a put as they are, and need no `KeyRequest`
+        overtakable = _send_get(conn, slot, key)
+    elif kind == PLAIN_SET:
+        overtakable = _send_put(conn, slot, key, _word(conn, 2), None, 0, True)
+    else:
+        if count > 2:
+            operation = [direct.operation]
+            for i in range(2, count):
+                operation.append(_word(conn, i))
+            operations = [operation]
+        request = _request(key, operations, conn.atomic, direct.reads)
+        _keep(conn, slot, request)
+        overtakable = _send(conn, slot, request)
+    if overtakable and conn.kinds[slot] == kind:
+        conn.buckets[slot] = _mark(conn, key)
+    return HANDLED
+
+
+# ---- several keys
+
+
+@cython.final
+cdef class Batch(Composite):
+    """One command on several keys: one request for each key, and one reply."""
+
+    cdef Direct direct
+    cdef bint atomic
+    cdef list keys
+    cdef list values                # of MSET its arguments, of MGET what it has found
+    cdef Py_ssize_t size            # bytes that MGET has found
+    cdef Py_ssize_t total           # of `SUM`
+    cdef bytearray marks            # per key whether later commands on it must wait
+    cdef Py_ssize_t next            # the first key whose request is not sent
+
+
+cdef int _begin_batch(RespConnection conn, Direct direct) except -1:
+    cdef Batch batch = Batch.__new__(Batch)
+    cdef Py_ssize_t count = conn.reader.count, i
+    cdef dict last = {}
+    if direct.reads:
+        batch.keys = [_key_at(conn, i) for i in range(1, count)]
+        batch.values = [None] * (count - 1)
+    else:                                   # if a key is written or deleted twice, only the last time counts
+        for i in range(1, count):
+            if direct.form != PAIRS:
+                last[_key_at(conn, i)] = None
+            elif i % 2:
+                last[_key_at(conn, i)] = _word(conn, i + 1)
+        batch.keys, batch.values = list(last), list(last.values())
+    batch.direct, batch.atomic = direct, conn.atomic
+    batch.left = len(batch.keys)
+    batch.requests = [None] * batch.left
+    batch.marks = bytearray(batch.left)
+    batch.slot = _take_slot(conn, BATCH)
+    _keep(conn, batch.slot, batch)
+    conn.batch = batch
+    return HANDLED
+
+
+cdef bint _continue_batch(RespConnection conn) except -1:
+    """Send the requests of the present batch as far as the connection's limits allow; return whether all are sent."""
+    cdef Batch batch = conn.batch
+    cdef Direct direct = batch.direct
+    cdef Py_ssize_t i
+    cdef KeyRequest request
+    cdef bytes key
+    while batch.next < len(batch.keys):
+        i = batch.next
+        key = batch.keys[i]
+        if not conn._may_send() or _is_marked(conn, key):
+            return False
+        batch.next += 1
+        operations = [[direct.operation, batch.values[i]]] if direct.form == PAIRS else direct.bare
+        request = batch.requests[i] = _request(key, operations, batch.atomic, direct.reads)
+        if _send(conn, batch.slot | <uint64_t>i << INDEX_SHIFT, request) and batch.requests[i] is request:
+            batch.marks[i] = True
+            _mark(conn, key)
+    conn.batch = None
+    return True
+
+
+cdef int _on_batch_reply(RespConnection conn, uint64_t id, object reply) except -1:
+    """Take the reply for one key. After the last one, finish the command."""
+    cdef Batch batch = conn.objects[id & SLOT_MASK]
+    cdef Py_ssize_t i = <Py_ssize_t>(id >> INDEX_SHIFT)
+    if isinstance(reply, bytes):
+        if batch.size <= _VALUES_MAX:
+            batch.size += PyBytes_GET_SIZE(reply)
+            conn.ready_bytes += PyBytes_GET_SIZE(reply)
+            batch.values[i] = reply
+    elif isinstance(reply, int):
+        batch.total += <Py_ssize_t>reply
+    elif isinstance(reply, str) and (<str>reply).startswith("-") and not (<str>reply).startswith("-WRONGTYPE"):
+        batch.error = batch.error or f"{reply}\r\n".encode()        # for MGET a collection is no value
+        batch.failed += 1
+    batch.requests[i] = None
+    if batch.marks[i]:
+        _unmark(conn, _bucket(batch.keys[i]))
+    batch.left -= 1
+    return 0 if batch.left else _finish_batch(conn, batch)
+
+
+cdef int _finish_batch(RespConnection conn, Batch batch) except -1:
+    cdef Py_ssize_t count = len(batch.keys)
+    cdef bytes error = batch.error
+    conn.ready_bytes -= batch.size
+    if error is None and batch.size > _VALUES_MAX:
+        error = b"-ERR the values must have at most %d bytes together\r\n" % _VALUES_MAX
+    if error is None:
+        form = batch.direct.form
+        return _finish(conn, batch.slot, "OK" if form == PAIRS else batch.values if form == VALUES else batch.total)
+    if count > 1 and not batch.direct.reads:
+        error = b"%b (done for %d of %d keys)\r\n" % (error[:len(error) - 2], count - batch.failed, count)
+    return _finish_line(conn, batch.slot, error)
