@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from itertools import repeat
-from operator import length_hint
+from itertools import islice, repeat
+from operator import itemgetter, length_hint
 from typing import Any, TypeVar
 
 from dynafast._ext.client.arguments import (
@@ -110,7 +110,8 @@ def batches(
     for item in items:
         batch.append(item)
         if values_of is not None:
-            size += sum(map(length_hint, values_of(item)))  # not `len`: the call names a value of a wrong type
+            for value in values_of(item):
+                size += length_hint(value)  # not `len`: the call names a value of a wrong type
         if len(batch) == BATCH_COUNT or size >= TOGETHER_SIZE:
             yield batch, size
             batch, size = [], 0
@@ -132,12 +133,14 @@ def each_pair(pairs: Pairs[_T]) -> Iterable[tuple[Any, _T]]:
 
 def key_batches(keys: Iterable[bytes | str], what: str = "a key") -> Iterator[tuple[list[bytes], int]]:
     """Divide keys as `batches` does, and encode text. *what* names a key in errors."""
-    return batches(map(as_bytes, each_key(keys), repeat(what)))
+    encoded = map(as_bytes, each_key(keys), repeat(what))
+    while batch := list(islice(encoded, BATCH_COUNT)):
+        yield batch, 0
 
 
 def pair_batches(pairs: Pairs[bytes | str], what: str = "a key") -> Iterator[tuple[list[tuple[bytes, bytes]], int]]:
     """Divide pairs of key and value, or a mapping, as `key_batches` divides keys."""
-    return batches(map(as_pair, each_pair(pairs), repeat(what)), lambda pair: pair[1:])
+    return batches(map(as_pair, each_pair(pairs), repeat(what)), itemgetter(slice(1, None)))
 
 
 def note_failures(failed: dict[bytes, DynafastError], keys: Sequence[bytes], results: Sequence[object]) -> None:

@@ -22,9 +22,10 @@ class Operators(Generic[_Name, _Value, _Assigned]):
         return bool(self.get(item))
 
     def __getitem__(self: Any, item: _Name | str) -> _Value:
-        if not (found := self.get(item)):
-            raise KeyError(item)
+        found = self.get(item)
         value: _Value = found.value
+        if value is None and not found:  # a typed value may be None
+            raise KeyError(item)
         return value
 
     def __setitem__(self: Any, item: _Name | str, value: _Assigned) -> None:
