@@ -28,6 +28,7 @@ import threading
 import time
 from array import array
 from collections.abc import Iterator, Sequence
+from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -367,7 +368,9 @@ class Cluster:
         """The addresses of all nodes that have been ready once, whether they run now or not."""
         return [node.address for node in self.nodes if node.address]
 
-    def client(self, *, timeout: float = 5.0, resolver: Resolver | None = None, token: str | None = None) -> Client:
+    def client(
+        self, *, timeout: float | timedelta = 5.0, resolver: Resolver | None = None, token: str | None = None
+    ) -> Client:
         """Return a blocking client that knows all nodes; use it in a ``with`` statement, or close it after use.
 
         If the nodes use TLS, the client has *token*; None: one with all rights.
