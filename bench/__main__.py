@@ -9,6 +9,7 @@ BENCHMARKS = {
     "client": "bench.client",
     "cold": "bench.cold",
     "dynamodb": "bench.dynamodb",
+    "dynamodb-files": "bench.dynamodb_files",
     "expiry": "bench.expiry",
     "failover": "bench.failover.command",
     "footprint": "bench.footprint",

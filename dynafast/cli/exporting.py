@@ -17,6 +17,8 @@ from dynafast._ext.keys import item_key
 from dynafast.cli.formats import lines
 from dynafast.cli.formats.rows import ITEMS_FORMAT, version_of
 from dynafast.cli.formats.source import FORMATS
+from dynafast.cli.http import needing
+from dynafast.cli.importing import TABLE_PACKAGES, check_table_name
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import Show, count_text, print_json, progress, warn
@@ -39,21 +41,47 @@ _FOREIGN_SUFFIXES = {
 
 
 @click.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", type=click.Path(path_type=Path))
 @prefix_option
 @click.option("--format", "kind", type=click.Choice(["dynafast", "jsonl"]), help="Default: by the name of FILE.")
 @click.option("--skip-unreadable", is_flag=True, help="Leave out what is corrupt or lacks a quorum; then exit with 4.")
+@click.option(
+    "--table",
+    metavar="NAME",
+    callback=check_table_name,
+    help="Only this DynamoDB table, as Amazon exports it: FILE is a directory.",
+)
 @json_option
 @node_options()
 def export(
-    *, file: Path, prefix: str, kind: str | None, skip_unreadable: bool, as_json: bool, at: str, timeout: float
+    *,
+    file: Path,
+    prefix: str,
+    kind: str | None,
+    skip_unreadable: bool,
+    table: str | None,
+    as_json: bool,
+    at: str,
+    timeout: float,
 ) -> None:
     """Save all keys and items in FILE, atomic ones too.
 
     Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
     .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
+
+    With --table, write that table as gzipped DynamoDB JSON with manifests, like Amazon's export to S3.
     """
+    if table is not None:
+        if prefix or kind or skip_unreadable or file.suffix.lower() in {*_FOREIGN_SUFFIXES, ".dyn"}:
+            raise click.UsageError(
+                "--table writes a directory in Amazon's format, and takes no --prefix, --format or --skip-unreadable."
+                f" For a file with one table, use --prefix {table}/"
+            )
+        _export_table(file, table, at, timeout, as_json=as_json)
+        return
+    if file.is_dir():
+        raise click.UsageError(f"{str(file)!r} is a directory: name a file, or a DynamoDB table with --table NAME")
     start = prefix.encode(errors="surrogateescape")
     suffix = file.suffix.lower()
     kind = kind or FORMATS.get(suffix)
@@ -90,6 +118,21 @@ def export(
         print_json({"keys": count, "bytes": size})
     else:
         click.echo(summary)
+
+
+def _export_table(directory: Path, table: str, at: str, timeout: float, *, as_json: bool) -> None:
+    with needing(TABLE_PACKAGES):
+        from dynafast.cli.table_files import export_table
+
+    with open_client(at, timeout) as client:
+        try:
+            count, size = export_table(client, at, timeout, root=directory, name=table)
+        except OSError as error:
+            raise ExportFileError(f"{directory} cannot be written: {error.strerror or error}") from error
+    if as_json:
+        print_json({"keys": count, "bytes": size})
+    else:
+        click.echo(f"{directory} has {count_text(count, 'item')}, {size_text(size)}")
 
 
 def _with_definitions(

@@ -4,23 +4,26 @@ import codecs
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from itertools import groupby
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import click
 
 from dynafast import BadRequestError, Client, DynafastError, Version
 from dynafast._ext.keys import item_start, split_item
-from dynafast.cli.formats import lines
+from dynafast.cli.formats import lines, s3, typed
 from dynafast.cli.formats.redis_files import redis_url, serving_advice
 from dynafast.cli.formats.rows import ITEMS_FORMAT, Row, Warnings, check
+from dynafast.cli.formats.s3 import TableFiles
 from dynafast.cli.formats.source import Source
 from dynafast.cli.formats.table import DELIMITERS, Table
 from dynafast.cli.http import needing
+from dynafast.cli.import_report import Report
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import JSON, Show, count_text, print_json, print_text, progress, warn
+from dynafast.cli.output import Show, count_text, progress, warn
 from dynafast.client.archive import ArchiveReader
 from dynafast.client.calls import batches
 from dynafast.dynamodb import layout
@@ -49,7 +52,8 @@ def _encoding(_ctx: click.Context, _param: click.Parameter, value: str | None) -
     return value
 
 
-def _table_name(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
+def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str | None:
+    """Refuse an option's value unless a DynamoDB table can have this name."""
     if value is not None and not layout.is_table_name(value):
         raise click.BadParameter(f"a table's name has 3 to 255 letters, digits, '_', '-' or '.'; got {value!r}")
     return value
@@ -72,8 +76,22 @@ def _table_name(_ctx: click.Context, _param: click.Parameter, value: str | None)
     "--encoding", metavar="NAME", callback=_encoding, help="Such as cp1252. Default: UTF-8, or UTF-16 if detected."
 )
 @click.option("--as-new", is_flag=True, help="Bring back the exported state, also of keys changed or deleted since.")
-@click.option("--table", "table_name", metavar="NAME", callback=_table_name, help="Only this DynamoDB table.")
-@click.option("--as", "new_name", metavar="NEW", callback=_table_name, help="With --table: restore it under this name.")
+@click.option(
+    "--table",
+    "table_name",
+    metavar="NAME",
+    callback=check_table_name,
+    help="The DynamoDB table to restore, or to load.",
+)
+@click.option(
+    "--as", "new_name", metavar="NEW", callback=check_table_name, help="With --table: restore it under this name."
+)
+@click.option(
+    "--description",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="With --table: create it from this output of aws dynamodb describe-table.",
+)
 @click.option("--dry-run", is_flag=True, help="With a Redis URL: list what cannot move, and write nothing.")
 @json_option
 @node_options()
@@ -88,6 +106,7 @@ def import_(
     as_new: bool,
     table_name: str | None,
     new_name: str | None,
+    description: Path | None,
     dry_run: bool,
     as_json: bool,
     at: str,
@@ -101,6 +120,9 @@ def import_(
 
     Rows of a text file replace the values of their keys. With --key, each value is the whole row, as JSON. The file
     may be gzipped. It is checked completely first: if a row is refused, nothing is written.
+
+    With --table, FILE may also be the directory of DynamoDB's export to S3, the output of aws dynamodb scan, or lines
+    of DynamoDB JSON.
 
     redis://HOST:PORT copies all databases of a running Redis or Valkey, and redis://HOST:PORT/N one, with their TTLs.
     It replaces keys that exist here. Keys that cannot move are listed, and make the command fail once it has copied
@@ -123,16 +145,27 @@ def import_(
         raise click.UsageError("--as renames a table: add --table NAME. To overwrite newer values, use --as-new")
     if table_name is not None and (field is not None or delimiter is not None or kind in ("csv", "tsv")):
         raise click.UsageError("--table reads no CSV or TSV, and takes the key from the table: leave out one of them")
+    if description is not None and table_name is None:
+        raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
+    if s3.is_directory(file) and table_name is None:
+        raise click.UsageError(f"{str(file)!r} is no file of keys. For DynamoDB's export to S3, add --table NAME")
+    report = Report()
     try:
-        with file.open("rb") as opened:
-            if not opened.seekable():
-                raise click.UsageError(f"{str(file)!r} can be read only once: save it as a file first")
-            source = Source(opened, file, encoding)
-            if source.is_export and field is not None:
+        with ExitStack() as stack:
+            source = None if s3.is_directory(file) else _source(stack.enter_context(file.open("rb")), file, encoding)
+            if source is not None and source.is_export and field is not None:
                 raise click.UsageError("--key is for CSV and JSON files, and this file is an export")
-            table = None if source.is_export or table_name else _table(source, kind, field, delimiter)
-            with open_client(at, timeout) as client:
-                task = _Import(client, source)
+            table = None
+            if source is not None and not source.is_export and table_name is None:
+                table = _table(source, kind, field, delimiter)
+            client = stack.enter_context(open_client(at, timeout))
+            if table_name is not None and (source is None or not typed.is_export(source)):
+                files = TableFiles(file, new_name or table_name, description, encoding, as_new)
+                _load_table_files(client, at, timeout, files, report)
+            elif description is not None:
+                raise click.UsageError("an export of dynafast describes its tables: leave out --description")
+            elif source is not None:
+                task = _Import(client, source, report)
                 if table_name is None and source.is_export:
                     task.load_records(as_new=as_new)
                 elif table_name is None:
@@ -142,8 +175,31 @@ def import_(
     except BrokenPipeError:
         raise
     except OSError as error:
-        raise click.UsageError(f"{str(file)!r} cannot be read: {error.strerror or error}") from error
-    task.report(as_json=as_json)
+        name = str(error.filename or file)
+        raise click.UsageError(f"{name!r} cannot be read: {error.strerror or error}") from error
+    report.finish(as_json=as_json, only_tables=table_name is not None)
+
+
+def _source(opened: BinaryIO, file: Path, encoding: str | None) -> Source:
+    if not opened.seekable():
+        raise click.UsageError(f"{str(file)!r} can be read only once: save it as a file first")
+    return Source(opened, file, encoding)
+
+
+def _check_format(status: dict[str, Any]) -> None:
+    if status.get("format", 0) < ITEMS_FORMAT:
+        raise BadRequestError("tables need the new data format: run dynafast upgrade")
+
+
+def _load_table_files(client: Client, at: str, timeout: float, files: TableFiles, report: Report) -> None:
+    with needing(TABLE_PACKAGES):
+        from dynafast.cli.table_files import import_files
+
+    try:
+        _check_format(client.status())
+        report.add_tables(import_files(client, at, timeout, files))
+    except BadRequestError as error:
+        report.fail(error)
 
 
 def _refuse_file_options() -> None:
@@ -175,18 +231,13 @@ def _table_row(key: bytes, versions: Sequence[Version]) -> tuple[Address, bytes]
 
 
 class _Import:
-    """Counts what becomes of each key of *source*."""
+    """Loads *source*, and counts in *report* what becomes of each key."""
 
-    def __init__(self, client: Client, source: Source) -> None:
-        self._client, self._source = client, source
-        self.counts = {"written": 0, "left": 0, "deleted": 0, "failed": 0}
-        self.failure: DynafastError | None = None
+    def __init__(self, client: Client, source: Source, report: Report) -> None:
+        self._client, self._source, self._report = client, source, report
         self.has_tables = False
-        self._tables: dict[str, dict[str, Any]] = {}  # the counts and the error of each
-        self._summaries: list[str] = []
         self._own = False  # whether the file's tables come from this cluster
         self._has_gaps = False
-        self._protected = False  # whether keys of the cluster took precedence over the file
 
     def load_text(self, table: Table | None, field: str | None, item_field: str | None, *, as_new: bool) -> None:
         """Check all of a table, or else of a JSON file, and then import it."""
@@ -210,7 +261,9 @@ class _Import:
             with progress("check") as show:
                 count = check(read(warnings), warnings, partial(self._show, show))
         except BadRequestError as error:
-            self.failure = error
+            hint = "this is DynamoDB JSON: import it into a table with --table NAME"
+            is_typed = table is None and typed.is_from_dynamodb(self._source) and not typed.is_export(self._source)
+            self._report.fail(BadRequestError(f"{hint}. As a file of keys, it fails in {error}") if is_typed else error)
             return
         for warning in warnings if count else ["the file has no rows"]:
             warn(warning)
@@ -242,27 +295,18 @@ class _Import:
             from dynafast.dynamodb.saved import SavedTables
 
         status = self._client.status()
-        if status.get("format", 0) < ITEMS_FORMAT:
-            raise BadRequestError("tables need the new data format: run dynafast upgrade")
+        _check_format(status)
         saved = SavedTables(partial(self._table_rows, status["cluster"]["id"]))
-        if table is not None and table not in saved.tables and self.failure is not None:
+        if table is not None and table not in saved.tables and self._report.failure is not None:
             return
         choice = restoring.Choice(table, name, as_new, self._own, overwrite=not self._source.is_export)
         with progress("import tables") as show:
             work = partial(restoring.restore_export, saved, choice)
-            jobs = restoring.run_loader(at, timeout, partial(self._show, show), work)
-        for job in jobs:
-            counts, failure = job.counts(), job.failure()
-            self.counts = {outcome: count + counts[outcome] for outcome, count in self.counts.items()}
-            self._tables[job.restore.name] = {**counts, "error": failure and str(failure)}
-            self._summaries.append(job.summary())
-            if failure is not None and self.failure is not None:
-                warn(str(failure))
-            self.failure = self.failure or failure
-        self._protected |= table is None and not as_new and (self._own or self._source.is_export)
-        if jobs and self._has_gaps:
+            self._report.add_tables(restoring.run_loader(at, timeout, partial(self._show, show), work))
+        self._report.protected |= choice.table is None and not as_new and (choice.own or not choice.overwrite)
+        if self._report.tables and self._has_gaps:
             text = "tables may be incomplete, because the export was written with --skip-unreadable and lacks keys"
-            self.failure = self.failure or ExportFileError(text)
+            self._report.fail(ExportFileError(text))
 
     def _table_rows(self, cluster: str) -> Iterator[tuple[Address, bytes]]:
         """Read the file from its start, and yield what belongs to the DynamoDB gateway."""
@@ -293,23 +337,21 @@ class _Import:
     def _check_whole(self, reader: ArchiveReader) -> None:
         if reader.damaged:
             text = f"the file is corrupt in {count_text(reader.damaged, 'place')}: the keys there are missing"
-            self.failure = self.failure or ExportFileError(text)
+            self._report.fail(ExportFileError(text))
         elif not reader.complete:
-            self.failure = self.failure or ExportFileError(
-                "the end of the export is missing: run the same dynafast export again"
-            )
+            self._report.fail(ExportFileError("the end of the export is missing: run the same dynafast export again"))
 
     def _load(
         self, items: Iterable[tuple[bytes, Sequence[Version]]], show: Show, *, replace: bool, origin: bytes | None
     ) -> None:
-        """Write the keys of *items*; see `Client.restore_many`. An error ends that, and `report` raises it."""
-        self._protected |= not replace
+        """Write the keys of *items*; see `Client.restore_many`. An error ends that, and goes into the report."""
+        self._report.protected |= not replace
         under_way: deque[tuple[set[bytes], Future[list[tuple[bytes, str | DynafastError]]]]] = deque()
 
         def finish_oldest() -> None:
             for _, outcome in under_way.popleft()[1].result():
-                self._count(outcome)
-            self._show(show, sum(self.counts.values()))
+                self._report.count(outcome)
+            self._show(show, sum(self._report.counts.values()))
 
         try:
             with ThreadPoolExecutor(BATCHES_MAX) as threads:
@@ -327,36 +369,7 @@ class _Import:
                     while under_way:
                         finish_oldest()
         except DynafastError as error:
-            self.failure = error
-
-    def _count(self, outcome: str | DynafastError) -> None:
-        if isinstance(outcome, DynafastError):
-            self.failure = self.failure or outcome
-            outcome = "failed"
-        self.counts[outcome] += 1
+            self._report.failure = error
 
     def _show(self, show: Show, count: int) -> None:
         show(count, self._source.fraction_read())
-
-    def report(self, *, as_json: bool) -> None:
-        """Print what became of the keys. Raises the first error."""
-        if as_json:
-            tables = {"tables": self._tables} if self._tables else {}
-            print_json({**self.counts, **tables, "error": None if self.failure is None else str(self.failure)})
-            click.get_current_context().meta[JSON] = False  # the error has been printed: there is one object
-        else:
-            counts = self.counts
-            text = f"{count_text(counts['written'], 'key')} written"
-            if counts["left"]:
-                text += f", {counts['left']:,} left alone: they have expired"
-                text += ", or the cluster has or had them" if self._protected else ""
-            if counts["deleted"]:
-                text += f", {counts['deleted']:,} not brought back: they were deleted since the export"
-            if counts["failed"]:
-                text += f", {counts['failed']:,} failed"
-            if self._protected and (counts["left"] or counts["deleted"]):
-                text += ". --as-new brings back the exported state"
-            for line in [text, *self._summaries]:
-                print_text(line)
-        if self.failure is not None:
-            raise self.failure

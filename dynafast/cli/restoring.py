@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from dynafast import AsyncClient, DynafastError
 from dynafast.cli.formats.rows import name_list
+from dynafast.cli.import_report import TableOutcome
 from dynafast.cli.options import secrets
 from dynafast.cli.output import count_text, warn
 from dynafast.dynamodb.driver import Driver
@@ -62,7 +63,7 @@ class Job:
     error: DynafastError | ApiError | None = None
     refused: str | None = None
 
-    def failure(self) -> DynafastError | None:
+    def _failure(self) -> DynafastError | None:
         """Return the error that says why the table is incomplete."""
         cause = self.error or self.refused
         if cause is None:
@@ -73,14 +74,13 @@ class Job:
             cause = f"{cause}. Run the import again"
         return ExportFileError(f"table {self.restore.name!r} is not restored: {cause}")
 
-    def counts(self) -> dict[str, int]:
-        """Return the number of items by the outcomes that keys have."""
-        counts = self.restore.counts
-        return {name: counts[name] for name in ("written", "left", "deleted", "failed")} | {
-            "left": counts["left"] + counts["expired"]
-        }
+    def outcome(self) -> TableOutcome:
+        """Return what the import reports."""
+        counts = {name: self.restore.counts[name] for name in ("written", "left", "deleted", "failed")}
+        counts["left"] += self.restore.counts["expired"]
+        return TableOutcome(self.restore.name, counts, self._summary(), self._failure())
 
-    def summary(self) -> str:
+    def _summary(self) -> str:
         """Return the line that says what became of the items."""
         counts = self.restore.counts
         remarks = {
@@ -149,12 +149,17 @@ def _batches(items: Iterable[tuple[Job, Sized]]) -> Iterator[dict[Job, dict[byte
     yield batch
 
 
+def async_client(at: str, timeout: float) -> AsyncClient:
+    """Return a client with the options of the present command."""
+    ca, token = secrets()
+    return AsyncClient(at, timeout=timeout, ca=ca, token=token)
+
+
 def run_loader(
     at: str, timeout: float, show: Callable[[int], None], work: Callable[[Loader], Awaitable[None]]
-) -> list[Job]:
-    """Let *work* use a loader for the cluster at an address, and return its jobs."""
-    ca, token = secrets()
-    client = AsyncClient(at, timeout=timeout, ca=ca, token=token)
+) -> list[TableOutcome]:
+    """Let *work* use a loader for the cluster at an address, and return what became of each table."""
+    client = async_client(at, timeout)
     loader = Loader(Driver(client), show)
 
     async def main() -> None:
@@ -162,7 +167,7 @@ def run_loader(
             await work(loader)
 
     asyncio.run(main())
-    return loader.jobs
+    return [job.outcome() for job in loader.jobs]
 
 
 async def restore_export(saved: SavedTables, choice: Choice, loader: Loader) -> None:

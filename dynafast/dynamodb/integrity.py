@@ -41,14 +41,14 @@ def _check_definition(name: str, definition: Definition) -> None:
         raise ValueError("it describes another table")
     for space in (table.space, *(index.space for index in table.indexes.values())):
         check_space(name, space)
-    for keyed in (table, *table.indexes.values()):
-        if not all(table.types[attribute] in ("S", "N", "B") for attribute in keyed.key.names):
+    for key in (table.key, *(index.key for index in table.indexes.values())):
+        if not all(table.types[attribute] in ("S", "N", "B") for attribute in key.names):
             raise ValueError("a key attribute has no valid type")
     if not all(layout.is_id(index.id) for index in table.indexes.values()):
         raise ValueError("invalid index id")
     types = {"epoch": int, "applied": int, "ttl_epoch": int, "ttl": str | None, "tags": dict, "counts": dict}
     for field, kind in types.items():
-        if not isinstance(definition[field], kind):  # type: ignore[arg-type]
+        if not isinstance(definition[field], kind):
             raise TypeError(f"invalid {field}")
 
 

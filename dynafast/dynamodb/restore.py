@@ -218,7 +218,7 @@ class Restore:
             raise _deleted()
         self.table = current
         try:
-            self.counts.update((yield from together(_retried(self._put, item) for item in items)))
+            self.counts.update((yield from together(retried(self._put, item) for item in items)))
         except ResourceNotFound:
             raise _deleted() from None
 
@@ -257,7 +257,7 @@ class Restore:
                 )
         elif live["applied"] < live["epoch"]:
             yield from catalog.outlast_leases()
-            yield from _retried(lambda table: janitor.rewrite_table(self.context, table, Bookmark()), Table(live))
+            yield from retried(lambda table: janitor.rewrite_table(self.context, table, Bookmark()), Table(live))
             yield from self.still_there()
 
     def still_there(self) -> Operation[Definition]:
@@ -272,7 +272,8 @@ def _deleted() -> Refused:
     return Refused("it was deleted during the import")
 
 
-def _retried(attempt: Callable[[Any], Operation[_T]], argument: Any) -> Operation[_T]:
+def retried(attempt: Callable[[Any], Operation[_T]], argument: Any) -> Operation[_T]:
+    """Run an operation that is safe to repeat, a few times if the cluster fails it for a passing cause."""
     for _ in range(ATTEMPTS_COUNT - 1):
         try:
             return (yield from attempt(argument))

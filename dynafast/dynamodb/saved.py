@@ -100,7 +100,7 @@ class SavedTables:
         if name in self.tables:
             self.tables[name].strays = sum(alive.values()) - alive.get(self.tables[name].prefix, 0)
         elif len(alive) == 1:
-            self.tables[name] = SavedTable(*alive)
+            self.tables[name] = SavedTable(next(iter(alive)))
         elif alive:
             self.tables[name] = SavedTable(problem="the export has items of several such tables, and no definition")
 

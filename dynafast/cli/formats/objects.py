@@ -39,7 +39,7 @@ class Item(NamedTuple):
 def read_objects(source: Source, size_max: int) -> Iterator[Item]:
     """Yield the objects of *source*, each of at most *size_max* characters. Raises BadRequestError."""
     with source.text(newline=None) as text:
-        window = _Window(source, text, size_max)
+        window = Window(source, text, size_max)
         array: int | None = None  # the line in which the open array starts
         while first := window.peek():
             if first == "{":
@@ -60,7 +60,7 @@ def read_objects(source: Source, size_max: int) -> Iterator[Item]:
             )
 
 
-class _Window:
+class Window:
     """The part of the text that is in memory. Reading continues at the index `at`, which is in the line `line`."""
 
     def __init__(self, source: Source, text: TextIO, size_max: int) -> None:
@@ -69,6 +69,7 @@ class _Window:
         self.at, self.line = 0, 1
 
     def advance(self, end: int) -> None:
+        """Consume the text up to an index."""
         self.line, self.at = self._line_at(end), end
 
     def peek(self) -> str:
@@ -79,6 +80,25 @@ class _Window:
             self.advance(between.end())
             if self.at < len(self._buffer) or not self._read_more():
                 return self._buffer[self.at : self.at + 1]
+
+    def skip(self, character: str) -> bool:
+        """Consume the next character if it is this one."""
+        if found := self.peek() == character:
+            self.advance(self.at + 1)
+        return found
+
+    def take_match(self, pattern: re.Pattern[str], size: int) -> str | None:
+        """Consume and return what a pattern matches in the next *size* characters."""
+        if len(self._buffer) - self.at < size:
+            self._read_more()
+        if (match := pattern.match(self._buffer, self.at, self.at + size)) is None:
+            return None
+        self.advance(match.end())
+        return match[0]
+
+    def insert(self, text: str) -> None:
+        """Read this text next."""
+        self._buffer, self.at = text + self._buffer[self.at :], 0
 
     def take_object(self) -> Item:
         """Decode the object at the current position, reading on until it is complete."""
@@ -100,6 +120,7 @@ class _Window:
         return item
 
     def rest_of_line(self, start: int) -> str:
+        """Return the text from an index on, for a message."""
         return excerpt(self._buffer[start : start + 100].partition("\n")[0])
 
     def _line_at(self, index: int) -> int:

@@ -80,9 +80,13 @@ class Source:
                 raise click.UsageError(f"{str(path)!r} is {what}")
         self._encoding = _detect_encoding(self._head, encoding)
 
+    def head(self) -> str:
+        """Return the beginning of the text."""
+        return self._head.decode(self._encoding, errors="replace")
+
     def detect_format(self) -> str | None:
         """Return the format that the content or else the name indicates; None if neither does."""
-        if _JSON_START.match(self._head.decode(self._encoding, errors="replace")):
+        if _JSON_START.match(self.head()):
             return "json"
         return FORMATS.get(Path(self._path.name.lower().removesuffix(".gz")).suffix)
 

@@ -1,0 +1,230 @@
+"""The directory that Amazon's export of a table to S3 makes: gzipped DynamoDB JSON, and manifests that list it.
+
+``AWSDynamoDB/ID/`` holds ``data/``, `FILES` with a line for each data file, and `SUMMARY`, which is written last.
+Amazon's export says nothing about the table's key. Ours adds `DESCRIPTION`.
+"""
+
+import gzip
+import hashlib
+import json
+import os
+import re
+import secrets
+import shutil
+import time
+from base64 import b64encode
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from dynafast import BadRequestError
+from dynafast.cli.formats.objects import read_objects
+from dynafast.cli.formats.rows import excerpt, name_list
+from dynafast.cli.formats.source import Source
+
+SUMMARY, FILES, STARTED = "manifest-summary.json", "manifest-files.json", "_started"
+DESCRIPTION = "table-description.json"
+FORMAT = "DYNAMODB_JSON"
+OBJECT_MAX = 1024 * 1024  # characters of a manifest's entry, or of a description
+FILE_SIZE = 256 * 1024 * 1024  # of a data file, before compression
+
+_is_data = re.compile(r"[^._].*\.(json|jsonl|ndjson)(\.gz)?", re.IGNORECASE).fullmatch
+_is_md5 = re.compile(r"[A-Za-z0-9+/]{22}==").fullmatch
+
+
+class TableFiles(NamedTuple):
+    """What the user has asked to load into the table *name*, and how."""
+
+    path: Path
+    name: str
+    description: Path | None
+    encoding: str | None
+    as_new: bool
+
+
+class DataFile(NamedTuple):
+    """A file of items, and how many its manifest says that it has."""
+
+    path: Path
+    items_count: int | None = None
+
+
+class Listing(NamedTuple):
+    """The files to import.
+
+    Attributes:
+        description: the file that describes their table, if there is one.
+        warning: why the files may not be all.
+    """
+
+    files: list[DataFile]
+    description: Path | None = None
+    warning: str | None = None
+
+
+@contextmanager
+def opened(path: Path, encoding: str | None = None) -> Iterator[Source]:
+    """Open one of several files. Errors about its content get its name."""
+    with path.open("rb") as file:
+        try:
+            yield Source(file, path, encoding)
+        except BadRequestError as error:
+            raise BadRequestError(f"{str(path)!r}, {error}") from error
+
+
+def objects_in(path: Path) -> list[dict[str, Any]]:
+    """Return the JSON objects of a small file."""
+    with opened(path) as source:
+        return [one.fields for one in read_objects(source, OBJECT_MAX)]
+
+
+def is_directory(path: Path) -> bool:
+    """Whether a path stands for a directory of files: it is one, or the manifest of one."""
+    return path.is_dir() or path.name in (SUMMARY, FILES)
+
+
+def list_files(path: Path) -> Listing:
+    """Return the files that a path stands for. An export may lie at any depth. Raises BadRequestError."""
+    if not is_directory(path):
+        return Listing([DataFile(path)])
+    if not path.is_dir():
+        return _list_export(path.parent)
+    exports = sorted({found.parent for name in (SUMMARY, FILES, STARTED) for found in path.rglob(name)})
+    if len(exports) > 1:
+        raise BadRequestError(f"there are several exports, {name_list([one.name for one in exports])}: name one")
+    if exports:
+        return _list_export(exports[0])
+    found = sorted(file for file in path.rglob("*") if _is_data(file.name) and file.is_file())
+    if not found:
+        raise BadRequestError(f"{str(path)!r} has no {SUMMARY}, and no .json or .json.gz files: name another directory")
+    files = [DataFile(file) for file in found if file.name != DESCRIPTION]
+    description = next((file for file in found if file.name == DESCRIPTION), None)
+    return Listing(files, description, "there is no manifest, so a missing file would go unnoticed")
+
+
+def _list_export(directory: Path) -> Listing:
+    remedy = f"Download it again, or import only what there is by naming {str(directory / 'data')!r}"
+    for name in (SUMMARY, FILES):
+        if not (directory / name).is_file():
+            raise BadRequestError(f"the export is unfinished or incomplete: it lacks {name}. {remedy}")
+    summary = next(iter(objects_in(directory / SUMMARY)), {})
+    if summary.get("exportType") == "INCREMENTAL_EXPORT":
+        raise BadRequestError("this is an incremental export, which lists changes: import a full export")
+    if (kind := summary.get("outputFormat", FORMAT)) != FORMAT:
+        raise BadRequestError(f"the export has the format {excerpt(str(kind))}: export the table again as {FORMAT}")
+    files = [_listed_file(directory, entry, remedy) for entry in objects_in(directory / FILES)]
+    counts = [file.items_count for file in files]
+    if None not in counts and summary.get("itemCount", total := sum(filter(None, counts))) != total:
+        raise BadRequestError(f"{FILES} lists {total:,} items, and {SUMMARY} {summary['itemCount']}. {remedy}")
+    return Listing(files, description if (description := directory / DESCRIPTION).is_file() else None)
+
+
+def _listed_file(directory: Path, entry: dict[str, Any], remedy: str) -> DataFile:
+    """Find the file of a manifest's entry. Only its last name counts, so a manifest cannot lead elsewhere."""
+    name, count, md5 = entry.get("dataFileS3Key"), entry.get("itemCount"), entry.get("md5Checksum")
+    if not isinstance(name, str) or not isinstance(count, int | None):
+        raise BadRequestError(f"{FILES} has an entry without a valid dataFileS3Key or itemCount. {remedy}")
+    name = name.rpartition("/")[2]
+    places = (folder / one for folder in (directory / "data", directory) for one in (name, name.removesuffix(".gz")))
+    path = next(filter(Path.is_file, places), None)
+    if path is None:
+        raise BadRequestError(f"the export lacks the data file {excerpt(name)}. {remedy}")
+    with path.open("rb") as file:
+        is_packed = file.read(2) == b"\x1f\x8b"  # browsers unpack downloads
+    if is_packed and isinstance(md5, str) and _is_md5(md5) and b64encode(_md5(path)).decode() != md5:
+        raise BadRequestError(
+            f"{str(path)!r} is truncated or changed: its checksum differs from the manifest. {remedy}"
+        )
+    return DataFile(path, count)
+
+
+def _md5(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, lambda: hashlib.md5(usedforsecurity=False)).digest()
+
+
+def _now() -> str:
+    return datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+class ExportWriter:
+    """Writes an export below *root*.
+
+    Attributes:
+        count: the items so far.
+    """
+
+    def __init__(self, root: Path) -> None:
+        self.count = 0
+        self._id = f"{time.time_ns() // 1_000_000:014}-{secrets.token_hex(4)}"
+        self._root, self._directory = root, root / "AWSDynamoDB" / self._id
+        self._began = _now()
+        self._counts: dict[Path, int] = {}
+        self._size = self._file_size = 0
+        (self._directory / "data").mkdir(parents=True)
+        (self._directory / STARTED).touch()
+        self._file = self._next_file()
+
+    def _next_file(self) -> gzip.GzipFile:
+        self._path = self._directory / "data" / f"{len(self._counts):06}.json.gz"
+        self._counts[self._path] = self._file_size = 0
+        return gzip.GzipFile(self._path, "xb", compresslevel=6)
+
+    def write(self, items: Sequence[bytes]) -> None:
+        """Add items, given as JSON."""
+        if self._file_size >= FILE_SIZE and items:
+            self._file.close()
+            self._file = self._next_file()
+        written = self._file.write(b"".join(b'{"Item":%s}\n' % item for item in items))
+        self._size, self._file_size = self._size + written, self._file_size + written
+        self._counts[self._path] += len(items)
+        self.count += len(items)
+
+    def finish(self, described: dict[str, Any]) -> int:
+        """Write the manifests, and *described* as the description. Return the size of the data files."""
+        self._file.close()
+        entries = []
+        for path, count in self._counts.items():
+            _sync(path)
+            md5, key = _md5(path), path.relative_to(self._root).as_posix()
+            entries.append(
+                {"itemCount": count, "md5Checksum": b64encode(md5).decode(), "etag": md5.hex(), "dataFileS3Key": key}
+            )
+        table = described["Table"]
+        summary = {
+            "version": "2020-06-30",
+            "exportArn": f"{table['TableArn']}/export/{self._id}",
+            "startTime": self._began,
+            "endTime": _now(),
+            "tableArn": table["TableArn"],
+            "tableId": table["TableId"],
+            "exportTime": self._began,
+            **dict.fromkeys(("s3Bucket", "s3Prefix", "s3SseAlgorithm", "s3SseKmsKeyId")),
+            "manifestFilesS3Key": f"AWSDynamoDB/{self._id}/{FILES}",
+            "billedSizeBytes": self._size,
+            "itemCount": self.count,
+            "outputFormat": FORMAT,
+            "exportType": "FULL_EXPORT",
+        }
+        for name, objects in ((DESCRIPTION, [described]), (FILES, entries), (SUMMARY, [summary])):
+            path = self._directory / name
+            path.write_text("".join(f"{json.dumps(one)}\n" for one in objects), encoding="ascii")
+            _sync(path)
+            if name != DESCRIPTION:
+                path.with_suffix(".md5").write_bytes(b64encode(_md5(path)))
+        return sum(path.stat().st_size for path in self._counts)
+
+    def discard(self) -> None:
+        """Remove what has been written, so that the export can be run again."""
+        with suppress(OSError):
+            self._file.close()
+        shutil.rmtree(self._directory, ignore_errors=True)
+        with suppress(OSError):
+            self._directory.parent.rmdir()
+
+
+def _sync(path: Path) -> None:
+    with path.open("rb") as file:
+        os.fsync(file.fileno())

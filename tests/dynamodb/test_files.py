@@ -1,0 +1,223 @@
+"""DynamoDB's own files go in and out: exports to S3, the output of a scan, and lines of typed JSON."""
+
+import gzip
+import hashlib
+import json
+import tracemalloc
+from base64 import b64encode
+from decimal import Decimal
+
+import boto3
+import pytest
+from boto3.dynamodb.types import TypeDeserializer
+
+from dynafast import BadRequestError
+from dynafast.cli.formats import s3
+from dynafast.cli.formats.typed import TypedReader
+from dynafast.testing import Cluster
+from tests.cluster.command import run
+from tests.dynamodb.service import TABLE, item
+from tests.dynamodb.test_import import said
+
+DIGITS = "12345678901234567890123456789012345678"
+RICH = {
+    **item(pk="é\U0001f600\n", sk=int(DIGITS), gk="g", lk="l"),
+    "numbers": {"NS": [f"-0.{DIGITS}", "0." + "0" * 129 + "1", "9" * 38 + "0" * 88]},
+    "binary": {"B": b64encode(bytes(range(256))).decode()},
+    "binaries": {"BS": ["", "AP8="]},
+    "Items": {"SS": ["", "a"]},
+    "Item": {"M": {"list": {"L": [{"NULL": True}, {"BOOL": False}, {"M": {}}, {"L": []}, {"S": ""}]}}},
+}
+ITEMS = [RICH, *(item(pk="p", sk=number, gk="g", lk="l") for number in range(3))]
+THROUGHPUT = {"NumberOfDecreasesToday": 0, "ReadCapacityUnits": 0, "WriteCapacityUnits": 0}
+DESCRIBED = {
+    "Table": {
+        **{member: value for member, value in TABLE.items() if member != "BillingMode"},
+        "TableStatus": "ACTIVE",
+        "CreationDateTime": "2024-01-01T00:00:00+00:00",
+        "ProvisionedThroughput": THROUGHPUT,
+        "BillingModeSummary": {"BillingMode": "PAY_PER_REQUEST"},
+        "GlobalSecondaryIndexes": [
+            {**TABLE["GlobalSecondaryIndexes"][0], "IndexStatus": "ACTIVE", "ProvisionedThroughput": THROUGHPUT}
+        ],
+        "StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+        "LatestStreamArn": "arn:aws:dynamodb:eu-west-1:123456789012:table/things/stream/1",
+    }
+}
+
+
+def lines(objects):
+    return "".join(f"{json.dumps(one)}\n" for one in objects)
+
+
+def scan_output(items, **members):
+    return json.dumps({"Items": items, "Count": len(items), "ConsumedCapacity": None, **members}, indent=4)
+
+
+def amazon_export(root, parts=(ITEMS[:1], [], ITEMS[1:]), **summary):
+    directory = root / "prefix/AWSDynamoDB/01700000000000-0a1b2c3d"
+    (directory / "data").mkdir(parents=True)
+    entries = []
+    for number, part in enumerate(parts):
+        packed = gzip.compress(lines({"Item": one} for one in part).encode())
+        (path := directory / f"data/{number}.json.gz").write_bytes(packed)
+        md5 = b64encode(hashlib.md5(packed, usedforsecurity=False).digest()).decode()
+        entries.append({"itemCount": len(part), "md5Checksum": md5, "dataFileS3Key": str(path.relative_to(root))})
+    (directory / s3.STARTED).touch()
+    (directory / s3.FILES).write_text(lines(entries))
+    (directory / s3.SUMMARY).write_text(lines([{"itemCount": 4, "outputFormat": "DYNAMODB_JSON", **summary}]))
+    return directory
+
+
+def read(path):
+    found = []
+    for file in s3.list_files(path).files:
+        with s3.opened(file.path) as source:
+            found += [fields for _, fields in TypedReader().items(source)]
+    return found
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        lines(ITEMS).encode(),
+        gzip.compress(lines({"Item": one} for one in ITEMS).encode()),
+        json.dumps(ITEMS, ensure_ascii=False).encode("utf-8-sig"),
+        scan_output(ITEMS).replace("\n", "\r\n").encode("utf-16"),  # PowerShell's redirection
+        json.dumps(json.loads(scan_output(ITEMS)), sort_keys=True).encode(),
+        (scan_output(ITEMS[:1], NextToken="x") + scan_output([]) + scan_output(ITEMS[1:])).encode(),
+        json.dumps([{"Items": ITEMS[:2]}, {"LastEvaluatedKey": item(pk="p"), "Items": ITEMS[2:]}]).encode(),
+    ],
+    ids=["lines", "wrapped", "array", "powershell", "sorted", "pages", "array of pages"],
+)
+def test_files_are_read_as_people_save_them(tmp_path, content):
+    (file := tmp_path / "saved.txt").write_bytes(content)
+    assert read(file) == ITEMS
+
+
+def test_an_attribute_may_be_called_item(tmp_path):
+    (file := tmp_path / "items.json").write_text(
+        lines([item(Item="a"), {"Item": item(Item="b")}, {"Item": item(S="c")}])
+    )
+    assert read(file) == [item(Item="a"), item(Item="b"), item(S="c")]
+
+
+def test_a_scan_that_is_cut_anywhere_is_refused(tmp_path):
+    whole, file = json.dumps(json.loads(scan_output(ITEMS[1:3]))), tmp_path / "scan.json"
+    for length in range(1, len(whole)):
+        file.write_text(whole[:length])
+        with pytest.raises(BadRequestError, match="line 1"):
+            read(file)
+
+
+def test_a_scan_is_not_held_in_memory(tmp_path):
+    (file := tmp_path / "scan.json").write_text(scan_output([item(pk="x" * 1000)] * 5000))
+    tracemalloc.start()
+    try:
+        with s3.opened(file) as source:
+            assert sum(1 for _ in TypedReader().items(source)) == 5000
+        assert tracemalloc.get_traced_memory()[1] < file.stat().st_size / 5
+    finally:
+        tracemalloc.stop()
+
+
+def test_an_export_is_found_from_any_of_its_paths_even_if_unpacked(tmp_path):
+    directory = amazon_export(tmp_path)
+    packed = directory / "data/0.json.gz"
+    packed.with_suffix("").write_bytes(gzip.decompress(packed.read_bytes()))
+    packed.unlink()
+    (directory / "data/._2.json.gz").write_bytes(b"\0\5\x16\7")  # from macOS
+    for path in (tmp_path, directory, directory / s3.SUMMARY, directory / "data"):
+        assert read(path) == ITEMS
+
+
+@pytest.mark.parametrize(
+    ("summary", "harm", "cause"),
+    [
+        ({"outputFormat": "ION"}, None, "the format 'ION'"),
+        ({"exportType": "INCREMENTAL_EXPORT"}, None, "incremental"),
+        ({"itemCount": 5}, None, "lists 4 items"),
+        ({}, lambda directory: (directory / "data/2.json.gz").unlink(), "lacks the data file '2.json.gz'"),
+        ({}, lambda directory: (directory / "data/2.json.gz").write_bytes(gzip.compress(b"")), "checksum"),
+        ({}, lambda directory: (directory / s3.SUMMARY).unlink(), "unfinished"),
+        ({}, lambda directory: amazon_export(directory.parent / "other"), "several exports"),
+    ],
+)
+def test_an_export_that_is_not_whole_is_refused(tmp_path, summary, harm, cause):
+    directory = amazon_export(tmp_path, **summary)
+    if harm is not None:
+        harm(directory)
+    with pytest.raises(BadRequestError, match=cause):
+        read(tmp_path)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(1, partitions=8, durability="interval") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def db(cluster, offline):
+    return boto3.client("dynamodb", **cluster.dynamodb().boto3_options)
+
+
+@pytest.fixture
+def description(tmp_path):
+    ttl = {"TimeToLiveDescription": {"TimeToLiveStatus": "ENABLED", "AttributeName": "until"}}
+    (file := tmp_path / "table.json").write_text(json.dumps(DESCRIBED, indent=4) + json.dumps(ttl))
+    return file
+
+
+def test_every_kind_of_value_survives_a_round_trip(cluster, db, description, tmp_path):
+    amazon_export(tmp_path / "in")
+    status, text = said(run(cluster, "import", tmp_path / "in", "--table", "first", "--description", description))
+    assert (status, "4 items written" in text, "gets no stream" in text) == (0, True, True), text
+    assert run(cluster, "export", tmp_path / "out", "--table", "first").returncode == 0
+    [summary] = (tmp_path / "out").glob("AWSDynamoDB/*/manifest-summary.json")
+    entries = (tmp_path / "out" / json.loads(summary.read_text())["manifestFilesS3Key"]).read_text().splitlines()
+    packed = b"".join((tmp_path / "out" / json.loads(entry)["dataFileS3Key"]).read_bytes() for entry in entries)
+    exported = [json.loads(line)["Item"] for line in gzip.decompress(packed).splitlines()]
+    assert sorted(exported, key=lambda one: Decimal(one["sk"]["N"])) == [*ITEMS[1:], RICH]
+
+    assert run(cluster, "import", tmp_path / "out", "--table", "second").returncode == 0
+    assert [db.scan(TableName="second", IndexName=index)["Count"] for index in ("local", "global")] == [4, 4]
+    assert db.describe_time_to_live(TableName="second")["TimeToLiveDescription"]["AttributeName"] == "until"
+    got = db.get_item(TableName="second", Key={name: RICH[name] for name in ("pk", "sk")})["Item"]
+    assert TypeDeserializer().deserialize(got["sk"]) == Decimal(DIGITS)
+    assert (got["binary"]["B"], got["numbers"], got["Item"]) == (bytes(range(256)), RICH["numbers"], RICH["Item"])
+
+
+def test_a_table_that_exists_gets_the_last_of_equal_keys_and_doubts_are_named(cluster, db, tmp_path):
+    db.create_table(**{**TABLE, "TableName": "existing"})
+    db.put_item(TableName="existing", Item=item(pk="p", sk=1, gk="old"))
+    items = [item(pk="p", sk=1, gk="first"), item(pk="p", sk=1.0, gk="last"), item(pk="p", sk=2, gk=7)]
+    (file := tmp_path / "scan.json").write_text(scan_output(items, NextToken="more"))
+    status, text = said(run(cluster, "import", file, "--table", "existing"))
+    assert status == 0
+    assert all(doubt in text for doubt in ("duplicate key", "index global leaves out", "scan is incomplete")), text
+    assert db.scan(TableName="existing", IndexName="global")["Items"] == [item(pk="p", sk=1, gk="last")]
+
+
+@pytest.mark.parametrize(
+    ("bad", "cause"),
+    [
+        ({"pk": "p", "sk": 1}, "the attribute 'pk' has no type"),
+        (item(pk="p"), "Missing the key sk"),
+        (item(pk="p", sk=int(DIGITS + "1")), "the attribute 'sk' is invalid: Attempting to store more than 38"),
+    ],
+)
+def test_a_bad_item_is_named_before_anything_is_written(cluster, db, description, tmp_path, bad, cause):
+    (file := tmp_path / "items.jsonl").write_text(lines([*ITEMS, bad]))
+    status, text = said(run(cluster, "import", file, "--table", "refused", "--description", description))
+    assert (status, "line 5" in text, cause in text) == (4, True, True), text
+    assert "refused" not in db.list_tables()["TableNames"]
+
+
+def test_a_plain_import_names_the_option(cluster, tmp_path):
+    directory = amazon_export(tmp_path / "in")
+    (file := tmp_path / "scan.json").write_text(scan_output(ITEMS))
+    for words in ([directory], [directory / "data/0.json.gz"], [file, "--key", "pk"]):
+        status, text = said(run(cluster, "import", *words))
+        assert (status != 0, "--table NAME" in text) == (True, True), text
+    assert "--description FILE" in said(run(cluster, "import", file, "--table", "absent"))[1]
