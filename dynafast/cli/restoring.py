@@ -19,7 +19,7 @@ from dynafast.dynamodb.schema import Sized
 from dynafast.dynamodb.steps import Operation
 from dynafast.errors import ExportFileError
 
-BATCH_COUNT = 256  # items that are written together
+BATCH_COUNT = 128  # items that are written together
 BATCH_SIZE = 4 * 1024 * 1024
 
 
@@ -90,7 +90,9 @@ class Job:
             "failed": "failed",
         }
         parts = [f"{counts[outcome]:,} {remark}" for outcome, remark in remarks.items() if counts[outcome]]
-        return ", ".join([f"table {self.restore.name}: {count_text(counts['written'], 'item')} written", *parts])
+        created = "created, " if self.restore.created and self.error is None else ""
+        written = f"table {self.restore.name}: {created}{count_text(counts['written'], 'item')} written"
+        return ", ".join([written, *parts])
 
 
 @dataclass(slots=True)

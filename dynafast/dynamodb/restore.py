@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any, TypeVar
 
-from dynafast.dynamodb import catalog, definitions, envelope, janitor, queries, storage
+from dynafast.dynamodb import catalog, definitions, envelope, indexes, janitor, queries, storage
 from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.envelope import State
 from dynafast.dynamodb.errors import ApiError, ConditionalCheckFailed, ResourceNotFound, Throttling, TransactionConflict
@@ -23,6 +23,7 @@ from dynafast.errors import OverloadedError, RequestTimeoutError, UnavailableErr
 
 ATTEMPTS_COUNT = 4  # of one item
 RETRY_S = 0.5
+_LASTING = {"TableId", "CreationDateTime", "SSEDescription"}  # what a reset keeps of a description
 _TRANSIENT = (
     OverloadedError,
     RequestTimeoutError,
@@ -112,7 +113,7 @@ def _key_text(table: Table, key: KeySchema) -> str:
 
 
 def _shape(table: Table, index: Index) -> tuple[Any, ...]:
-    return index.local, _key_text(table, index.key), index.projection, index.attributes
+    return index.local, _key_text(table, index.key), index.key.partitions, index.projection, index.attributes
 
 
 def _unmatched(table: Table, other: Table) -> list[str]:
@@ -135,7 +136,7 @@ def redefine(record: Record, live: Definition, wanted: Definition) -> None:
         name: {**index, "epoch": live["epoch"]} if name in added else live["indexes"][name]
         for name, index in wanted["indexes"].items()
     }
-    kept = {member: live["description"][member] for member in ("TableId", "CreationDateTime")}
+    kept = {member: live["description"][member] for member in sorted(_LASTING & live["description"].keys())}
     live["description"], live["tags"] = wanted["description"] | kept, wanted["tags"]
 
 
@@ -159,6 +160,8 @@ class Restore:
     warnings: list[str] = field(default_factory=list)
     created: bool = False
     table: Table = field(init=False)
+    _present: int = 0  # items of this batch that the table had
+    _expect_absent: bool = True
 
     def is_original(self) -> Operation[bool]:
         """Whether the live table is the very one that was saved."""
@@ -213,17 +216,27 @@ class Restore:
 
     def add(self, items: Iterable[Sized]) -> Operation[None]:
         """Write valid items, whose keys fit the table and differ from each other."""
-        current = yield from catalog.find(self.context, self.name)
-        if current is None or current.id != self.table.id:
+        table = yield from catalog.load(self.context, self.name)  # or each write would renew the lease by itself
+        if table is None or table.id != self.table.id:
             raise _deleted()
-        self.table = current
+        self.table, self._present, batch = table, 0, list(items)
         try:
-            self.counts.update((yield from together(retried(self._put, item) for item in items)))
+            self.counts.update((yield from together(retried(self._put, item) for item in batch)))
         except ResourceNotFound:
             raise _deleted() from None
+        self._expect_absent = 2 * self._present <= len(batch)
+        if self.mode is not Mode.COMPARE:
+            yield from self.confirm(table, batch)
+
+    def confirm(self, table: Table, items: list[Sized]) -> Operation[None]:
+        """Do as `storage.confirm` for a batch that was written under a definition."""
+        current = yield from catalog.successor(self.context, table)
+        for item in items if current is not None and current.epoch > table.epoch else ():
+            yield from storage.confirm(self.context, table, table.address(item.attributes), table.epoch)
 
     def _put(self, item: Sized) -> Operation[str]:
         def decide(old: Sized | None) -> tuple[Sized, Json]:
+            self._present += old is not None
             if old is not None and self.mode is Mode.FILL:
                 raise ConditionalCheckFailed
             return item, {}
@@ -234,11 +247,10 @@ class Restore:
             return "expired"
         if self.mode is Mode.COMPARE:
             return "left" if (yield from storage.get(context, table, item.attributes)) else "deleted"
-        if self.created and not table.indexes:  # the item is probably absent, so try without reading it
+        if self._expect_absent:  # then a first try without reading it is cheaper
             address = table.address(item.attributes)
-            state = storage.plan(context, table, address, State(), item).state
-            if (yield envelope.store(address, state, 0, context.time())) is not None:
-                yield from storage.confirm(context, table, address, table.epoch)
+            state, entries, _ = storage.plan(context, table, address, State(), item)
+            if (yield from indexes.write_indexed(envelope.store(address, state, 0, context.time()), entries)):
                 return "written"
         try:
             yield from storage.change(context, table, item.attributes, decide)

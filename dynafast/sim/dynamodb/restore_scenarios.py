@@ -57,6 +57,17 @@ def restore_of_a_deleted_index(script: Script) -> None:
 
 
 @scenario
+def backfill_during_a_restore(script: Script) -> None:
+    """An index is added and filled while the restore of its table is stalled."""
+    backup = _exported(script)
+    script.do(restores.drop, restores.create)
+    stalled = script.begin(partial(backup.restore, Mode.FILL))
+    script.do(restores.add_late_index, janitor.rewrite, elsewhere=True)
+    stalled.finish()
+    script.do(partial(backup.check, reset=False), elsewhere=True)
+
+
+@scenario
 def deletion_during_a_restore(script: Script) -> None:
     """The table is deleted while its restore is stalled. If that takes any further step, it must fail."""
     backup, deleted, late = _exported(script), False, False
