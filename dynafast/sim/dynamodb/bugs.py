@@ -168,6 +168,7 @@ BUGS = {
     "restore-reuses-prefix": Bug("restore-during-a-purge", restore.Restore, "define", _under_the_old_prefix),
     "restore-reuses-epoch": Bug("restore-of-a-deleted-index", restore, "redefine", _in_the_same_epoch),
     "restore-without-backfill": Bug("restore-of-a-deleted-index", restore.Restore, "finish", _skipped()),
+    "restore-unconfirmed": Bug("backfill-during-a-restore", restore.Restore, "confirm", _skipped()),
     "export-ignores-commit": Bug("export-during-a-transaction", SavedTables, "outcome", lambda _, lock: lock.old),
     "export-uncommitted": Bug("export-during-a-transaction", SavedTables, "outcome", lambda _, lock: lock.new),
     "purge-of-a-live-table": Bug("keys-written-back-during-a-purge", janitor, "in_use", _skipped(result=False)),
