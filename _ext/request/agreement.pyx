@@ -74,6 +74,9 @@ cdef class Agreement(Ballot):
     and has a majority accept the result (ACCEPT). After that the promise still holds, so the next changes need only the
     second step, until another node leads or a round begins. Between two changes, a large state is not kept here: the
     record of this node has it.
+
+    If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So
+    it proposes at once, with one write and one sync.
     """
 
     cdef int phase
@@ -84,11 +87,13 @@ cdef class Agreement(Ballot):
     cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
     cdef Register register          # the state that is being accepted, or was; None: there is no promise
     cdef bint shed                  # `register` was the last state agreed on, and is in the record of this node alone
+    cdef list unsent                # if the promise is only implied: the changes of `batch` that no other node has seen
     cdef int tries
     cdef int64_t stale_ns           # since when other nodes have a higher round number; 0: they have not
 
     cdef int advance(self) except -1:
         """Begin the next agreement, if anybody waits for one."""
+        self.unsent = None
         if self.batch:                      # the last agreement has failed
             self.line = self.batch + self.line
             self.batch = []
@@ -128,7 +133,8 @@ cdef class Agreement(Ballot):
         """Ask for a promise that is above all ballots heard of."""
         cdef RequestTable table = self.table
         cdef Local local
-        cdef Record own
+        cdef Record own = None
+        cdef bint alone
         self.register = None
         self.phase = PREPARING
         try:
@@ -147,10 +153,23 @@ cdef class Agreement(Ballot):
             self.ballot = promise_of(max(table.clock.tick(), self.high, self.round)) + STEPS
         except StoreError as error:
             return self.refuse_all(error)
+        # `need` does not tell: it is also 1 if several workers on one host serve the seats.
+        alone = self.count == 1 and self.majority(pending=True, same=False, digest=0)
+        if injected("alone-by-need"): alone = self.need == 1
+        if alone and own is not None:
+            self.unsent = [request for request in self.line if not (<ChangeRequest>request).tried]
+            return self.propose_over(own)
         return self.ask_all(None)
 
+    cdef int propose_over(self, Record newest) except -1:
+        """Propose the first state under a new promise. *newest* is the newest record of a majority, or None."""
+        try:
+            return self.propose(Register() if newest is None else register_of(newest), self.ballot + 1)
+        except StoreError as error:
+            return self.abandon("corrupt", str(error))
+
     cdef int arrived(self, object error) except -1:
-        if self.phase == ACCEPTING:
+        if self.phase == ACCEPTING and self.register is not None:
             return self.ask_all(self.proposal)
         return self.prepare() if self.phase == PREPARING else self.again()
 
@@ -204,6 +223,8 @@ cdef class Agreement(Ballot):
             if cast_vote(table, vote, self.partition, self.ballot, self.round, proposal):
                 return table.commits.bound_staged()
             if self.count <= self.need:     # the record has left the cache, and there is no majority without this vote
+                if self.unsent is not None:     # without a promise, the record may change meanwhile: start again
+                    self.register = None
                 table.backlog.check_deferred(0)
                 return table.backlog.await_read(self)
         except (RequestError, StoreError) as error:
@@ -257,12 +278,11 @@ cdef class Agreement(Ballot):
             for record in self.records:
                 if record is not None and (best is None or accepted(record) > accepted(best)):
                     best = record
-            try:
-                return self.propose(Register() if best is None else register_of(best), self.ballot + 1)
-            except StoreError as error:
-                return self.abandon("corrupt", str(error))
+            return self.propose_over(best)
         if self.majority(pending=True, same=False, digest=0):
             return 0
+        for request in self.unsent or ():   # the store has refused the only vote, so the outcome is known
+            request.tried = False
         self.high = max(self.high, self.told_ballot)
         if self.told_ballot or self.told_round:
             return self.again()

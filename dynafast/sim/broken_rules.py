@@ -115,6 +115,7 @@ BROKEN_RULES = {
     "read-unflushed": BrokenRule(("linearizable", "story"), "read-before-a-flush"),
     "late-ballot": BrokenRule(("linearizable", "story"), "ballot-from-an-earlier-round"),
     "heal-in-round": BrokenRule(("linearizable", "story"), "healed-voter"),
+    "alone-by-need": BrokenRule(("story: the counter has all",), "workers-share-the-seats"),
     "range-past-shortest": BrokenRule((*LOST, *BACK, "story"), "range-at-a-stale-replica"),
     "range-repeats-cursor": BrokenRule(("range-in-order", "story"), "range-at-a-stale-replica"),
     "range-without-tombstones": BrokenRule((*BACK, "story"), "range-over-a-missed-delete"),
@@ -148,7 +149,7 @@ BROKEN_RULES = {
     "client-follows-far": BrokenRule(("story: the client does not follow",), "monotonic-clock-jumps"),
     "ttl-from-past": BrokenRule(("story: the lock is held",), "most-clocks-step-forward"),
     "epoch-as-time": BrokenRule(("story: a put is on time",), "whole-cluster-reset"),
-    "drop-own-epoch": BrokenRule(("story: the change is done",), "epoch-rises-at-a-single-node"),
+    "drop-own-epoch": BrokenRule(("story: the change is done",), "epoch-rises-at-one-of-two"),
     # A record whose hint was forgotten is neither delivered nor deleted.
     "drop-hint": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own"), 3),
     "skip-repair": BrokenRule(("comes-to-rest: differ", *LOST), 9),

@@ -73,6 +73,7 @@ class Host:
         self.plan = plan
         self.name = name
         self.weight = weight
+        self.label = name  # its host for the cluster; the workers of one host have the same
         self.address = f"{name}:7411"
         self.disk = Disk()
         self.process: Process | None = None
@@ -144,7 +145,7 @@ class Host:
             address=self.address,
             weight=self.weight,
             zone="z",
-            host=self.name,
+            host=self.label,
             status=Status.JOINING,
             generation=self.disk.boot,
             version=1,

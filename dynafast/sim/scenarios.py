@@ -16,6 +16,7 @@ from dynafast.sim import (
     large_leaves,
     range_scenarios,
     recovery,
+    single_voter,
     streams,
 )
 from dynafast.sim.bugs import injected
@@ -28,7 +29,11 @@ from dynafast.storage.interface import object_key
 
 Story = Callable[[Stage], None]
 SCENARIOS: dict[str, Story] = {}
-FROM_NOTHING = frozenset({"three-first", "epoch-rises-at-a-single-node"})  # these create the cluster themselves
+# These create the cluster themselves.
+FROM_NOTHING = frozenset(
+    {"three-first", "epoch-rises-at-a-single-node"}
+    | {scenario.__name__.replace("_", "-") for scenario in single_voter.SCENARIOS}
+)
 REAPED_S = 60.0  # within this time the tombstone of a deleted key is collected on every disk
 
 
@@ -64,6 +69,7 @@ for told in (
     *recovery.SCENARIOS,
     *copies.SCENARIOS,
     *large_leaves.SCENARIOS,
+    *single_voter.SCENARIOS,
 ):
     story(told)
 
