@@ -393,6 +393,11 @@ cdef class Coordinator(RequestTable):
         """Number of requests in flight."""
         return self.pending.count + len(self.commits.waiting)
 
+    @property
+    def begun(self):
+        """A number that grows with each request that does not end at once."""
+        return self.pending.next_rid
+
     def busy_keys(self):
         """Return the object keys of all requests in flight, whose tombstones must not be collected yet.
 

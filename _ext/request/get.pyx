@@ -31,7 +31,7 @@ from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connect
 
 cdef enum:
     READ_PATIENCE_NS = 50_000_000   # how long a get waits for this node's disk before it asks the other replicas
-    LINGER_NS = 100_000_000         # how long an answered get waits for late answers, to repair those replicas too
+    LINGER_NS = 100_000_000         # beyond their usual latency, how long a get waits for late replicas, to repair them
     HEDGE_FACTOR = 4                # spare replicas are asked after so many times the usual latency of the others
     POSITION_SIZE = 8               # bytes of an object key before the key
     SAMPLE_BITS = 5                 # one of 2**SAMPLE_BITS gets asks all replicas
@@ -333,10 +333,14 @@ cdef class Get(Quorum):
         return self.ask_all()
 
     cdef int conclude(self) except -1:
+        cdef double slowest = 0
+        cdef int i
         self.table.clock.observe(self.found.newest())
         Quorum.conclude(self)
         if self.table.pending.has(self):
-            self.table.pending.remind(self, self.table.now_ns + LINGER_NS)
+            for i in range(self.count):
+                slowest = max(slowest, (<Peer>self.slots[i].peer).latency_ns)
+            self.table.pending.remind(self, self.table.now_ns + LINGER_NS + <int64_t>slowest)
         return 0
 
     cdef int reply(self) except -1:

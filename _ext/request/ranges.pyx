@@ -22,7 +22,7 @@ from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
 
 cdef enum:
-    DISPUTE_NS = 40_000_000         # how long further replicas are waited for, which may save agreements
+    DISPUTE_NS = 40_000_000         # further replicas may save agreements: they get so long, and two more round trips
     REPAIRS_MAX = 128               # records that one range read repairs; anti-entropy does the rest
 
 cdef int _RANGE = Op.RANGE, _SLICE = Op.SLICE
@@ -123,6 +123,7 @@ cdef class Range(Get):
         return 0
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef int64_t patience_ns
         cdef int place = self.place(who)
         if place < 0 or self.slots[place].state != ASKED:
             return 0
@@ -142,7 +143,8 @@ cdef class Range(Get):
         self.count_slice(place, result[0] & 0xFF, decode_slice(self.query.span, result[3], result[2] is True))
         self.round = min(self.round, <uint64_t>result[1])
         if not self.differs and self.query.span.atomic:
-            self.table.pending.remind(self, min(self.table.now_ns + DISPUTE_NS, self.deadline_ns))
+            patience_ns = DISPUTE_NS + 2 * (self.table.now_ns - self.arrived_ns)
+            self.table.pending.remind(self, min(self.table.now_ns + patience_ns, self.deadline_ns))
         self.differs = True
         self.ask_spares()
         return self.check_quorum()

@@ -18,6 +18,7 @@ from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
 from dynafast._ext.request.table cimport (
+    BUCKET_NS,
     ATOMIC_CHANGING,
     ATOMIC_READING,
     Deferred,
@@ -31,8 +32,9 @@ from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CHANGE, DEFAULT_TIMEOUT_MS, ERROR, LARGE, PEER, Connection, Held
 
 cdef enum:
-    READ_HEDGE_MS = 10              # how long a read in one trip waits for the fastest seats before it asks the others
-    AGREE_PATIENCE_MS = 40          # how long it waits for all of them before it asks for an agreement
+    READ_HEDGE_MS = 10              # a read in one trip waits so long for the fastest seats before it asks the others,
+    HEDGE_FACTOR = 2                # or this many times their usual latency
+    PATIENCE_NS = 40_000_000        # it then waits at least this long for all of them before it joins an agreement
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
@@ -242,10 +244,24 @@ cdef class AtomicRead(Ballot):
         return self.request.answer(register)
 
     cdef int expired(self) except -1:
-        cdef int64_t until_ns = self.table.now_ns + AGREE_PATIENCE_MS * <int64_t>1_000_000
-        if self.ask_the_rest():
-            return self.table.pending.remind(self, min(until_ns, self.request.deadline_ns))
-        return self.join()
+        cdef int64_t now_ns = self.table.now_ns, until_ns = self.overdue_ns()
+        if now_ns + BUCKET_NS >= self.request.deadline_ns:
+            return self.join()
+        if until_ns <= now_ns + BUCKET_NS:
+            # An agreement is no faster than this read unless a majority has responded, with different records.
+            if not self.ask_the_rest() and self.majority(pending=False, same=False, digest=0):
+                return self.join()
+            until_ns = now_ns + max(<int64_t>PATIENCE_NS, now_ns - self.request.started_ns)
+        return self.table.pending.remind(self, min(until_ns, self.request.deadline_ns))
+
+    cdef int64_t overdue_ns(self) noexcept:
+        """Return when all nodes that were asked should have responded, judging by their usual latency."""
+        cdef int64_t latest = 0
+        cdef int i
+        for i in range(self.count):
+            if self.slots[i].state == ASKED and self.asked >> i & 1:
+                latest = max(latest, self.slots[i].sent_ns + <int64_t>(HEDGE_FACTOR * self.latency(i)))
+        return latest
 
     cdef int join(self) except -1:
         """Have the next agreement about the key settle what there is to read."""

@@ -1,0 +1,106 @@
+"""The writes and round trips that requests for atomic keys take, on one node and on a slow network."""
+
+from itertools import permutations
+
+import pytest
+
+from dynafast.errors import StoreError
+from dynafast.protocol import Op
+from tests.core.harness import MS, Cluster, Pipe
+from tests.core.stories import pause, run_ms
+
+
+def add(client: Pipe, key: bytes, number: int) -> list:
+    return client.ask(Op.CHANGE, key, "add", 1, number.to_bytes(16, "big"), {})
+
+
+def get(client: Pipe, key: bytes) -> list:
+    return client.ask(Op.CHANGE, key, "get", None, None, {})
+
+
+def writes(cluster: Cluster) -> list[int]:
+    return [member.node.cluster.replica.journal.last for member in cluster.members]
+
+
+@pytest.mark.parametrize(("nodes", "replicas", "expected"), [(1, 3, 1), (1, 1, 1), (2, 3, 2), (3, 3, 2)])
+def test_a_new_key_takes_one_write_where_one_vote_is_a_majority(nodes: int, replicas: int, expected: int) -> None:
+    cluster = Cluster(nodes, replicas=replicas, r=1, w=replicas)
+    client = cluster.client(0)
+    add(client, b"saves the clock", 1)
+    run_ms(cluster, 50)
+    before = writes(cluster)[0]
+    assert add(client, b"key", 2)[2][0] == 1
+    assert writes(cluster)[0] - before == expected
+
+
+def test_a_single_voter_responds_only_after_its_sync() -> None:
+    cluster = Cluster(1)
+    [member], client = cluster.members, cluster.client(0)
+    member.flushing = False
+    client.send([Op.CHANGE, 99, b"key", "add", 1, bytes(15) + b"1", {}])
+    run_ms(cluster, 200)
+    assert client.answers() == []
+    member.node.flushed(member.store.sync())
+    run_ms(cluster, 10)
+    assert [answer[0] for answer in client.answers()] == [Op.OK]
+
+
+def test_a_single_voter_reads_a_cold_record_first() -> None:
+    cluster = Cluster(1, cache_bytes=0)
+    [member] = cluster.members
+    add(cluster.client(0), b"key", 1)
+    cluster.crash(member)
+    cluster.restart(member)
+    cluster.settle()
+    member.store.cold = None
+    assert add(cluster.client(0), b"key", 2)[2][0] == 2
+
+
+def test_a_single_voter_whose_disk_refuses_knows_that_nothing_was_done(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(1)
+    [member], client = cluster.members, cluster.client(0)
+    add(client, b"saves the clock", 1)
+    accept = member.store._accept
+
+    def refuse(*given: object, **named: object) -> int:
+        if member.store.staged:
+            member.store.staged.clear()
+            member.store.journal.refused()
+            raise StoreError("the disk is full")
+        return accept(*given, **named)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(member.store, "_accept", refuse)
+        assert add(client, b"key", 2)[2] == "unavailable"
+    assert get(client, b"key")[2][0] is None
+
+
+@pytest.mark.parametrize("is_known", [True, False], ids=["latency known", "latency has just risen"])
+@pytest.mark.parametrize("trip_ms", [60, 200, 400])
+def test_a_read_takes_one_round_trip_and_no_write_on_a_slow_network(trip_ms: int, *, is_known: bool) -> None:
+    cluster = Cluster(3)
+    client = cluster.client(0)
+    add(client, b"key", 1)
+    run_ms(cluster, 100)
+    for one, other in permutations(cluster.members, 2):
+        cluster.delays[one.name, other.name] = trip_ms // 2 * MS
+    for number in range(2, 12) if is_known else ():
+        add(client, b"other", number)
+    run_ms(cluster, 1_000)
+    before, begun_ns = writes(cluster), cluster.now_ns
+    assert get(client, b"key")[2][0] == b"1"
+    assert cluster.now_ns - begun_ns < 1.5 * trip_ms * MS
+    run_ms(cluster, 1_000)
+    assert writes(cluster) == before
+
+
+@pytest.mark.parametrize("silent", [1, 2])
+def test_a_read_does_not_wait_for_a_silent_replica(silent: int) -> None:
+    cluster = Cluster(3)
+    client = cluster.client(0)
+    add(client, b"key", 1)
+    run_ms(cluster, 100)
+    pause(cluster, cluster.members[silent])
+    begun_ns = cluster.now_ns
+    assert get(client, b"key")[2][0] == b"1"
+    assert cluster.now_ns - begun_ns < 50 * MS
