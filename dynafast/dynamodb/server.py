@@ -29,6 +29,7 @@ BODIES_MAX = 64 * 2**20  # of all requests in flight
 VALUES_IN_FLIGHT_MAX = VALUES_MAX
 SMALL_VALUES_MAX = 256  # a request with so few is served beyond that bound
 INVOCATION_ID_MAX = 64
+GC_COUNT = 20_000  # new objects between collections; parsed items have many, and no cycles
 
 _SERVICE = b"DynamoDB_20120810"
 _CONTENT_TYPE = (b"content-type", b"application/x-amz-json-1.0")
@@ -113,6 +114,7 @@ class Application:
         await receive()
         async with self._gateway.running():
             gc.freeze()  # spares every full collection the modules and the grammar
+            gc.set_threshold(GC_COUNT)
             await send({"type": "lifespan.startup.complete"})
             await receive()
         await send({"type": "lifespan.shutdown.complete"})

@@ -11,6 +11,7 @@ import pytest
 
 from dynafast.dynamodb.bodies import VALUES_MAX, Body, UnparsedItem, count_values
 from dynafast.dynamodb.errors import ValidationError
+from dynafast.dynamodb.expressions import legacy
 from dynafast.dynamodb.requests import batches, pages, transact
 from dynafast.dynamodb.values import ITEM_MAX
 from dynafast.testing import Cluster
@@ -75,6 +76,21 @@ def test_a_transaction_holds_a_bounded_amount_of_json(service, monkeypatch):
     deletes = [{"Delete": {"TableName": "things", "Key": item(pk="a", sk=number)}} for number in range(4)]
     assert "bytes of JSON" in str(service.send("TransactWriteItems", {"TransactItems": deletes})["CancellationReasons"])
     assert service.call("TransactWriteItems", TransactItems=deletes[:2]) == {}
+
+
+@pytest.mark.parametrize(
+    ("operation", "parameter", "entry"),
+    [
+        ("UpdateItem", "AttributeUpdates", {"Action": "DELETE"}),
+        ("DeleteItem", "Expected", {"Exists": False}),
+        ("Scan", "ScanFilter", {"ComparisonOperator": "NULL"}),
+        ("Query", "KeyConditions", {"ComparisonOperator": "NULL"}),
+    ],
+)
+def test_a_legacy_parameter_names_a_bounded_number_of_attributes(monkeypatch, operation, parameter, entry):
+    monkeypatch.setattr(legacy, "ENTRIES_MAX", 2)
+    request = {"Key": item(pk="a", sk=1), parameter: dict.fromkeys("abc", entry)}
+    assert "at most 2 attributes" in Service().refusal(operation, **request)
 
 
 def test_a_costly_filter_shortens_its_page(service, monkeypatch):

@@ -1,13 +1,27 @@
 """The parameters that preceded expressions, translated into the same trees."""
 
 from collections import Counter
+from collections.abc import Sized
 from typing import Any, NamedTuple
 
 from dynafast.dynamodb.errors import ValidationError, invalid
 from dynafast.dynamodb.expressions import key_conditions, paths
 from dynafast.dynamodb.expressions.syntax import PATH, VALUE, Node
 from dynafast.dynamodb.expressions.updates import Action, Update
-from dynafast.dynamodb.values import SCALARS, SETS, TYPES, Value, check_name, normal_item, normal_value, scalar, type_of
+from dynafast.dynamodb.values import (
+    ITEM_MAX,
+    SCALARS,
+    SETS,
+    TYPES,
+    Value,
+    check_name,
+    normal_item,
+    normal_value,
+    scalar,
+    type_of,
+)
+
+ENTRIES_MAX = ITEM_MAX // 3  # in one parameter: more attributes than fit an item
 
 
 class _Comparison(NamedTuple):
@@ -33,10 +47,16 @@ _COMPARISONS = {
 }
 
 
+def _check_count(parameter: str, entries: Sized) -> None:
+    if len(entries) > ENTRIES_MAX:
+        raise invalid(f"{parameter} can name at most {ENTRIES_MAX} attributes")
+
+
 def projection(request: dict[str, Any]) -> paths.Tree | None:
     """The paths of ``AttributesToGet``."""
     if "AttributesToGet" not in request:
         return None
+    _check_count("AttributesToGet", request["AttributesToGet"])
     for name, count in Counter(request["AttributesToGet"]).items():
         check_name(name)
         if count > 1:
@@ -47,6 +67,7 @@ def projection(request: dict[str, Any]) -> paths.Tree | None:
 def condition(request: dict[str, Any], parameter: str) -> Node | None:
     """``Expected``, ``QueryFilter`` or ``ScanFilter``, joined by the request's ``ConditionalOperator``."""
     entries = request.get(parameter, {})
+    _check_count(parameter, entries)
     connective = request.get("ConditionalOperator")
     if connective is not None:
         if not entries:
@@ -65,6 +86,7 @@ def condition(request: dict[str, Any], parameter: str) -> Node | None:
 
 def key_condition(entries: dict[str, Any]) -> key_conditions.KeyConditions:
     """The condition on each attribute that ``KeyConditions`` names."""
+    _check_count("KeyConditions", entries)
     nodes = {name: _comparison(name, entry) for name, entry in entries.items()}
     if any(node.operator not in key_conditions.OPERATORS for node in nodes.values()):
         raise ValidationError("Attempted conditional constraint is not an indexable operation")
@@ -128,6 +150,7 @@ def _check_values(operator: str, values: list[Value]) -> None:
 
 def update(entries: dict[str, Any]) -> Update:
     """``AttributeUpdates``."""
+    _check_count("AttributeUpdates", entries)
     for name in entries:
         check_name(name)
     values = normal_item({name: entry["Value"] for name, entry in entries.items() if "Value" in entry})
