@@ -42,7 +42,7 @@ class Budget:
     @property
     def memtable(self) -> int:
         """The size of one memtable of records."""
-        return self.within_disk(min(MEMTABLE_MAX, (self.total - self.record_cache) // 6), 128)
+        return self.within_disk(min(MEMTABLE_MAX, (self.total - self.record_cache) // 6), 256, MIB // 2)
 
     @property
     def small_memtable(self) -> int:

@@ -36,6 +36,7 @@ REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether
 PROBE_S = 1.0  # between two looks at RocksDB's count of background errors
 
 _NO_SPACE = re.compile(r"No space left on device|Disk quota exceeded")
+_NEEDED = "the disk is full: No space left on device, except what compaction and restarts need"
 _TABLE_NAME = re.compile(r"\b\d{6,}\.sst\b")
 _LISTED_TABLE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)  # in the property "sstables"
 _LISTED_BLOBS = re.compile(
@@ -218,6 +219,11 @@ class Database:
                 with suppress(StoreError):  # if this fails, a later write tries again
                     self._reopen()
         return refused
+
+    def _withheld(self) -> StoreError:
+        """Return the error to raise for a write that RocksDB might take, but that would use space needed to recover."""
+        self._refusal, self._refusing = _NEEDED, (self.sequence, time.monotonic())
+        return StoreError(_NEEDED)
 
     def discard(self, file: CorruptFile) -> None:
         """See `Store`. This takes effect within the next ticks."""

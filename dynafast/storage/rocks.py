@@ -5,8 +5,6 @@ accepted, and a power cut loses only what no `sync` has covered. All errors of r
 `dynafast.errors` here.
 """
 
-import errno
-import os
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -20,7 +18,7 @@ from rocksdict import ReadOptions, WriteBatch
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
 from dynafast._ext.submit import submit
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.budget import Budget
+from dynafast.storage.budget import MEMTABLES, Budget
 from dynafast.storage.database import Database
 from dynafast.storage.directory import opening_error
 from dynafast.storage.erasure import Eraser
@@ -28,13 +26,15 @@ from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
 from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
 from dynafast.storage.opening import begin, finish
+from dynafast.storage.reserve import PLENTY
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
     from dynafast._ext.wire.flusher import LogFlusher
 
 RESERVE_S = 0.25  # between two looks at the disk's free space
-START_BYTES = 256 * 1024  # what a node may write although its reserve is short: enough to start and to serve reads
+START_BYTES = 256 * 1024  # what a node may write however short of space it is: enough to start and to serve reads
+LEVEL0_TRIGGER = 4  # files at which RocksDB merges level 0
 
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
 _SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
@@ -65,7 +65,9 @@ class RocksStore(Database):
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self.eraser = Eraser(self, lambda: self.accepted_bytes)
         self._ticked = -1  # `sequence` at the last `tick`
-        self._reserve_at = 0.0
+        self._watched = (0.0, 0)  # when `_watch_space` last looked, and the files in level 0 then
+        self._level0_files = 0
+        self._cramped = False  # whether the next merge of level 0 is about to outgrow the space that can be had for it
         self._is_open = True
         try:
             if sys.platform == "linux":
@@ -155,8 +157,10 @@ class RocksStore(Database):
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
-        if self.reserve.short and self.accepted_bytes + sum(map(len, self.staged.values())) > START_BYTES:
-            raise self._refused(StoreError(os.strerror(errno.ENOSPC)))  # else each restart would eat into the reserve
+        if (self.reserve.short or self._cramped) and self.accepted_bytes + sum(
+            map(len, self.staged.values())
+        ) > START_BYTES:
+            raise self._withheld()
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
         self.accepted_bytes += size
         self.sequence += 1
@@ -238,6 +242,7 @@ class RocksStore(Database):
     def compact(self) -> None:
         """See `Store`."""
         self.reserve.release()
+        self._cramped = False
         self.eraser.request()
 
     def compaction(self) -> dict[str, object]:
@@ -258,14 +263,30 @@ class RocksStore(Database):
         """Recover from errors, keep up the reserve, and adapt the throttle. Call this every 20 ms or so."""
         with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
             self._recover()
-            if (now := time.monotonic()) >= self._reserve_at and not self.eraser.hurried:
-                self._reserve_at = now + RESERVE_S
-                self.reserve.grow(lambda: self.usage()[1])
-            if self._ticked != self.sequence or self.throttled:
+            self._watch_space()
+            if self._ticked != self.sequence or self.throttled or self._cramped:
                 self._ticked = self.sequence
                 backlog = self.backlog()
+                self._level0_files = backlog.level0_files
                 self.throttle.adjust(backlog.pressure)
                 self._fit_indexes(backlog.size)
+
+    def _watch_space(self) -> None:
+        """Keep up the reserve, and stop writes before they make a merge of level 0 too large for it.
+
+        That merge cannot be divided. Once it does not fit, writes would turn all free space into more of level 0.
+        """
+        now, (then, files) = time.monotonic(), self._watched
+        if self.eraser.hurried or (now - then < RESERVE_S and files == self._level0_files):
+            return
+        self._watched, self._cramped = (now, self._level0_files), False
+        self.reserve.grow(lambda: self.usage()[1])
+        if self._level0_files > LEVEL0_TRIGGER and (free := self.reserve.free()) < PLENTY:
+            tables = self.tables(Family.OBJECTS)
+            below = min((table.level for table in tables if table.level), default=0)
+            merge = sum(table.size for table in tables if table.level <= below)
+            # A memtable that is yet to be flushed takes space, and adds to the merge.
+            self._cramped = merge + 2 * MEMTABLES * self.budget.memtable > free + self.reserve.releasable()
 
     def backlog(self) -> Backlog:
         """Return the work that RocksDB has yet to do for the records. Raises StoreError."""
