@@ -161,6 +161,7 @@ class Op(IntEnum):
     STREAM = 47, "partition after round", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     UPGRADE = 50, "step for_all", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     COMPACT = 52, "start", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    REPLACE = 53, "key digest flags round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
 
 
 class Status(StrEnum):

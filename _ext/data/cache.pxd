@@ -39,7 +39,41 @@ cdef struct Shard:                  # a hash table with linear probing
     uint64_t count
 
 
+cdef struct Known:                  # an entry of the digest cache
+    uint64_t tag                    # the key's hash, and two flags; 0: the entry is free
+    uint64_t digest
+
+
+cdef struct Table:
+    Known *entries                  # owned
+    uint64_t size                   # a power of two, or 0
+    uint64_t count
+
+
+cpdef uint64_t siphash13(bytes data, uint64_t secret) noexcept
+
+
+cdef class Digests:
+    cdef readonly Py_ssize_t size
+    cdef readonly uint64_t hits
+    cdef readonly uint64_t misses
+    cdef uint64_t secret
+    cdef Table *tables              # owned
+    cdef uint64_t table_count
+    cdef uint64_t table_size_max
+    cpdef bint has(self, bytes key, uint64_t digest, bint replaceable) noexcept
+    cpdef void note(self, bytes key, uint64_t digest, bint replaceable) noexcept
+    cpdef void forget(self, bytes key) noexcept
+    cpdef void clear(self) noexcept
+    cdef uint64_t _tag(self, bytes key) noexcept
+    cdef Table *_table(self, uint64_t tag) noexcept
+    cdef Known *_entry(self, bytes key) noexcept
+    cdef void _grow(self, Table *table) noexcept
+
+
 cdef class HotRecords:
+    cdef readonly Digests digests
+    cdef bint overflowed            # a record was dropped or refused for lack of memory
     cdef readonly Py_ssize_t capacity
     cdef readonly uint64_t hits
     cdef readonly uint64_t misses

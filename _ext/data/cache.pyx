@@ -12,6 +12,9 @@ it counts its memory exactly, and does not fragment the heap when the sizes of r
 key has been written, and the cache drops the guest: what comes from the disk may be older than the write. A guest whose
 record has arrived is found like any other record until `depart`: then all requests that waited for it have seen it.
 
+Beyond the records that fit, the cache remembers the digests of many more (`Digests`), in memory that it takes from the
+records. Forgetting a key drops both.
+
 May not: read or write a store, or judge whether a record is still up to date. `Records`, which owns the cache, does.
 """
 
@@ -19,6 +22,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
 from libc.string cimport memcmp, memcpy
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 
 cimport cython
@@ -67,6 +71,9 @@ cdef uint64_t _mask_for(Py_ssize_t count, int bits_max) noexcept:
     return (<uint64_t>1 << bits) - 1
 
 
+include "cache_digests.pxi"
+
+
 @cython.final
 @cython.no_gc
 cdef class Guest:
@@ -81,14 +88,16 @@ cdef class HotRecords:
 
     Attributes:
         hits, misses: lookups since the start.
+        digests: the digest cache, which takes up to *digest_bytes* of the capacity. *secret* keys its hash.
     """
 
-    def __cinit__(self, Py_ssize_t capacity):
+    def __cinit__(self, Py_ssize_t capacity, Py_ssize_t digest_bytes=0, uint64_t secret=0):
         if capacity < 0:
             raise ValueError(f"capacity must be at least 0 bytes, got {capacity}")
         self.capacity = capacity
         self.segment_size = min(capacity // SEGMENT_SHARE, <Py_ssize_t>SEGMENT_MAX)
         self.guests = {}
+        self.digests = Digests(digest_bytes, secret)
         self.shard_mask = _mask_for(capacity // SHARD_BYTES, SHARD_BITS)
         self.ghost_mask = _mask_for(capacity // GHOST_BYTES, 30)
         self.shards = <Shard *>PyMem_Calloc(self.shard_mask + 1, sizeof(Shard))
@@ -154,6 +163,7 @@ cdef class HotRecords:
         cdef Item *item
         cdef int uses = 0, queue = SMALL
         if needed > self.capacity // LARGE_SHARE or (4 * shard.count >= 3 * shard.mask and not self._grow(shard)):
+            self.overflowed = True
             return self.forget(key)
         if self.guests:
             self.guests.pop(key, None)
@@ -185,8 +195,12 @@ cdef class HotRecords:
         return 0
 
     cdef int forget(self, bytes key) except -1:
-        """Drop a key and its guest, if they are there."""
+        """Drop a key's record, its guest and its digest, if they are there."""
         cdef Cell *cell = self._cell(load_be(_chars(key), 8), _chars(key), PyBytes_GET_SIZE(key))
+        cdef bint with_digest = self.digests.size > 0
+        if injected("digest-outlives-record"): with_digest = False
+        if with_digest:
+            self.digests.forget(key)
         if self.guests:
             self.guests.pop(key, None)
         if cell != NULL and cell.item != NULL:
@@ -343,12 +357,13 @@ cdef class HotRecords:
             if 2 * self.queues[queue].dead > self.queues[queue].size + self.segment_size:
                 self._recycle(queue, KEEP_ALL)
         while (
-            small.size + main.size > max(0, self.capacity - self.index_size)
+            small.size + main.size > max(0, self.capacity - self.index_size - self.digests.size)
             or small.size > max(0, self.capacity // BORROWED_SHARE - self.index_size)
         ):
             queue = SMALL if small.size > self.capacity // SMALL_SHARE or main.oldest == NULL else MAIN
             self._recycle(queue, KEEP_USED if recycled < PATIENCE else KEEP_NONE)
             recycled += 1
+            self.overflowed = True
 
     # ---- for Python
 

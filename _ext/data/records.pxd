@@ -20,6 +20,9 @@ cdef enum Mode:
     GIVEN = 3                       # has given its seats away, and keeps its records until all seats have them
 
 
+cdef bint is_lasting(Record record) noexcept
+
+
 cdef class Records:
     cdef object disk
     cdef dict staged                # of the store: object key -> sealed record, to be written by the next `commit`
@@ -34,12 +37,18 @@ cdef class Records:
     cdef readonly set damaged       # object keys whose record cannot be read
     cdef readonly set broken        # partitions of which a range cannot be read
     cdef public uint64_t records_read   # by background tasks, since the start
+    cdef public bint shared         # other nodes have replicas of these records, and ask for them by digest
+    cdef readonly uint64_t boot     # id of this start, as in `Local`
     cdef Py_ssize_t partition_of(self, bytes object_key) noexcept
     cdef uint8_t mode_at(self, Py_ssize_t partition) noexcept
     cdef Record load(self, bytes object_key, Local *local)
     cdef Record peek(self, bytes object_key, Local *local, bint borrow)
     cdef Record cached(self, bytes object_key, Py_ssize_t partition, Local *local, bint borrow)
-    cdef int remember(self, bytes object_key, bytes stored, Py_ssize_t skip) except -1
+    cdef bint keeps_digests(self) noexcept
+    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace)
+    cdef int remember(
+        self, bytes object_key, Record record, const Local *local, bytes stored, Py_ssize_t skip
+    ) except -1
     cdef Record load_cold(self, bytes object_key, Py_ssize_t partition, Local *local)
     cdef Record decoded(self, bytes object_key, Py_ssize_t partition, bytes data, Local *local)
     cdef int expect(self, bytes object_key) except -1

@@ -13,11 +13,13 @@ from dynafast.storage.interface import ON_DISK, SCAN_SIZE, Family, partition_ran
 from cpython.bytearray cimport PyByteArray_AS_STRING
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Calloc, PyMem_Free
+from libc.stdint cimport UINT64_MAX
 from libc.string cimport memset
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, store_be
-from dynafast._ext.data.record cimport borrow_stored, load_stored, put_stored
+from dynafast._ext.data.record cimport borrow_stored, gc_due, load_stored, put_stored, write_name
 
 cdef enum:
     LENT_MAX = 16 * 1024            # a larger record is copied: the request may have to wait for memory for it
@@ -27,13 +29,37 @@ cdef object _OBJECTS = Family.OBJECTS
 cdef object _ON_DISK = ON_DISK
 
 
+cdef bint is_lasting(Record record) noexcept:
+    """Whether a record has a value, no version that expires, and nothing for GC to do."""
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        if record.dots[i].expiry:
+            return False
+    return record.entry_count and gc_due(record) == UINT64_MAX
+
+
+cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) noexcept:
+    """Whether a write that descends from a record needs nothing of it but its digest.
+
+    The digest leaves out the private part, expiry, and the names of replaced writes. Those names differ between nodes
+    only in the version of a retry, which several nodes may have made.
+    """
+    cdef Py_ssize_t i
+    if injected("replace-private-part"): return is_lasting(record)
+    if injected("replace-expiring"): return local.hint_count == 0 and local.boot != boot
+    for i in range(record.dot_count):
+        if record.dots[i].counter == 1 and record.dots[i].actor == write_name(record.dots[i].id):
+            return False
+    return local.hint_count == 0 and local.boot != boot and is_lasting(record)
+
+
 cdef class Records:
     """The read side of a `Replica`.
 
     Args:
         store: a `dynafast.storage.interface.Store`.
         partitions: Q, the number of partitions of the cluster.
-        cache_bytes: size of the record cache.
+        hot: the cache.
 
     Attributes:
         damaged: object keys whose record cannot be read. broken: partitions of which a range cannot be read.
@@ -42,11 +68,11 @@ cdef class Records:
     Every method that reads the store can raise StoreError, and CorruptRecordError for what cannot be read.
     """
 
-    def __init__(self, store, int partitions, Py_ssize_t cache_bytes):
+    def __init__(self, store, int partitions, HotRecords hot not None):
         self.disk = store
         self.staged = store.staged
         self.scratch = Buffer()
-        self.hot = HotRecords(cache_bytes)
+        self.hot = hot
         self.lent = Record()
         self.nothing = Record()
         self.epochs = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
@@ -112,12 +138,42 @@ cdef class Records:
         memset(local, 0, sizeof(Local))
         return self.nothing
 
-    cdef int remember(self, bytes object_key, bytes stored, Py_ssize_t skip) except -1:
-        """Cache what the store has under a key: *stored* without its first *skip* bytes."""
-        return self.hot.keep(
+    cdef bint keeps_digests(self) noexcept:
+        """Whether the digest cache is worth its cost: other nodes ask, and the records do not fit into memory."""
+        return self.hot.overflowed and self.shared and self.hot.digests.table_count
+
+    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace):
+        """Return a stand-in for the record of a key if the digest cache knows that it has *digest*; else None.
+
+        The stand-in has that digest and no versions, and every other record descends from it. *to_replace*: it must
+        also do as the record that a write replaces, with an empty private part.
+        """
+        cdef Record stand_in
+        if self.broken and self.partition_of(object_key) in self.broken:
+            return None
+        if not self.hot.digests.has(object_key, digest, replaceable=to_replace):
+            return None
+        stand_in = Record.__new__(Record)
+        stand_in.allocate_entries(1)
+        stand_in.entries[0].actor = stand_in.entries[0].counter = stand_in.entries[0].time = 0
+        stand_in.entry_count = 1
+        stand_in.hashed = digest
+        return stand_in
+
+    cdef int remember(
+        self, bytes object_key, Record record, const Local *local, bytes stored, Py_ssize_t skip
+    ) except -1:
+        """Cache what the store has under a key: *record* and *local*, which are *stored* behind *skip* bytes."""
+        cdef Py_ssize_t partition = self.partition_of(object_key)
+        self.hot.keep(
             object_key, <const uint8_t *>PyBytes_AS_STRING(stored) + skip, PyBytes_GET_SIZE(stored) - skip,
-            self.epochs[self.partition_of(object_key)],
+            self.epochs[partition],
         )
+        if self.keeps_digests() and self.mode_at(partition) != NONE:
+            self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))
+        elif self.hot.digests.size:
+            self.hot.digests.forget(object_key)
+        return 0
 
     cdef Record load_cold(self, bytes object_key, Py_ssize_t partition, Local *local):
         """Do as `load`, but read the store even if the record is cached."""
@@ -133,7 +189,7 @@ cdef class Records:
         if data is not None:
             record = load_stored(data, local)
             if local.hint_count or self.mode_at(partition) != NONE:
-                self.remember(object_key, data, 0)
+                self.remember(object_key, record, local, data, 0)
                 return record
         memset(local, 0, sizeof(Local))
         return self.nothing

@@ -26,6 +26,8 @@ class Replica(Records):
         partitions: int,
         hint_bytes_max: int = ...,
         cache_bytes: int = ...,
+        digest_bytes: int = 0,
+        secret: int = 0,
         piece_keys: int = ...,
     ) -> None: ...
     @property

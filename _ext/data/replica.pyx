@@ -12,8 +12,10 @@ from dynafast.storage.interface import Batch, Family, partition_range, walk
 
 from libc.string cimport memset
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES
 from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.cache cimport HotRecords
 from dynafast._ext.data.hints cimport find_hint
 from dynafast._ext.data.record cimport HINTS_MAX, gone_at, stored_bytes
 
@@ -38,7 +40,7 @@ cdef class Replica(Records):
         store: a `dynafast.storage.interface.Store`.
         partitions: Q, the number of partitions of the cluster.
         hint_bytes_max: most bytes of records that are kept for one other node; further hints are refused.
-        cache_bytes: size of the cache of decoded records.
+        cache_bytes, digest_bytes, secret: see `HotRecords`.
         piece_keys: see `Pieces`.
 
     Attributes:
@@ -50,9 +52,10 @@ cdef class Replica(Records):
 
     def __init__(
         self, store, *, int partitions, uint64_t hint_bytes_max=DEFAULT_HINT_BYTES_MAX,
-        Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, int piece_keys=DEFAULT_PIECE_KEYS,
+        Py_ssize_t cache_bytes=DEFAULT_CACHE_BYTES, Py_ssize_t digest_bytes=0, uint64_t secret=0,
+        int piece_keys=DEFAULT_PIECE_KEYS,
     ):
-        Records.__init__(self, store, partitions, cache_bytes)
+        Records.__init__(self, store, partitions, HotRecords(cache_bytes, digest_bytes, secret))
         self.journal = Journal(store, partitions, piece_keys)
         self.hints = Hints(self, self.journal, hint_bytes_max)
         self.trees = Trees(self, self.journal)
@@ -122,7 +125,7 @@ cdef class Replica(Records):
             return False
         if is_atomic(object_key):
             self.unsynced[object_key] = self.disk.sequence + stage
-        self.remember(object_key, data, SEAL_BYTES if stage else 0)
+        self.remember(object_key, record, local, data, SEAL_BYTES if stage else 0)
         return stage
 
     cdef int undo(self, bytes object_key, Record held, Record record) except -1:
@@ -214,8 +217,15 @@ cdef class Replica(Records):
 
     def _settle_mode(self, Py_ssize_t partition):
         self.modes[partition] = SEATED if self.own[partition] else self.given[partition]
+        if self.modes[partition] == NONE:
+            self._forget_digests()
         if self.started:
             self.trees.follow_mode(partition)
+
+    def _forget_digests(self):
+        """Empty the digest cache, since a partition's records go. It cannot tell which entries are theirs."""
+        if injected("digest-outlives-partition"): return
+        self.hot.digests.clear()
 
     # ---- corrupt records
 
@@ -255,6 +265,7 @@ cdef class Replica(Records):
         Write *batch* in the same turn: it contains the records with hints as they are now.
         """
         self.epochs[partition] += 1         # cached records of the partition are out of date
+        self._forget_digests()
         self.journal.invalidate(partition)
         start, end = partition_range(partition, self.partitions)
         try:

@@ -99,6 +99,7 @@ cdef class Coordinator(RequestTable):
         self.commands = commands
         self.node = node
         self.replica = replica
+        replica.boot = boot
         self.view = view
         self.me = me
         self.seal = context_seal(cluster)
@@ -183,9 +184,10 @@ cdef class Coordinator(RequestTable):
         return on_fetch(self, conn, id, key, has_digest, digest)
 
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round, bytes record
+        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round, bytes record,
+        uint64_t replaced,
     ) except -1:
-        return on_store(self, conn, id, key, target, flags, round, record)
+        return on_store(self, conn, id, key, target, flags, round, record, replaced)
 
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot) except -1:
         return on_ballot(self, conn, id, key, round, ballot, None)

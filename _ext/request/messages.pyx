@@ -8,7 +8,7 @@ from libc.stdint cimport uint8_t, uint64_t
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, Buffer, put_byte, put_bytes, put_head, put_uint, store_be
 from dynafast._ext.data.record cimport Record, Version, close_context, put_record
 from dynafast._ext.request.table cimport ID_SIZE
-from dynafast._ext.wire.connection cimport FETCH, STORE, Connection
+from dynafast._ext.wire.connection cimport FETCH, REPLACE, STORE, Connection
 
 DIRECT_MAX = FRAME_MAX // 2
 
@@ -80,6 +80,20 @@ cdef int put_store(
         put_byte(out, CBOR_NULL)
     put_uint(out, flags)
     put_uint(out, round)
+    return put_record(out, record)
+
+
+cdef int put_replace(
+    Buffer out, uint64_t rid, bytes key, uint64_t digest, int flags, uint64_t epoch, Record record
+) except -1:
+    """Append a REPLACE message. *record* descends from the one with *digest*."""
+    put_head(out, ARRAY, 7)
+    put_uint(out, REPLACE)
+    put_uint(out, rid)
+    put_bytes(out, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+    put_uint(out, digest)
+    put_uint(out, flags)
+    put_uint(out, epoch)
     return put_record(out, record)
 
 

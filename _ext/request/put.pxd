@@ -40,6 +40,7 @@ cdef class Put(Quorum):
     cdef int vote(self, bint synced) except -1
     cdef bint synced_enough(self, bint pending) noexcept
     cdef int most(self, int wanted) noexcept
+    cdef bint can_replace(self) noexcept
     cdef int replicate(self) except -1
     cdef int send(self, int place, Record record) except -1
     cdef int take_owners(self, object owners) except -1

@@ -15,7 +15,15 @@ from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, Version, decode_record, outlived, read_context, supersedes
 from dynafast._ext.request.dots cimport DotIssuer
-from dynafast._ext.request.messages cimport DIRECT_MAX, STORED_KEPT, STORED_SYNCED, put_given, put_store, put_written
+from dynafast._ext.request.messages cimport (
+    DIRECT_MAX,
+    STORED_KEPT,
+    STORED_SYNCED,
+    put_given,
+    put_replace,
+    put_store,
+    put_written,
+)
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Quorum, Slot, too_many
 from dynafast._ext.request.retry cimport inquire, later_put
 from dynafast._ext.request.table cimport (
@@ -442,6 +450,20 @@ cdef class Put(Quorum):
             return table.commits.await_sync(Vote(self) if self.rewrites else self)
         return self.vote(synced=table.group)
 
+    cdef bint can_replace(self) noexcept:
+        """Whether the replicas are sent the digest of the replaced record, so that they need not read theirs.
+
+        They have about as much data as this node, so that pays only if this node keeps digests too.
+        """
+        cdef int i
+        if not self.table.replica.keeps_digests() or self.options.retry or self.written is None:
+            return False
+        if injected("replace-to-earlier-release"): return self.held.entry_count > 0
+        for i in range(self.count):
+            if not ((<Peer>self.slots[i].peer).me or (<Peer>self.slots[i].peer).knows_replace):
+                return False
+        return self.held.entry_count > 0
+
     cdef int replicate(self) except -1:
         """Send the whole merged record to the other nodes."""
         cdef RequestTable table = self.table
@@ -453,7 +475,10 @@ cdef class Put(Quorum):
             table.enlist(self, self.patience_ms)
         if injected("new-version-only"): sent = wrong.version_alone(sent, self.version.actor, self.version.counter)
         out.size = 0
-        put_store(out, self.rid, self.key, 0, flags, self.epoch, sent)
+        if self.can_replace():
+            put_replace(out, self.rid, self.key, self.held.hash(), flags, self.epoch, sent)
+        else:
+            put_store(out, self.rid, self.key, 0, flags, self.epoch, sent)
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and self.slots[i].target < 0 and not self.slots[i].extra and not peer.me:

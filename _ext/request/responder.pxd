@@ -30,6 +30,6 @@ cdef int on_fetch(
 ) except -1
 cdef int on_store(
     RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
-    bytes record,
+    bytes record, uint64_t replaced,
 ) except -1
 cdef RecordAnswer show_record(RequestTable table, Connection conn, uint64_t id, Py_ssize_t partition)

@@ -1,4 +1,4 @@
-"""The replica's side of gets and puts: responds to FETCH and STORE.
+"""The replica's side of gets and puts: responds to FETCH, STORE and REPLACE.
 
 An acknowledgement that promises an fsync is sent only once one covers the write.
 """
@@ -7,11 +7,13 @@ from dynafast.errors import StoreError
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport memset
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, put_record
+from dynafast._ext.data.records cimport is_lasting
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Request, RequestTable, object_key_of, position_in
@@ -33,7 +35,9 @@ cdef int on_fetch(
     if table.refuses_early(conn, id):
         return 0
     try:
-        record = table.peek(object_key, &local) if is_atomic(object_key) else table.borrow(object_key)
+        record = table.recall(object_key, digest, to_replace=False) if has_digest else None
+        if record is None:
+            record = table.peek(object_key, &local) if is_atomic(object_key) else table.borrow(object_key)
         if record is not None:
             same = has_digest and record.entry_count and record.hash() == digest
             needed = 0 if same else record.value_bytes()
@@ -61,15 +65,16 @@ cdef int on_fetch(
 
 cdef int on_store(
     RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t round,
-    bytes record,
+    bytes record, uint64_t replaced,
 ) except -1:
+    """Merge a record. *replaced*: of a REPLACE, the digest of the record from which it descends; else 0."""
     cdef uint64_t position = position_in(table, key)
     cdef Py_ssize_t partition = table.view.locate(position)
     cdef uint8_t seats = table.view.mine(partition)
     cdef uint8_t mode = table.replica.mode_at(partition)
     cdef uint64_t asked_target = target
     cdef bytes object_key
-    cdef Record incoming, held, merged
+    cdef Record incoming, merged, held = None
     cdef Local local
     cdef Acknowledgement answer
     cdef DeferredStore deferred
@@ -109,7 +114,11 @@ cdef int on_store(
         if flags & REPAIR and table.replica.was_reaped(object_key, incoming):
             conn.fail(id, "reaped", "an agreed round has taken this record away")
             return 0
-        held = table.peek_staged(object_key, &local)
+        if replaced and not target and is_lasting(incoming):
+            memset(&local, 0, sizeof(Local))
+            held = table.recall(object_key, replaced, to_replace=True)
+        if held is None:
+            held = table.peek_staged(object_key, &local)
         if held is None:
             deferred = DeferredStore.__new__(DeferredStore)
             deferred.target = asked_target
@@ -259,4 +268,6 @@ cdef class DeferredStore(Deferred):
     cdef bytes record
 
     cdef int begin(self) except -1:
-        return on_store(self.table, self.conn, self.id, self.key, self.target, self.flags, self.round, self.record)
+        return on_store(
+            self.table, self.conn, self.id, self.key, self.target, self.flags, self.round, self.record, replaced=0
+        )

@@ -188,6 +188,7 @@ cdef class RequestTable(Handler):
     cdef Record borrow(self, bytes object_key)
     cdef bint settle(self, bytes object_key) except -1
     cdef Record peek_staged(self, bytes object_key, Local *local)
+    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace)
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1
     cdef bint refuses_early(self, Connection conn, uint64_t id) except -1
     cdef int fail_store(self, Connection conn, uint64_t id, object error) except -1

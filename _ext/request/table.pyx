@@ -50,6 +50,14 @@ cdef class RequestTable(Handler):
             return None
         return self.replica.peek(object_key, local, borrow=False)
 
+    cdef Record recall(self, bytes object_key, uint64_t digest, bint to_replace):
+        """Do as `Records.recall`, in the order of `peek_staged` if *to_replace*, else in that of `peek`."""
+        if not self.replica.keeps_digests() or (self.backlog.reads and object_key in self.backlog.reads):
+            return None
+        if not to_replace:
+            self.settle(object_key)
+        return self.replica.recall(object_key, digest, to_replace)
+
     cdef bint admit(self, Operation request, Connection conn, uint64_t id, Py_ssize_t size) except -1:
         """Count *size* bytes as all large values that a request has in memory; False if there is no room for them."""
         if request.memory is None and not conn.can_hold(id, size):

@@ -11,6 +11,7 @@ class Peer:
     link: Connection | None
     suspected: bool
     full: bool
+    knows_replace: bool
     heard_ns: int
     latency_ns: float
     def __init__(self, *, id: bytes, name: str, host: int, me: bool = False) -> None: ...

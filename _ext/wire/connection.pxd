@@ -29,6 +29,7 @@ cdef enum Op:                       # the rows of `dynafast.protocol.Op` that co
     STORE = 17
     PREPARE = 40
     ACCEPT = 41
+    REPLACE = 53
 
 
 cdef enum Role:
@@ -108,7 +109,8 @@ cdef class Handler(MemoryBudget):
     ) except -1
     cdef int fetch(self, Connection conn, uint64_t id, bytes key, bint has_digest, uint64_t digest) except -1
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record
+        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record,
+        uint64_t replaced,
     ) except -1
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t epoch, uint64_t ballot) except -1

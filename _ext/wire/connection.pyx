@@ -335,6 +335,8 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
         return _parse_fetch(conn, &c, id[0], why)
     if op == STORE:
         return _parse_store(conn, &c, id[0], why)
+    if op == REPLACE:
+        return _parse_replace(conn, &c, id[0], why)
     if op == CHANGE:
         return _parse_change(conn, &c, id[0], why)
     if op in (PREPARE, ACCEPT):

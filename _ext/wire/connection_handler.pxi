@@ -33,7 +33,8 @@ cdef class Handler(MemoryBudget):
         raise NotImplementedError
 
     cdef int store(
-        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record
+        self, Connection conn, uint64_t id, bytes key, uint64_t target, int flags, uint64_t epoch, bytes record,
+        uint64_t replaced,
     ) except -1:
         raise NotImplementedError
 

@@ -103,8 +103,22 @@ cdef bint _parse_store(Connection conn, Cursor *c, uint64_t id, Problem *why) ex
         conn.handler.store(
             conn, id, _copy(key, size),
             0 if target == NULL else load_be(target, NODE_ID_SIZE), flags, epoch,
-            _copy(c.at, c.end - c.at),
+            _copy(c.at, c.end - c.at), replaced=0,
         )
+    return True
+
+
+cdef bint _parse_replace(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+    cdef const uint8_t *key
+    cdef Py_ssize_t size
+    cdef int flags
+    cdef uint64_t digest = 0, epoch = 0
+    if not _read_key(c, &key, &size, why):
+        return False
+    if not (read_uint(c, &digest) and _read_small(c, 0, REPORT | DURABLE, &flags) and read_uint(c, &epoch)):
+        return _bad(why, b"REPLACE must be [53, id, key, digest, flags, round, record]")
+    if _admit(conn, id):
+        conn.handler.store(conn, id, _copy(key, size), 0, flags, epoch, _copy(c.at, c.end - c.at), replaced=digest)
     return True
 
 

@@ -108,10 +108,12 @@ def _show_storage(status: dict[str, Any]) -> None:
     stats = status.get("storage", {})
     if "memory_budget" not in stats:  # an earlier release
         return
-    used = stats["cache_bytes"] + stats["block_cache_bytes"] + stats["memtable_bytes"]
+    used = stats["cache_bytes"] + stats.get("digest_bytes", 0) + stats["block_cache_bytes"] + stats["memtable_bytes"]
     parts = [f"memory {size_text(used)} of {size_text(stats['memory_budget'])}"]
     if lookups := stats["cache_hits"] + stats["cache_misses"]:
         parts.append(f"cache hits {stats['cache_hits'] / lookups:.1%}")
+    if lookups := stats.get("digest_hits", 0) + stats.get("digest_misses", 0):
+        parts.append(f"digest hits {stats['digest_hits'] / lookups:.1%}")
     if stats["lookups"]:
         parts.append(f"misses served from memory {1 - stats['disk_lookups'] / stats['lookups']:.1%}")
     parts.append(f"compaction debt {size_text(stats['compaction_debt'])}")

@@ -76,6 +76,7 @@ class Node:
         rest_ms: how old tombstones are before they are collected: as old as a put may be that a client still repeats.
         placing: `place`, or a version of it that remembers results.
         cache_bytes: how many bytes of records are kept in memory.
+        digest_bytes: how many of those the digest cache may take. secret: a random number that keys its hash.
         script_runner: runs the scripts of redis clients; None: the node refuses them.
         keys: checks tokens and certificates; None: every caller has all rights.
         seeds: addresses at which to look for members while no member answers at its own address.
@@ -104,6 +105,8 @@ class Node:
         rest_ms: int = 0,
         placing: Callable[..., Placement] = place,
         cache_bytes: int = DEFAULT_CACHE_BYTES,
+        digest_bytes: int = 0,
+        secret: int = 0,
         script_runner: ScriptRunner | None = None,
         keys: Keys | None = None,
         seeds: Sequence[str] = (),
@@ -115,7 +118,14 @@ class Node:
             facts=facts,
             own=own,
             store=store,
-            replica=Replica(store, partitions=facts.partitions, cache_bytes=cache_bytes, piece_keys=piece_keys),
+            replica=Replica(
+                store,
+                partitions=facts.partitions,
+                cache_bytes=cache_bytes,
+                digest_bytes=digest_bytes,
+                secret=secret,
+                piece_keys=piece_keys,
+            ),
             clock=clock,
             placing=placing,
             after_flush=lambda done: self.coordinator.after_flush(done),

@@ -70,6 +70,13 @@ BROKEN_RULES = {
     "cut-over-corrupt": BrokenRule(
         ("trees-true", "story: the tree was never wrong"), "piece-cut-beside-a-corrupt-record"
     ),
+    # The next rules concern the digest cache.
+    "digest-by-position": BrokenRule(("digests-true",), "digests-of-many-kinds-of-record"),
+    "replace-private-part": BrokenRule(("digests-true",), "digests-of-many-kinds-of-record"),
+    "replace-expiring": BrokenRule(("digests-true",), "digests-of-many-kinds-of-record"),
+    "digest-outlives-record": BrokenRule(("digests-true",), "digest-of-a-refused-write"),
+    "digest-outlives-partition": BrokenRule(("digests-true",), "digests-of-a-dropped-partition"),
+    "replace-to-earlier-release": BrokenRule(("story: an earlier release",), "overwrite-beside-an-earlier-release"),
     # The next rules concern dots, contexts and copies of a data directory.
     "new-version-only": BrokenRule((*LOST, "context-true"), 1),
     "put-context": BrokenRule((*LOST, "context-true"), 1),

@@ -41,6 +41,7 @@ class SimulatedCluster:
             interval_bytes=options.interval_bytes,
             build_count=options.build_count,
             cache_bytes=options.cache_bytes,
+            digest_bytes=options.digest_bytes,
             cold=options.cold,
             read_ns=options.read_us * US,
         )

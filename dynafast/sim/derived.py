@@ -1,4 +1,4 @@
-"""Checks a node's derived data, the Merkle trees and the expiry index, against the records on its disk."""
+"""Checks a node's derived data, the Merkle trees, the expiry index and the digest cache, against its records."""
 
 from bisect import bisect_left
 
@@ -9,7 +9,7 @@ from dynafast._ext.data.record import NEVER, Record
 from dynafast._ext.data.replica import Replica
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import partition_at
-from dynafast.sim.disk import Disk, record_of
+from dynafast.sim.disk import Disk, hinted_for, issued_in, record_of
 from dynafast.sim.history import ViolationError
 
 LEAVES = 256
@@ -23,6 +23,7 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
         ViolationError: ``trees-true``: a tree or a piece of a leaf is not that of its records, or had to be corrected.
             ``index-complete``: the index would not return a record by the time at which it must be deleted.
     """
+    check_digests(name, disk, replica, disk.ever)
     if replica.trees.corrected and not disk.tampered:
         raise ViolationError("trees-true", f"{name} had to correct {replica.trees.corrected} leaves")
     records: list[dict[bytes, Record]] = [{} for _ in range(replica.partitions)]
@@ -45,6 +46,29 @@ def check_derived(name: str, disk: Disk, replica: Replica) -> None:
         for key, record in held.items():
             if record.expiry() != NEVER and (key not in indexed or indexed[key] > record.last + GROUP):
                 raise ViolationError("index-complete", f"the expiry index of {name} misses {key[8:]!r}")
+
+
+def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> None:
+    """Check the entries that the digest cache has for *keys*.
+
+    Raises:
+        ViolationError: ``digests-true``: an entry is not that of the stored record, or allows a write to replace it
+            unread although it has hints, a dot of this start, a value that expires, or no value.
+    """
+    digests = replica.hot.digests
+    for key in sorted(keys - disk.staged.keys()) if digests.size and not disk.tampered else ():
+        if (entry := digests.get(key)) is None:
+            continue
+        try:
+            data = disk.present(key)
+        except CorruptRecordError:  # the node cannot know before it reads the record
+            continue
+        digest, replaceable = entry
+        if data is None or (record := record_of(data)).digest() != digest:
+            raise ViolationError("digests-true", f"{name} remembers a record of {key[8:]!r} that it does not have")
+        private = hinted_for(data) or issued_in(data) == replica.boot
+        if replaceable and (private or any(record.expiries) or record.expiry() != NEVER):
+            raise ViolationError("digests-true", f"{name} would replace its record of {key[8:]!r} without reading it")
 
 
 def _has_true_pieces(replica: Replica, partition: int, records: dict[bytes, Record]) -> bool:

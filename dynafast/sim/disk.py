@@ -28,6 +28,11 @@ def hinted_for(data: bytes) -> list[bytes]:
     return [data[at : at + 8] for at in range(_LOCAL_SIZE, _LOCAL_SIZE + 8 * data[_LOCAL_SIZE - 1], 8)]
 
 
+def issued_in(data: bytes) -> int:
+    """Return the id of the start in which the node last issued a dot for a key, from the value stored under it."""
+    return int.from_bytes(data[8:16], "big")
+
+
 def record_of(data: bytes) -> Record:
     """Return the record in the value that a node stores under an object key, without its local part."""
     return Record.decode(bare(data))
@@ -39,6 +44,7 @@ class Disk(MemoryStore):
     Attributes:
         full: whether writes are refused. unreadable: whether reads of single objects fail (scans do not).
         tampered: whether a record was removed behind the node's back.
+        ever: every object key that has been written.
         away: called at each read of the request path; returns whether the object is on the medium alone.
     """
 
@@ -50,6 +56,8 @@ class Disk(MemoryStore):
         self.away: Callable[[], bool] = lambda: False
         self._beneath: dict[bytes, bytes | None] = {}  # what discarding the corrupt file would uncover, sealed
         self._covered: list[tuple[int, bytes, bytes]] = []  # ranges deleted since it was found, by sequence number
+        self.ever: set[bytes] = set()
+        self._changed: set[bytes] = set()
         super().__init__()
 
     def get(self, key: bytes) -> bytes | None:
@@ -73,6 +81,17 @@ class Disk(MemoryStore):
         if self.full and (changes or counts or self.staged):
             raise StoreError("no space left on device")
         return super()._accept(changes, counts=counts)
+
+    def _set(self, family: Family, key: bytes, stored: bytes | None) -> None:
+        if family is Family.OBJECTS:
+            self.ever.add(key)
+            self._changed.add(key)
+        super()._set(family, key, stored)
+
+    def take_changed(self) -> set[bytes]:
+        """Return the object keys that were written or deleted since the last call."""
+        changed, self._changed = self._changed, set()
+        return changed
 
     # ---- flushes that take time
 
@@ -207,6 +226,7 @@ class Disk(MemoryStore):
         twin = Disk.__new__(Disk)
         twin.full = twin.unreadable = False
         twin.away = lambda: False
+        twin.ever, twin._changed = set(self.ever), set()
         twin._stored = {family: dict(entries) for family, entries in self._stored.items()}
         twin._keys = {family: list(keys) for family, keys in self._keys.items()}
         twin._size = self._size

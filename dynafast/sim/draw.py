@@ -305,6 +305,7 @@ def draw(world: World, *, nodes: int, ops: int, faults: Iterable[str] | None) ->
         blind=False,
         cold_copies=False,
         cache_bytes=cache_bytes,
+        digest_bytes=world.random("digests").choice([128, 1024, 1 << 20]),
         cold=cold,
         read_us=read_us,
         skew_ms=SKEW_MAX_MS,

@@ -28,7 +28,7 @@ VALUE_SHOWN = 40
 # What messages are about. Others, such as heartbeats and gossip, are not shown.
 KINDS = {
     Op.GET: "ask", Op.PUT: "ask", Op.CHANGE: "ask",
-    Op.STORE: "write", Op.MERGE: "write",
+    Op.STORE: "write", Op.REPLACE: "write", Op.MERGE: "write",
     Op.FETCH: "read", Op.KEYS: "read", Op.READ: "read",
     Op.PREPARE: "vote", Op.ACCEPT: "vote",
 }  # fmt: skip

@@ -25,7 +25,7 @@ from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import INTERVAL_BYTES, FlushInterval
 from dynafast.shell.stalling import CHECK_NS, stalled
 from dynafast.sim.clocks import ClockWatch, offset_of
-from dynafast.sim.derived import check_derived
+from dynafast.sim.derived import check_derived, check_digests
 from dynafast.sim.disk import Disk
 from dynafast.sim.history import ViolationError
 from dynafast.sim.joining import Joiner
@@ -49,6 +49,7 @@ class HostOptions:
     interval_bytes: int = INTERVAL_BYTES  # see `FlushInterval`
     build_count: int = BUILD_COUNT
     cache_bytes: int = DEFAULT_CACHE_BYTES
+    digest_bytes: int = 0
     cold: float = 0.0  # share of the records outside a node's own memory that only a read of the disk finds
     read_ns: int = 0  # how long a half of a read of the disk takes, about
     # All nodes that know the same members compute the same placement, so they share the results.
@@ -292,6 +293,7 @@ class Process:
             stopwatch=self._stopwatch,
             placing=host.plan.placing,
             cache_bytes=host.plan.cache_bytes,
+            digest_bytes=host.plan.digest_bytes,
             seeds=host.seeds,
         )
         self.id = own.id
@@ -427,6 +429,7 @@ class Process:
         self._after(TICK_NS, self._tick)
         self.at()
         self._check_time()
+        check_digests(self.host.name, self.disk, self.node.cluster.replica, self.disk.take_changed())
         if self.world.now >= self._next_check_ns:
             self._next_check_ns = self.world.now + CHECK_NS
             for connection in stalled(self._heard, self.world.now):

@@ -32,6 +32,7 @@ class Options:
     blind: bool  # whether every key is of `Kind.BLIND` or `Kind.NEWEST`
     cold_copies: bool  # whether a machine that is stopped leaves a copy of its disk
     cache_bytes: int  # of the records that a node keeps in memory
+    digest_bytes: int  # of its digest cache, which it uses once the records do not fit
     cold: float  # share of the other records that only a read of the disk finds
     read_us: int  # how long a half of a read of the disk takes, about
     skew_ms: int  # how far the fault `skew` may put a clock ahead or behind

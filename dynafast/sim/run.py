@@ -37,7 +37,7 @@ LOOK_NS = 100 * MS
 QUIET_NS = 3 * SECOND  # at rest, nodes send nothing for repair or transfer for so long
 COLLECTED_COUNT = 50_000  # the garbage collector runs after so many new objects that were not freed
 HEALTHY = frozenset({"ok", "conflict", "too-many-versions"})  # the outcomes that clients themselves can cause
-REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE})
+REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.REPLACE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE})
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ from dynafast.sim import (
     clock_scenarios,
     copies,
     corrupt_files,
+    digests,
     folders,
     large_leaves,
     range_scenarios,
@@ -69,6 +70,7 @@ for told in (
     *recovery.SCENARIOS,
     *copies.SCENARIOS,
     *large_leaves.SCENARIOS,
+    *digests.SCENARIOS,
     *single_voter.SCENARIOS,
 ):
     story(told)

@@ -76,6 +76,7 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_corrupt_files", "Corrupt files in the node's store.", lambda told: told.get("corrupt", {}).get("files")),
     ("dynafast_memory_budget_bytes", "The node's budget for caches and memtables.", _storage("memory_budget")),
     ("dynafast_record_cache_bytes", "Size of the record cache.", _storage("cache_bytes")),
+    ("dynafast_digest_cache_bytes", "Size of the digest cache.", _storage("digest_bytes")),
     ("dynafast_block_cache_bytes", "Size of RocksDB's block cache.", _storage("block_cache_bytes")),
     ("dynafast_memtable_bytes", "Size of RocksDB's memtables.", _storage("memtable_bytes")),
     ("dynafast_compaction_debt_bytes", "What compactions have yet to rewrite.", _storage("compaction_debt")),
@@ -84,6 +85,8 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
 COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_record_cache_hits", "Lookups that the record cache has answered.", _storage("cache_hits")),
     ("dynafast_record_cache_misses", "Lookups that it has not.", _storage("cache_misses")),
+    ("dynafast_digest_cache_hits", "Reads that the digest cache has saved.", _storage("digest_hits")),
+    ("dynafast_digest_cache_misses", "Lookups in it that saved none.", _storage("digest_misses")),
     ("dynafast_store_lookups", "Lookups of requests in RocksDB.", _storage("lookups")),
     ("dynafast_disk_lookups", "Those that waited for the disk, or were left to a thread.", _storage("disk_lookups")),
     ("dynafast_throttled_seconds", "Time for which backpressure has delayed writers.", _storage("throttled_ms", 1e-3)),

@@ -366,6 +366,7 @@ class ClusterState:
             self.view.set_row(partition, row, extras, order)
         hosts = len({entry.host for entry in placed})
         self.view.set_peers(list(peers.values()), max(1, min(self.facts.replicas, hosts)))
+        self.replica.shared = self.view.most > 1
         if changed or modes:
             self.replica.take_modes(modes or {}, self.view.own)
         self._observer.partitions_changed(changed)

@@ -122,6 +122,7 @@ class Links:
             peer.link.close()
         ops = fields.get("ops")
         cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops) if isinstance(ops, list) else ())
+        peer.knows_replace = cluster.knows(peer, Op.REPLACE)
         peer.link = connection
         peer.heard_ns = runner.now_ns
         peer.suspected = False

@@ -35,7 +35,10 @@ class StorageAnswers(BackgroundTask):
         """See `BackgroundTask`."""
         cache = self.cluster.replica.hot
         own = {"hits": cache.hits, "misses": cache.misses, "bytes": cache.size, "capacity": cache.capacity}
-        return {"storage": {f"cache_{name}": value for name, value in own.items()} | self.cluster.store.stats()}
+        digests = {"hits": cache.digests.hits, "misses": cache.digests.misses, "bytes": cache.digests.size}
+        caches = {f"cache_{name}": value for name, value in own.items()}
+        caches |= {f"digest_{name}": value for name, value in digests.items()}
+        return {"storage": caches | self.cluster.store.stats()}
 
     def _compact(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """COMPACT [start] -> the progress of the last requested compaction. With true, one begins."""

@@ -1,0 +1,163 @@
+# Part of cache.pyx: the digest cache, which remembers in 16 bytes for each key which record this node has.
+
+cdef enum:
+    WAYS = 8                        # entries of a bucket, any of which a key may take
+    TABLE_BYTES_MAX = 1024 * 1024   # of one table: doubling it is quick
+    REPLACEABLE = 1                 # the low bits of a tag, which are not part of the key's hash
+    TAKEN = 2
+
+
+cdef inline uint64_t _rotated(uint64_t word, int bits) noexcept:
+    return word << bits | word >> (64 - bits)
+
+
+cdef inline void _sip_round(uint64_t *v) noexcept:
+    v[0] += v[1]
+    v[2] += v[3]
+    v[1] = _rotated(v[1], 13) ^ v[0]
+    v[3] = _rotated(v[3], 16) ^ v[2]
+    v[0] = _rotated(v[0], 32) + v[3]
+    v[2] += v[1]
+    v[1] = _rotated(v[1], 17) ^ v[2]
+    v[3] = _rotated(v[3], 21) ^ v[0]
+    v[2] = _rotated(v[2], 32)
+
+
+cpdef uint64_t siphash13(bytes data, uint64_t secret) noexcept:
+    """Return SipHash-1-3 (Aumasson and Bernstein, 2012) with *secret* as the first half of its key, and zeros."""
+    cdef const uint8_t *chars = _chars(data)
+    cdef Py_ssize_t at, i, size = PyBytes_GET_SIZE(data)
+    cdef uint64_t word
+    cdef uint64_t[4] v
+    v[0], v[1] = secret ^ 0x736F6D6570736575ULL, 0x646F72616E646F6DULL
+    v[2], v[3] = secret ^ 0x6C7967656E657261ULL, 0x7465646279746573ULL
+    for at in range(0, size + 1, 8):
+        word = 0 if at + 8 <= size else <uint64_t>size << 56
+        for i in range(min(8, size - at)):
+            word |= <uint64_t>chars[at + i] << (8 * i)
+        v[3] ^= word
+        _sip_round(v)
+        v[0] ^= word
+    v[2] ^= 0xFF
+    for i in range(3):
+        _sip_round(v)
+    return v[0] ^ v[1] ^ v[2] ^ v[3]
+
+
+cdef inline Known *_bucket(const Table *table, uint64_t tag) noexcept:
+    return &table.entries[(tag >> 2) * WAYS & (table.size - 1)]
+
+
+cdef inline Known *_find(const Table *table, uint64_t tag) noexcept:
+    """Return the entry with *tag*, or NULL."""
+    cdef Known *bucket = _bucket(table, tag)
+    cdef int i
+    for i in range(WAYS if table.size else 0):
+        if bucket[i].tag | REPLACEABLE == tag | REPLACEABLE:
+            return &bucket[i]
+    return NULL
+
+
+cdef inline Known *_place(const Table *table, uint64_t tag) noexcept:
+    """Return a free entry in the bucket of *tag*, else the one that it evicts."""
+    cdef Known *bucket = _bucket(table, tag)
+    cdef int i
+    for i in range(WAYS):
+        if bucket[i].tag == 0:
+            return &bucket[i]
+    return &bucket[(tag >> 24) % WAYS]
+
+
+@cython.final
+cdef class Digests:
+    """The digests of the records under as many object keys as fit into *capacity* bytes.
+
+    An entry names its key by a keyed hash of the whole object key: clients choose keys, and must not be able to make
+    two collide. Tables grow with their content. A full bucket evicts an arbitrary entry.
+
+    Attributes:
+        size: bytes in use. hits, misses: lookups since the start that found the digest they asked for, and the others.
+    """
+
+    def __cinit__(self, Py_ssize_t capacity, uint64_t secret):
+        self.secret = secret
+        self.table_size_max = _mask_for(min(capacity, <Py_ssize_t>TABLE_BYTES_MAX) // sizeof(Known), 30) + 1
+        self.table_count = capacity // (self.table_size_max * sizeof(Known)) if self.table_size_max >= WAYS else 0
+        self.tables = <Table *>PyMem_Calloc(self.table_count or 1, sizeof(Table))
+        if self.tables == NULL:
+            raise MemoryError
+
+    def __dealloc__(self):
+        if self.tables != NULL:
+            self.clear()
+        PyMem_Free(self.tables)
+
+    cdef uint64_t _tag(self, bytes key) noexcept:
+        if injected("digest-by-position"): key = key[:8]
+        return siphash13(key, self.secret) & ~<uint64_t>REPLACEABLE | TAKEN
+
+    cdef Table *_table(self, uint64_t tag) noexcept:
+        return &self.tables[(tag >> 32) * self.table_count >> 32]
+
+    cdef Known *_entry(self, bytes key) noexcept:
+        cdef uint64_t tag
+        if self.size == 0:
+            return NULL
+        tag = self._tag(key)
+        return _find(self._table(tag), tag)
+
+    cpdef bint has(self, bytes key, uint64_t digest, bint replaceable) noexcept:
+        """Whether the record of a key is known to have *digest*; with *replaceable*, only if it was noted as that."""
+        cdef Known *entry = self._entry(key)
+        cdef bint found = entry != NULL and entry.digest == digest and (entry.tag & REPLACEABLE or not replaceable)
+        self.hits += found
+        self.misses += not found
+        return found
+
+    cpdef void note(self, bytes key, uint64_t digest, bint replaceable) noexcept:
+        """Remember the record of a key. *replaceable*: a write that descends from it need not read it."""
+        cdef uint64_t tag = self._tag(key)
+        cdef Table *table = self._table(tag)
+        cdef Known *entry = _find(table, tag)
+        if entry == NULL:
+            if 2 * table.count >= table.size and table.size < self.table_size_max and self.table_count:
+                self._grow(table)
+            if table.size == 0:
+                return
+            entry = _place(table, tag)
+            table.count += entry.tag == 0
+        entry.tag, entry.digest = tag | (REPLACEABLE if replaceable else 0), digest
+
+    cpdef void forget(self, bytes key) noexcept:
+        """Drop the entry of a key, if there is one."""
+        cdef Known *entry = self._entry(key)
+        if entry != NULL:
+            self._table(entry.tag).count -= 1
+            entry.tag = 0
+
+    cpdef void clear(self) noexcept:
+        """Drop all entries, and free their memory."""
+        cdef uint64_t i
+        for i in range(self.table_count if self.size else 0):
+            PyMem_Free(self.tables[i].entries)
+            self.tables[i] = Table(NULL, 0, 0)
+        self.size = 0
+
+    cdef void _grow(self, Table *table) noexcept:
+        """Double a table, unless the system has no memory. Each bucket splits in two, so nothing is evicted."""
+        cdef Table old = table[0]
+        cdef uint64_t i, size = 2 * old.size or WAYS
+        cdef Known *entries = <Known *>PyMem_Calloc(size, sizeof(Known))
+        if entries == NULL:
+            return
+        table.entries, table.size = entries, size
+        for i in range(old.size):
+            if old.entries[i].tag:
+                _place(table, old.entries[i].tag)[0] = old.entries[i]
+        self.size += (size - old.size) * sizeof(Known)
+        PyMem_Free(old.entries)
+
+    def get(self, bytes key not None):
+        """Return ``(digest, replaceable)`` for a key, or None. This counts as no lookup."""
+        cdef Known *entry = self._entry(key)
+        return None if entry == NULL else (entry.digest, entry.tag & REPLACEABLE != 0)

@@ -1,0 +1,69 @@
+"""The digest cache forgets what it must, keeps what it can, and stays within its memory."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dynafast._ext.data.cache import Digests, HotRecords, siphash13
+
+KEYS = [bytes(8) + b"%d" % number for number in range(40)]  # all of one position, as the items of a key are
+
+
+def test_the_hash_is_that_of_python_without_a_seed():
+    texts = [bytes(range(1, size + 1)) for size in range(1, 40)]
+    program = f"import sys; print(sys.hash_info.algorithm, *(hash(text) % 2**64 for text in {texts}))"
+    printed = subprocess.check_output([sys.executable, "-c", program], env=os.environ | {"PYTHONHASHSEED": "0"})
+    assert printed.decode().split() == ["siphash13", *(str(siphash13(text, 0)) for text in texts)]
+    assert siphash13(b"key", 1) != siphash13(b"key", 0)
+
+
+@given(
+    capacity=st.sampled_from([0, 127, 128, 400, 1 << 16]),
+    steps=st.lists(st.tuples(st.sampled_from(KEYS), st.none() | st.tuples(st.integers(0, 2**64 - 1), st.booleans()))),
+)
+def test_an_entry_is_the_last_one_noted_or_absent(capacity, steps):
+    digests, model = Digests(capacity, 7), {}
+    for key, entry in steps:
+        if entry is None:
+            digests.forget(key)
+        else:
+            digests.note(key, *entry)
+        model[key] = entry
+        assert digests.get(key) == (entry if capacity >= 128 else None)
+    assert all(digests.get(key) in (None, model.get(key)) for key in KEYS)
+    assert digests.size <= capacity
+    digests.clear()
+    assert (digests.size, [digests.get(key) for key in KEYS]) == (0, [None] * len(KEYS))
+
+
+def test_only_a_replaceable_entry_serves_a_write():
+    digests = Digests(1024, 7)
+    digests.note(KEYS[0], 5, False)
+    assert [digests.has(KEYS[0], 5, False), digests.has(KEYS[0], 5, True)] == [True, False]
+    digests.note(KEYS[0], 6, True)
+    assert [digests.has(KEYS[0], 5, False), digests.has(KEYS[0], 6, True)] == [False, True]
+    assert (digests.hits, digests.misses) == (2, 2)
+
+
+@pytest.mark.parametrize("count", [2_000, 120_000])
+def test_memory_grows_with_the_keys_and_nearly_all_are_kept(count):
+    digests, keys = Digests(3 << 20, 7), [bytes(8) + b"%d" % number for number in range(count)]
+    for key in keys:
+        digests.note(key, 1, True)
+    assert digests.size <= min(3 << 20, 64 * count)
+    assert sum(digests.has(key, 1, True) for key in keys) > 0.95 * count
+
+
+def test_digests_take_their_memory_from_the_records():
+    hot = HotRecords(1 << 20, 1 << 19)
+    for number in range(40_000):
+        key = os.urandom(8) + b"%d" % number
+        hot.digests.note(key, 1, True)
+        hot.put(key, bytes(100))
+        hot.get(key)
+    assert hot.digests.size == 1 << 19
+    assert 1 << 18 < hot.size <= 1 << 19
