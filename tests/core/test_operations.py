@@ -16,7 +16,7 @@ from tests.core.test_access import Issued, made
 ROOT = Path(__file__).parents[2]
 PREFIX, INSIDE, OUTSIDE = b"shop:", b"shop:1", b"ledger:1"
 REFUSALS = ("unauthenticated", "unknown-op", "forbidden")
-COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.PREPARE, Op.ACCEPT}
+COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.REPLACE, Op.PREPARE, Op.ACCEPT}
 # For each operation with `Scope.HANDLER`: fields that ask for OUTSIDE.
 ASKS_FOR_OUTSIDE = {Op.SCAN: [{"prefix": OUTSIDE}], Op.RANGE: [OUTSIDE, None]}
 
