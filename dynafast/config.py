@@ -162,7 +162,7 @@ OPTIONS = {
     "resp": Option(
         _open_address,
         "HOST:PORT",
-        "Address for Redis clients on which the last write wins in database 0; port 0: any free port.",
+        "Address for Redis clients, with last-write-wins in database 0; port 0: any free port.",
         "none",
     ),
     "health": Option(
@@ -180,7 +180,7 @@ OPTIONS = {
     "weight": Option(_weight, "INTEGER", "Share of the data, relative to other nodes."),
     "zone": Option(_label, "NAME", "Zone of the node: replicas are spread over zones."),
     "host": Option(_label, "NAME", "Machine label: nodes that share it count as one replica.", "the node's name"),
-    "advertise": Option(_open_address, "HOST:PORT", "Address that others connect to.", "as --listen"),
+    "advertise": Option(_open_address, "HOST:PORT", "Address that other nodes and clients connect to.", "as --listen"),
     "durability": Option(
         _one_of(DURABILITIES),
         "|".join(DURABILITIES),
@@ -214,7 +214,7 @@ OPTIONS = {
     ),
     "partitions": Option(_partitions, "Q", "For a new cluster: number of partitions, a power of two."),
     "replicas": Option(_replicas, "N", "For a new cluster: replicas of each key."),
-    "r": Option(_replicas, "R", "For a new cluster: replicas that must respond a get.", "a majority"),
+    "r": Option(_replicas, "R", "For a new cluster: replicas that must respond to a get.", "a majority"),
     "w": Option(_replicas, "W", "For a new cluster: replicas that must store a put.", "a majority"),
 }
 SETTINGS = tuple(OPTIONS)
@@ -341,7 +341,7 @@ class NodeConfig:
             raise ConfigError(f"advertise must be an address others can connect to, got {str(self.advertise)!r}")
         if self.advertise is None and self.listen.host in _WILDCARDS:
             raise ConfigError(
-                f"advertise must be given when listen is {str(self.listen)!r}: others cannot connect to that"
+                f"advertise must be given when listen is {str(self.listen)!r}: other nodes cannot connect to that"
             )
         if self.memory is not None and self.cache is not None and self.cache > self.memory - MEMORY_MIN_MIB // 2:
             raise ConfigError(
@@ -493,13 +493,15 @@ def read_file(path: Path) -> dict[str, object]:
     except OSError as error:
         raise ConfigError(f"config file {path} cannot be read: {error.strerror}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise ConfigError(f"config file {path} is not TOML: {error}") from error
+        raise ConfigError(f"config file {path} is not valid TOML: {error}") from error
     for setting, preferred in _PREFERRED.items():
         if preferred in found:
             found[setting] = found.pop(preferred)
     unknown = sorted(set(found) - set(SETTINGS))
     if unknown:
-        raise ConfigError(f"config file {path} has an unknown key {unknown[0]!r}, known are {', '.join(SETTINGS)}")
+        raise ConfigError(
+            f"config file {path} has an unknown key {unknown[0]!r}; the valid keys are {', '.join(SETTINGS)}"
+        )
     return found
 
 

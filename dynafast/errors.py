@@ -160,7 +160,7 @@ class ConflictError(DynafastError):
     """
 
     def __init__(self, values: Sequence[Any]) -> None:
-        super().__init__(f"{len(values)} versions survive: give a resolver, or resolve .values yourself")
+        super().__init__(f"{len(values)} concurrent versions: pass a resolver, or resolve .values yourself")
         self.values = list(values)
 
     def __reduce__(self) -> tuple[object, ...]:

@@ -116,7 +116,7 @@ class _Server:
     def launch(self) -> None:
         """Start the node's process and return at once. `await_ready` waits until the node is ready."""
         if self.running:
-            raise ClusterError(f"{self.name} is running already")
+            raise ClusterError(f"{self.name} is already running")
         self._reap()
         self.folder.mkdir(parents=True, exist_ok=True)
         with (self.folder / "log").open("ab") as log, _interrupt_waits():
@@ -151,7 +151,7 @@ class _Server:
                     raise self._error(f"was not ready within {self._cluster.start_timeout_s:.0f} s")
                 piece = os.read(process.stdout.fileno(), 4096)
                 if not piece:
-                    raise self._error(f"ended with status {process.wait()} before it was ready")
+                    raise self._error(f"exited with status {process.wait()} before it was ready")
                 said += piece
 
     def stop(self) -> None:
@@ -181,7 +181,7 @@ class _Server:
         try:
             status = self._process.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            raise self._error(f"did not end within {timeout_s:.0f} s") from None
+            raise self._error(f"did not exit within {timeout_s:.0f} s") from None
         self._reap()
         return status
 
@@ -296,7 +296,7 @@ class Cluster:
         nodes: the number of nodes at the start. They are called n1, n2, ...
         replicas: N of the cluster: replicas of each key.
         partitions: Q of the cluster; the default is small, so that the cluster starts quickly.
-        r, w: replicas that must respond a get, and that must store a put; None: a majority of N.
+        r, w: replicas that must respond to a get, and that must store a put; None: a majority of N.
         durability: "group" (a write counts once it is synced to disk) or "interval" (synced once a second).
         options: more arguments of ``dynafast serve``, for all nodes.
         start_timeout_s: seconds for one node to become ready, and for all nodes to see each other.
@@ -505,7 +505,7 @@ class Cluster:
 
     def _start(self) -> None:
         if self._folder is not None:
-            raise ClusterError("the cluster is running already")
+            raise ClusterError("the cluster is already running")
         with _interrupt_waits():
             self._folder = self._kept or Path(tempfile.mkdtemp(prefix="dynafast-"))
             self._reaper = subprocess.Popen(  # noqa: S603 - a fixed program
@@ -542,7 +542,7 @@ class Cluster:
         """Return the node of that name. Raises `ClusterError` if there is none or it runs."""
         node = next((node for node in self.nodes if node.name == name), None)
         if node is None or node.running:
-            raise ClusterError(f"{name} cannot be replaced: it {'is no node' if node is None else 'is running'}")
+            raise ClusterError(f"{name} cannot be replaced: it {'is not a node' if node is None else 'is running'}")
         return node
 
     def _end(self) -> None:

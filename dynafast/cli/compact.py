@@ -28,7 +28,9 @@ def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
         members = {row["name"]: row for row in client.status(at=at)["members"] if row["status"] not in GONE}
         for name in names:
             if name not in members:
-                raise click.BadParameter(f"the members are {', '.join(members)}, got {name!r}", param_hint="--node")
+                raise click.BadParameter(
+                    f"there is no node {name!r}: the members are {', '.join(members)}", param_hint="--node"
+                )
         chosen = names or tuple(members)
         away = [name for name in chosen if not members[name]["alive"]]
         for name in chosen:
@@ -42,7 +44,7 @@ def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
                     raise
                 raise DynafastError(f"{name} runs an earlier release: upgrade it first") from error
     if away:
-        raise NotReachedError(f"not compacted, since they do not answer: {', '.join(away)}")
+        raise NotReachedError(f"not compacted, because they are not responding: {', '.join(away)}")
 
 
 def _compact_node(client: Client, name: str, address: str) -> None:

@@ -31,7 +31,7 @@ from dynafast.client.atomic import Atomic
 from dynafast.wording import size_text
 
 _context_option = click.option(
-    "--context", metavar="C", help="A context that --json printed: only what was read then is replaced or deleted."
+    "--context", metavar="C", help="A context from get --json: replace or delete only the values that it covers."
 )
 _sloppy_option = click.option(
     "--sloppy/--no-sloppy",
@@ -85,7 +85,7 @@ def _write_options(command: Function) -> Function:
     """Give a command that writes the options for how many replicas of which kind must store the write."""
     options = (
         click.option("--w", type=QUORUM, help="Replicas that must store the write. Default: the cluster's W."),
-        click.option("--pw", type=QUORUM, help="How many of them must be primaries: nodes that serve the key."),
+        click.option("--pw", type=QUORUM, help="How many of those replicas must be primaries, not fallbacks."),
         click.option("--dw", type=QUORUM, help="Replicas that must have synced the write to disk."),
         _sloppy_option,
     )
@@ -123,7 +123,7 @@ def put(
 ) -> None:
     """Store VALUE under KEY. If VALUE is - it is read from stdin; if it is @FILE, from that file.
 
-    Without --context and --overwrite nothing is replaced: KEY keeps its other values beside the new one. Write --
+    Without --context or --overwrite, nothing is replaced: KEY keeps its other values beside the new one. Write --
     before a KEY or VALUE that starts with -. With --atomic, the value is always replaced.
     """
     _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
@@ -142,7 +142,7 @@ def put(
         print_json(_written_object(written))
     if written.live > 1:
         print_text(
-            f"dynafast: the {_noun(item)} has {written.live} values now: this one, and what it does not replace. "
+            f"dynafast: the {_noun(item)} has {written.live} values now: this one, and those it did not replace. "
             f"To replace them all: {_overwrite_command(item)}",
             err=True,
         )
@@ -152,7 +152,7 @@ def put(
 @key_argument
 @_item_option
 @click.option("--r", type=QUORUM, help="Replicas that must respond. Default: the cluster's R.")
-@click.option("--pr", type=QUORUM, help="How many of them must be primaries: nodes that serve the key.")
+@click.option("--pr", type=QUORUM, help="How many of those replicas must be primaries, not fallbacks.")
 @_sloppy_option
 @_atomic_option
 @json_option
@@ -306,7 +306,7 @@ def _delete_all(client: Client, prefix: str, *, ask: bool, atomic: bool, needs: 
 def _show_versions(found: GetResult, item: bytes | None) -> None:
     """Show on stderr the beginning of each value, and how to replace them all by one."""
     count = len(found.versions)
-    click.echo(f"dynafast: the {_noun(item)} has {count} values, of writes that did not know of each other:", err=True)
+    click.echo(f"dynafast: the {_noun(item)} has {count} values from concurrent writes:", err=True)
     for version in found.versions:
         click.echo(f"  {_glimpse(version.value, screen_width() - 2)}", err=True)
     print_text(

@@ -31,12 +31,12 @@ LISTEN = "127.0.0.1:8000"
 @click.option(
     "--operator-backups",
     is_flag=True,
-    help="You back up the cluster yourself: let tables switch on point-in-time recovery, which is only recorded.",
+    help="If you back up the cluster yourself: accept the point-in-time recovery setting, which has no effect.",
 )
 @click.option(
     "--operator-encryption",
     is_flag=True,
-    help="The nodes' disks are encrypted: let tables switch on encryption, which is only recorded.",
+    help="If the nodes' disks are encrypted: accept the encryption setting, which has no effect.",
 )
 @click.pass_context
 def dynamodb(

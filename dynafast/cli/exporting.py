@@ -66,7 +66,7 @@ def export(
 ) -> None:
     """Save all keys and items in FILE, atomic ones too.
 
-    Their contexts and times of expiry are saved too. The cluster keeps serving, and nodes may come and go. If the
+    Their contexts and expiry times are included. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
     .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
 
@@ -212,14 +212,14 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
     if reader.header is None:
         raise ExportFileError("the beginning of the file is corrupt: name another file")
     if (reader.header.cluster, reader.header.prefix) != (header.cluster, header.prefix):
-        raise ExportFileError("the file has an export of another cluster or prefix: name another file")
+        raise ExportFileError("the file holds an export of another cluster or prefix: name another file")
     count, cursor, end = 0, None, archive.tell()
     for page in reader.pages():
         if reader.damaged:
             break
         count, cursor, end = count + len(page), reader.cursor, archive.tell()
     if reader.complete and not reader.damaged:
-        raise ExportFileError("the file has a finished export already: name another file")
+        raise ExportFileError("the file already holds a finished export: name another file")
     if reader.has_gaps:
         raise ExportFileError("this export has skipped unreadable keys, and cannot be continued: name another file")
     archive.seek(end)

@@ -73,7 +73,7 @@ class Report:
         text = f"{count_text(counts['written'], 'key')} written"
         if counts["left"]:
             text += f", {counts['left']:,} left alone: they have expired"
-            text += ", or the cluster has or had them" if self.protected else ""
+            text += ", exist in the cluster, or were deleted there" if self.protected else ""
         if counts["deleted"]:
             text += f", {counts['deleted']:,} not brought back: they were deleted since the export"
         if counts["failed"]:

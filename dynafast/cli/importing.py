@@ -70,12 +70,15 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
     "--delimiter",
     metavar="CHAR|tab",
     callback=_delimiter,
-    help="Separator of a table. Default: , ; | or tab, detected.",
+    help="Column separator. Default: , ; | or tab, detected.",
 )
 @click.option(
-    "--encoding", metavar="NAME", callback=_encoding, help="Such as cp1252. Default: UTF-8, or UTF-16 if detected."
+    "--encoding",
+    metavar="NAME",
+    callback=_encoding,
+    help="Text encoding, such as cp1252. Default: UTF-8, or UTF-16 if detected.",
 )
-@click.option("--as-new", is_flag=True, help="Bring back the exported state, also of keys changed or deleted since.")
+@click.option("--as-new", is_flag=True, help="Restore the exported state, even of keys changed or deleted since.")
 @click.option(
     "--table",
     "table_name",
@@ -148,7 +151,7 @@ def import_(
     if description is not None and table_name is None:
         raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
     if s3.is_directory(file) and table_name is None:
-        raise click.UsageError(f"{str(file)!r} is no file of keys. For DynamoDB's export to S3, add --table NAME")
+        raise click.UsageError(f"{str(file)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
     report = Report()
     try:
         with ExitStack() as stack:
@@ -163,7 +166,7 @@ def import_(
                 files = TableFiles(file, new_name or table_name, description, encoding, as_new)
                 _load_table_files(client, at, timeout, files, report)
             elif description is not None:
-                raise click.UsageError("an export of dynafast describes its tables: leave out --description")
+                raise click.UsageError("a dynafast export describes its own tables: leave out --description")
             elif source is not None:
                 task = _Import(client, source, report)
                 if table_name is None and source.is_export:
@@ -214,10 +217,12 @@ def _table(source: Source, kind: str | None, field: str | None, delimiter: str |
     kind = kind or ("csv" if delimiter else source.detect_format())
     if kind in ("json", "jsonl"):
         if delimiter is not None:
-            raise click.UsageError(f"--delimiter is for tables, and does not apply to --format {kind}")
+            raise click.UsageError(f"--delimiter is for CSV and TSV, and does not apply to --format {kind}")
         return None
     if field is None:
-        raise click.UsageError("this file is no export. For a CSV or TSV file, name the key column with --key FIELD")
+        raise click.UsageError(
+            "this file is not an export. For a CSV or TSV file, name the key column with --key FIELD"
+        )
     likely = "\t" if kind == "tsv" else ","
     return Table(source, field, delimiter or likely + DELIMITERS.replace(likely, ""))
 
@@ -263,7 +268,9 @@ class _Import:
         except BadRequestError as error:
             hint = "this is DynamoDB JSON: import it into a table with --table NAME"
             is_typed = table is None and typed.is_from_dynamodb(self._source) and not typed.is_export(self._source)
-            self._report.fail(BadRequestError(f"{hint}. As a file of keys, it fails in {error}") if is_typed else error)
+            self._report.fail(
+                BadRequestError(f"{hint}. Read as a file of keys, it fails at {error}") if is_typed else error
+            )
             return
         for warning in warnings if count else ["the file has no rows"]:
             warn(warning)

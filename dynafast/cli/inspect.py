@@ -19,13 +19,13 @@ _PLACE_FIELDS = ("name", "id", "weight", "zone", "host")
 # Work that a node has still to do: key in its answer to STATUS -> title and columns of the table.
 _WORK = {
     "hints": ("writes kept for other nodes (hints)", ("target", "count", "size", "reason")),
-    "transfers": ("partitions on their way to this node", ("partition", "from", "progress", "waiting")),
+    "transfers": ("partitions being streamed to this node", ("partition", "from", "progress", "waiting")),
 }
 
 
 @click.command()
-@click.option("--config", is_flag=True, help="Show the settings of the node: their values and where these came from.")
-@click.option("--explain", is_flag=True, help="As --config, and say what each setting means.")
+@click.option("--config", is_flag=True, help="Show the node's settings, with their values and sources.")
+@click.option("--explain", is_flag=True, help="Like --config, with a description of each setting.")
 @json_option
 @node_options()
 def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: float) -> None:
@@ -63,7 +63,7 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
 
 @click.command()
 @key_argument
-@click.option("--items", is_flag=True, help="Where the items of KEY are: they have a position of their own.")
+@click.option("--items", is_flag=True, help="Locate the items of KEY, which have their own position on the ring.")
 @json_option
 @node_options()
 def ring(*, key: bytes, items: bool, as_json: bool, at: str, timeout: float) -> None:

@@ -60,7 +60,7 @@ def create(folder: Path) -> None:
     multiple=True,
     help="A name or IP address by which Redis clients and browsers reach the node; repeatable.",
 )
-@click.option("--web", is_flag=True, help="For dynafast web, not for a node: the certificate gives no rights.")
+@click.option("--web", is_flag=True, help="For dynafast web, not for a node: the certificate grants no access.")
 @_days(NODE_DAYS)
 @_folder
 def node(name: str, hosts: tuple[str, ...], web: bool, days: int, folder: Path) -> None:  # noqa: FBT001

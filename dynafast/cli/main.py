@@ -233,7 +233,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except DynafastError as error:
         return _complain(_one_line(error), exit_status(error))
     except click.Abort:  # Ctrl-C and a closed stdin are no answer either
-        return _complain("nothing was done, since the answer was not yes", Exit.INTERRUPTED)
+        return _complain("not confirmed: nothing was done", Exit.INTERRUPTED)
     except KeyboardInterrupt:
         # If a KeyboardInterrupt has passed through `exec` or `eval` of a string, as it may during an import, the
         # interpreter remembers that. At its end it would then kill itself by SIGINT and ignore the exit status. The

@@ -44,7 +44,7 @@ _wait_option = click.option(
 def leave(*, name: str, wait: bool, as_json: bool, at: str, timeout: float) -> None:
     """Decommission node NAME: it hands over its data and leaves.
 
-    Its process ends with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
+    Its process exits with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
     be left, unless another node stays on the host of this one. NAME may be the node's id, as `status` shows it.
     """
     with open_client(at, timeout) as client:
@@ -65,7 +65,7 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: str, 
     """Remove the dead node NAME from the cluster permanently.
 
     Other nodes take over what it served, and it can never come back. The cluster refuses the change while the node
-    answers: use `leave` then. It also refuses while the node may have the only copy of records, for example because
+    responds: use `leave` instead. It also refuses while the node may have the only copy of records, for example because
     others have not yet taken over everything from a node that was removed before. NAME may be the node's id, as
     `status` shows it.
     """
@@ -84,7 +84,7 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: str, 
 @json_option
 @node_options()
 def weight(*, name: str, share: int, wait: bool, as_json: bool, at: str, timeout: float) -> None:
-    """Change the share of the data that node NAME has.
+    """Change node NAME's share of the data.
 
     W is its new weight, relative to other nodes: a node of weight 2 has twice the data of a node of weight 1. NAME may
     be the node's id, as `status` shows it.
@@ -156,8 +156,8 @@ def plan_weight(*, name: str, share: int, as_json: bool, at: str, timeout: float
 def check(ctx: click.Context, *, as_json: bool, at: str, timeout: float) -> None:
     """Compare the replicas of every partition.
 
-    Exit status: 0: all replicas agree, and no write waits for its node. 1: all nodes are up, but replicas differ or are
-    not complete yet, or writes still wait for their node. 6: a node is unreachable.
+    Exit status: 0: all replicas agree, and no hints are pending. 1: all nodes are up, but replicas differ or are
+    not complete yet, or hints are pending. 6: a node is unreachable.
     """
     with open_client(at, timeout) as client:
         found = client.check(at=at)
@@ -233,7 +233,7 @@ def _findings(check: dict[str, Any]) -> Iterator[str]:
     else:
         yield f"{'the other' if check['unreachable'] else 'all'} replicas agree, in {check['partitions']} partitions"
     if check["hints"]:
-        yield f"writes that wait for the node that they are for (hints): {check['hints']}"
+        yield f"hints waiting for delivery: {check['hints']}"
 
 
 def _show(change: str, name: str, answer: dict[str, Any], *, done: bool, as_json: bool) -> None:

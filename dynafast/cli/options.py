@@ -33,7 +33,7 @@ def as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) ->
 
 def _finite(ctx: click.Context, param: click.Parameter, value: float) -> float:
     if math.isnan(value):  # the range check of click lets it pass
-        raise click.BadParameter("'nan' is no number of seconds.", ctx, param)
+        raise click.BadParameter("'nan' is not a number of seconds.", ctx, param)
     return value
 
 
@@ -127,7 +127,7 @@ def open_client(at: str, timeout: float) -> Iterator[Client]:
             yield client
         except NotReachedError as error:
             raise NotReachedError(
-                f"no node reached: {error}. Does one run there? dynafast serve starts one, --at HOST:PORT names another"
+                f"no node reached: {error}. Start one with dynafast serve, or name another with --at HOST:PORT"
             ) from error
 
 
@@ -174,5 +174,5 @@ def parse_context(text: str | None) -> bytes | None:
     except (binascii.Error, ValueError):
         context = b""
     if not context or context_text(context) != text:
-        raise BadContextError("the context is not the text that a get printed")
+        raise BadContextError("invalid context: pass one that get --json printed")
     return context

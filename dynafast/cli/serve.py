@@ -10,7 +10,7 @@ import click
 from dynafast.config import OPTIONS, default_of, load, names_of
 
 _config_option = click.option(
-    "--config", metavar="FILE.toml", type=click.Path(path_type=Path), help="File with settings."
+    "--config", metavar="FILE.toml", type=click.Path(path_type=Path), help="TOML file with settings."
 )
 
 
@@ -31,7 +31,7 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
 def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) -> None:
     """Run a node, or several with --workers, until SIGTERM.
 
-    With a new directory the node creates a cluster, or enters one with --join. The directory remembers the cluster, so
+    With a new directory, the node creates a cluster, or joins one with --join. The directory remembers the cluster, so
     a restart needs no --join, unless all nodes have new addresses: then --join says where to find one of them.
 
     Each setting comes from the first of these that has it: the flag, an environment variable (DYNAFAST_ZONE for

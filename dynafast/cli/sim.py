@@ -33,19 +33,19 @@ TELL_S = 60.0  # between two lines that say how far a long run is
 
 
 @click.command()
-@click.option("--seed", type=click.IntRange(0), help="Number from which all random choices follow. Default: a new one.")
+@click.option("--seed", type=click.IntRange(0), help="Seed for all random choices. Default: a random one.")
 @click.option("--nodes", type=click.IntRange(1, 50), default=5, show_default=True, help="Number of nodes at the start.")
 @click.option("--ops", type=click.IntRange(1), default=2000, show_default=True, help="Number of client requests.")
 @click.option(
-    "--faults", default="all", show_default=True, help="all, none, or names of faults and groups, with commas between."
+    "--faults", default="all", show_default=True, help="all, none, or a comma-separated list of faults and groups."
 )
 @click.option("--break", "broken_rules", metavar="NAME", multiple=True, help="Inject this bug; repeatable.")
 @click.option("--trace", type=click.Path(path_type=Path, dir_okay=False), help="Write every event to this file.")
 @click.option(
-    "--html", type=click.Path(path_type=Path, dir_okay=False), help="Write a page to this file that plays the run."
+    "--html", type=click.Path(path_type=Path, dir_okay=False), help="Write an HTML replay of the run to this file."
 )
 @click.option("--count", type=click.IntRange(1), help="Run this many seeds, from --seed on, and print those that fail.")
-@click.option("--minutes", type=click.FloatRange(0), help="Run new seeds for this time, and print those that fail.")
+@click.option("--minutes", type=click.FloatRange(0), help="Run random seeds for this long, and print those that fail.")
 @click.option("--failures", type=click.Path(path_type=Path, dir_okay=False), help="Append failing seeds to this file.")
 @click.option(
     "--injected-bugs",
@@ -87,7 +87,7 @@ def sim(
 ) -> None:
     """Run a cluster under faults in virtual time, and check it.
 
-    Runs with the same seed are identical. Exit status 1 means that an invariant is broken. The output
+    Runs with the same seed are identical. Exit status 1 means that an invariant was violated. The output
     then names the invariant, shows the history of the key, and ends with the command that repeats the run.
     """
     broken_rules = tuple(RULE_ALIASES.get(name, name) for name in (*broken_rules, *plants))

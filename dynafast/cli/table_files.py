@@ -126,7 +126,7 @@ class _Files:
                 attributes = item.attributes
                 for index in self._table.indexes.values():
                     if all(name in attributes for name in index.key.names) and not index.covers(attributes):
-                        text = f"the index {index.name} leaves out this item: its key has another type, or size"
+                        text = f"the index {index.name} leaves out this item: its index key has the wrong type or size"
                         warnings.add("items that an index leaves out", line, text)
                 yield Row(line, _key_text(self._table, attributes), ())
 

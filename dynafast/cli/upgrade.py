@@ -32,4 +32,4 @@ def upgrade(*, as_json: bool, at: str, timeout: float) -> None:
     if as_json:
         print_json({"changed": changed})
     else:
-        click.echo("the new data format is enabled" if changed else "the new data format was enabled already")
+        click.echo("the new data format is enabled" if changed else "the new data format is already enabled")

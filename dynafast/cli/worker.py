@@ -30,7 +30,7 @@ def worker(ctx: click.Context, *, name: str) -> None:
     try:
         settings = Settings.from_json(sys.stdin.readline())
     except ValueError:
-        raise click.UsageError("serve --workers starts this command, and tells it on stdin what to do") from None
+        raise click.UsageError("this command is internal: use dynafast serve --workers") from None
     threading.Thread(target=_end_with_supervisor, args=(sys.stdin.fileno(),), daemon=True).start()
     import structlog  # here, as in serve: --help need not wait for these imports
 

@@ -97,7 +97,7 @@ class ArchiveReader:
         self.damaged = 0
         self.has_gaps = False
         if file.read(len(MAGIC)) != MAGIC:
-            raise ExportFileError("the file is no export of dynafast")
+            raise ExportFileError("the file is not a dynafast export")
         self.header: Header | None = None
         try:
             self.header = Header(**self._next())

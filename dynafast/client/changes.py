@@ -144,5 +144,5 @@ def _number(name: str, value: object) -> int:
 def _addend(value: object) -> int:
     number = _integer("by", value)
     if not -(2**63) <= number < 2**63:
-        raise BadRequestError(f"by must be an integer of 64 bits, got {number}")
+        raise BadRequestError(f"by must be a 64-bit integer, got {number}")
     return number

@@ -86,7 +86,7 @@ class _Spare(Sockets):
 
     def _spare(self) -> Sockets:
         raise NotReachedError(
-            "nothing was sent: this call has interrupted the call of another signal handler. "
+            "nothing was sent: this call interrupted a call made by another signal handler. "
             "Let the handler set a flag, and make the call outside of it"
         )
 

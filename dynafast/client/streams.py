@@ -72,7 +72,7 @@ class Streams:
     async def open(self) -> None:
         """Bind the client to the running event loop."""
         if self._tasks is not None or self._core.closed:
-            raise RuntimeError("an AsyncClient can be entered once: make a new one")
+            raise RuntimeError("an AsyncClient can be entered only once: create a new one")
         self._home, self._waiter_class = _here(), waiter_class()
         self._tasks = anyio.create_task_group()
         await self._tasks.__aenter__()

@@ -47,7 +47,7 @@ class RealChanges:
     def grow(self) -> None:
         """Start the process of one more node."""
         self.joiner = self._cluster.launch_node()
-        self._teller.say(f"started {self.joiner.name}, which joins")
+        self._teller.say(f"started {self.joiner.name}, which is joining")
 
     def kill(self, in_flight: int) -> None:
         """Kill the node in the middle."""
@@ -94,7 +94,7 @@ class RealChanges:
         self._teller.say(f"{self.leaver.name} has handed over and left")
         self._cluster.wait_until_up()
         check = self._cluster.wait_until_clean()
-        self._teller.say(f"check is clean: all replicas of {check['partitions']} partitions agree, no hint waits")
+        self._teller.say(f"check is clean: all replicas of {check['partitions']} partitions agree, no hints pending")
 
 
 def run_demo(
@@ -125,7 +125,7 @@ def run_demo(
             stack.enter_context(cluster)
             teller.say(f"{nodes} nodes with data in {cluster.folder}; N={REPLICAS} R={QUORUM} W={QUORUM}")
             page = stack.enter_context(open_page(cluster))
-            teller.say(f"watch it at {page}" if page else "no dashboard: dynafast web says what it needs")
+            teller.say(f"watch it at {page}" if page else "no dashboard: run dynafast web to see what is missing")
             changes = RealChanges(cluster, teller)
             run = Run(corpus, changes=changes, read_file=read_file, teller=teller)
             _run_connected(run.run, lambda: connect(cluster.addresses))
@@ -138,7 +138,7 @@ def run_demo(
         show_report(run.outcome, run.stages, members, remarks)
         if keep:
             where = next(node.address for node in cluster.nodes if node.running)
-            click.echo(f"demo: the cluster stays up at {where} until Ctrl-C; {page or 'no page'}")
+            click.echo(f"demo: the cluster stays up at {where} until Ctrl-C; {page or 'no dashboard'}")
             with suppress(KeyboardInterrupt):
                 signal.pause()
     return run.outcome

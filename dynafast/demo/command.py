@@ -22,7 +22,7 @@ FAILED = 1
     show_default=True,
     help="The number of node processes.",
 )
-@click.option("--keep", is_flag=True, help="Leave the cluster and its page up until Ctrl-C.")
+@click.option("--keep", is_flag=True, help="Leave the cluster and its dashboard running until Ctrl-C.")
 @click.pass_context
 def demo(ctx: click.Context, *, folder: Path | None, nodes: int, keep: bool) -> None:
     """Store and verify files while nodes come and go.

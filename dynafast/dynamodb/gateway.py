@@ -44,7 +44,7 @@ def translate(error: DynafastError) -> errors.ApiError:
         case UnavailableError():
             return errors.ServiceUnavailable(str(error))
         case NotReachedError():
-            return errors.ServiceUnavailable(f"The gateway reaches no node: {error}")
+            return errors.ServiceUnavailable(f"The gateway cannot reach any node: {error}")
         case BadRequestError() | TooLargeError():
             return errors.ValidationError(str(error))
     return errors.InternalServerError(str(error))

@@ -27,7 +27,7 @@ def check_record(name: str, definition: Definition | None, dropped: list[dict[st
     if definition is not None:
         _check_definition(name, definition)
     if not isinstance(dropped, list):
-        raise TypeError("its deleted tables are no list")
+        raise TypeError("its deleted tables are not a list")
     for one in dropped:
         if len(one["spaces"]) > SPACES_MAX_COUNT or not isinstance(one["purged"], int | float | None):
             raise ValueError("invalid entry for a deleted table")

@@ -49,7 +49,7 @@ class Register:
         except integrity.MALFORMED as error:
             raise integrity.Malformed("A transaction", error) from error
         if len(addresses) > LOCKED_MAX_COUNT or not all(layout.is_shard(key, layout.ITEMS) for key, _ in addresses):
-            raise integrity.Malformed("A transaction", "it lists what no transaction locks")
+            raise integrity.Malformed("A transaction", "it lists something that a transaction cannot lock")
         return register
 
     def store(self, address: Address, version: int) -> Write:

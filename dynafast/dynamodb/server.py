@@ -136,7 +136,9 @@ class Application:
         self._values += body.values
         try:
             if self._values > VALUES_IN_FLIGHT_MAX and body.values > SMALL_VALUES_MAX:
-                raise errors.Throttling(f"The gateway has {VALUES_IN_FLIGHT_MAX} values of requests in flight")
+                raise errors.Throttling(
+                    f"Requests in flight have reached the gateway's limit of {VALUES_IN_FLIGHT_MAX} values"
+                )
             host = _endpoint(scope, headers) if operation == "DescribeEndpoints" else ""
             request_id = _request_id(headers, text)
             context = session.context(region=region, request_id=request_id, host=host, arrived=scope.get(ARRIVED))
@@ -153,7 +155,7 @@ class Application:
         if scope["method"] not in ("GET", "HEAD", "OPTIONS") or scope["path"] != "/":
             raise errors.UnknownOperation("Requests must use POST")
         if not await self._gateway.reaches_cluster():
-            raise errors.ServiceUnavailable("The gateway reaches no node", healthy=False)
+            raise errors.ServiceUnavailable("The gateway cannot reach any node", healthy=False)
         return b'{"healthy":true}'
 
     async def _read(self, receive: _Receive, encoding: bytes) -> bytes:
@@ -172,7 +174,9 @@ class Application:
                 if len(body) > BODY_MAX:
                     raise too_large()
                 if self._bodies > BODIES_MAX:
-                    raise errors.Throttling(f"The gateway has {BODIES_MAX} bytes of requests in flight")
+                    raise errors.Throttling(
+                        f"Requests in flight have reached the gateway's limit of {BODIES_MAX} bytes"
+                    )
                 if last:
                     return bytes(body)
         finally:

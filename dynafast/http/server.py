@@ -105,4 +105,4 @@ def _read_again(config: uvicorn.Config) -> None:
         if config.ssl is not None and config.ssl_certfile is not None:
             config.ssl.load_cert_chain(config.ssl_certfile, config.ssl_keyfile)
     except OSError as error:
-        print(f"the new keys cannot be used: {error.strerror or error}", file=sys.stderr, flush=True)  # noqa: T201
+        print(f"the new certificates cannot be used: {error.strerror or error}", file=sys.stderr, flush=True)  # noqa: T201

@@ -43,7 +43,7 @@ def child_node(data: Path) -> Iterator[str]:
             if word == FAILED:
                 raise (ConfigError if process.wait() == USAGE else DynafastError)(json.loads(rest)["message"])
         else:
-            raise WorkerFailedError(f"the node ended with status {process.wait()} before it was ready")
+            raise WorkerFailedError(f"the node exited with status {process.wait()} before it was ready")
         done = threading.Event()
         threading.Thread(target=_end_with, args=(process, done), daemon=True).start()
         try:
@@ -51,7 +51,7 @@ def child_node(data: Path) -> Iterator[str]:
         finally:
             done.set()
         if process.returncode is not None:
-            raise WorkerFailedError(f"the node ended with status {process.returncode}: see its log above")
+            raise WorkerFailedError(f"the node exited with status {process.returncode}: see its log above")
 
 
 def _end_with(process: "subprocess.Popen[str]", done: threading.Event) -> None:

@@ -21,7 +21,7 @@ def reset_clocks(data: Path) -> dict[Path, int]:
     candidates = [data] if workers is None else [data / str(index) for index in sorted(workers.members)]
     directories = [directory for directory in candidates if (directory / "CURRENT").exists()]
     if not directories:
-        raise ConfigError(f"data: {data} holds no node's data: give the same directory as to dynafast serve")
+        raise ConfigError(f"data: {data} is not a node's data directory: pass the same one as to dynafast serve")
     return {directory: _reset_clock(directory) for directory in directories}
 
 

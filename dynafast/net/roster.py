@@ -80,7 +80,7 @@ class Roster:
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ConfigError(f"data: {folder / FILE} is corrupt: restore it, or serve each directory alone") from error
         if not known:
-            raise ConfigError(f"data: {folder / FILE} has format {fields['format']}, this program reads {_FORMAT}")
+            raise ConfigError(f"data: {folder / FILE} has format {fields['format']}, but this release reads {_FORMAT}")
         return roster
 
     @contextmanager

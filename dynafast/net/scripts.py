@@ -50,7 +50,7 @@ class Scripts:
         if not self._installed:
             raise BadRequestError("scripts need the package lupa at the node: pip install lupa")
         if len(self._waiting) >= WAITING_MAX or self._waiting_bytes > WAITING_BYTES_MAX:
-            raise OverloadedError("too many scripts wait at this node", {"retry_after_ms": RETRY_AFTER_MS})
+            raise OverloadedError("too many scripts are queued at this node", {"retry_after_ms": RETRY_AFTER_MS})
         request = dumps([*script, now])
         self._waiting.append((request, done))
         self._waiting_bytes += len(request)
@@ -92,7 +92,7 @@ class Scripts:
                 return BadRequestError(f"the script took more than {LIMIT_S:g} s and was stopped: nothing was done")
             if status == -signal.SIGABRT:
                 return BadRequestError(OUT_OF_MEMORY)
-            return BadRequestError(f"the process for scripts ended with status {status}: nothing was done")
+            return BadRequestError(f"the script process exited with status {status}: nothing was done")
         except OSError as error:
             await self._end()
             return RefusedError(f"this node cannot run scripts now: {error.strerror or error}", code="overloaded")

@@ -75,7 +75,7 @@ async def begin(
     if settings.node.join:
         raise ConfigError(f"{settings.node.data} has no data, and --join names only this node. {_EMPTY_REMEDY}")
     if settings.node.replace is not None:
-        raise ConfigError(f"replace needs a cluster to enter: give --join too, got {settings.node.replace!r}")
+        raise ConfigError(f"replace needs a cluster to join: give --join too, got {settings.node.replace!r}")
     return _create(settings, store, name=name, address=address)
 
 
@@ -186,7 +186,7 @@ async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: NodeKeys 
             other = (await _ask(seed, _greeting(), keys, hello_in)).get("cluster")
             if isinstance(other, bytes) and other != cluster:
                 raise ConfigError(
-                    f"the node of this directory has a cluster of its own, and {seed} belongs to another one. "
+                    f"the node of this directory already has a cluster, and {seed} belongs to another one. "
                     "To join that, start with an empty directory. To stay alone, omit --join"
                 )
 
@@ -212,7 +212,7 @@ async def _join(
                 with trio.fail_after(TRY_NS / 1e9):
                     answer = await _ask(seed, request, keys)
             except (OSError, trio.TooSlowError, PeerProtocolError) as error:
-                problem = str(error) or "no answer"
+                problem = str(error) or "no response"
             except RefusedError as error:
                 if not seeds.may_pass(error.code, time.monotonic_ns()):
                     raise
@@ -245,4 +245,4 @@ async def _ask(
                 answer = read(message)
                 if answer is not None:
                     return answer
-    raise PeerProtocolError("the seed closed the connection without an answer")
+    raise PeerProtocolError("the seed closed the connection without a response")

@@ -92,7 +92,7 @@ def open_roster(settings: Settings) -> Roster:
         return Roster(folder=node.data, name=name, host=node.host or name)
     if node.name is not None and node.name != roster.name:
         raise ConfigError(
-            f"name must stay {roster.name!r}, which the workers of this directory are called after, got {node.name!r}: "
+            f"name must stay {roster.name!r}, which this directory's workers are named after, got {node.name!r}: "
             "leave it out"
         )
     roster.host = node.host or roster.host
@@ -128,8 +128,8 @@ def count_workers(settings: Settings, roster: Roster) -> int:
             and abs(here.port - there.port) < count
         ):
             raise ConfigError(
-                f"{name} must be at least {count} ports away from {other}, since {count} workers take ports one after "
-                f"the other, got {str(here)!r} and {str(there)!r}"
+                f"{name} must be at least {count} ports away from {other}, since {count} workers use consecutive "
+                f"ports, got {str(here)!r} and {str(there)!r}"
             )
     return count
 
@@ -204,7 +204,11 @@ class Supervisor:
         self._roster.save()
         for index in self._skipped:
             where = self._roster.folder / str(index)
-            log.info("worker.gone", worker=f"{self._roster.name}-{index}", hint=f"remove {where} to have a new one")
+            log.info(
+                "worker.gone",
+                worker=f"{self._roster.name}-{index}",
+                hint=f"remove {where} to start a new worker in its place",
+            )
         if not self._workers:
             raise RefusedError(
                 "all workers of this directory have left their cluster permanently: use an empty directory"
@@ -263,7 +267,7 @@ class Supervisor:
             if all(other.over for other in self._workers if other.leads):
                 if self._settings.node.join:
                     return ()
-                self._refuse(worker, "no other worker is left to enter the cluster through: give --join")
+                self._refuse(worker, "no other worker is left to join through: give --join")
                 return None
             await self._changed.wait()
         return None
@@ -384,15 +388,15 @@ class Supervisor:
                 self._remember(worker, gone=True)
             return True
         if status == USAGE and not worker.ready:
-            self._fail(ConfigError(f"worker {worker.name}: {worker.reason or 'ended with status 2'}"))
+            self._fail(ConfigError(f"worker {worker.name}: {worker.reason or 'exited with status 2'}"))
             return True
         well = worker.ready_since is not None and trio.current_time() - worker.ready_since > self._patience.quick
         worker.failures = 1 if well else worker.failures + 1
         if worker.failures >= self._patience.tries:
             self._fail(
                 WorkerFailedError(
-                    f"worker {worker.name} could not be kept running: it ended {worker.failures} times in a row, "
-                    f"at last {_ending(worker, status)}"
+                    f"worker {worker.name} keeps failing: it exited {worker.failures} times in a row, "
+                    f"the last time {_ending(worker, status)}"
                 )
             )
             return True
@@ -407,7 +411,9 @@ class Supervisor:
     def _judge_stop(self, worker: _Worker, status: int) -> None:
         """Record an error if a worker did not stop in good order. One that was still starting may end by SIGTERM."""
         if status not in (0, -signal.SIGTERM) and self.error is None:
-            self.error = WorkerFailedError(f"worker {worker.name} did not stop well, but {_ending(worker, status)}")
+            self.error = WorkerFailedError(
+                f"worker {worker.name} did not stop cleanly: it exited {_ending(worker, status)}"
+            )
 
     def _refuse(self, worker: _Worker, why: str, *, code: str | None = None) -> None:
         log.error("worker.refused", worker=worker.name, code=code, why=why)

@@ -172,7 +172,7 @@ class Authority:
 def _check_name(what: str, name: str) -> None:
     if not is_label(name) or not name.strip("."):
         raise ConfigError(
-            f"the name of a {what} has 1 to 64 letters, digits, dots, dashes or underscores, got {name!r}"
+            f"the name of a {what} must have 1 to 64 letters, digits, dots, dashes or underscores, got {name!r}"
         )
 
 

@@ -101,7 +101,7 @@ class NodeKeys:
             AccessDeniedError: the authority of this cluster has not made it.
         """
         if len(token) > TOKEN_MAX:
-            raise AccessDeniedError("the token is not one of this cluster")
+            raise AccessDeniedError("the token was not issued by this cluster's CA")
         try:
             claims: dict[str, Any] = jwt.decode(
                 token,
@@ -118,7 +118,7 @@ class NodeKeys:
                 ends_ms=int(claims["exp"]) * 1000,
             )
         except (jwt.InvalidTokenError, KeyError, ValueError, AttributeError, TypeError, RecursionError) as error:
-            raise AccessDeniedError("the token is not one of this cluster") from error
+            raise AccessDeniedError("the token was not issued by this cluster's CA") from error
 
 
 class _Entrance:

@@ -119,4 +119,4 @@ def trust(context: ssl.SSLContext, authority: Path) -> None:
     try:
         context.load_verify_locations(cafile=str(authority))
     except OSError as error:  # ssl.SSLError too
-        raise ConfigError(f"{authority} is no readable certificate: {error.strerror or error}") from error
+        raise ConfigError(f"{authority} is not a readable certificate: {error.strerror or error}") from error

@@ -106,7 +106,7 @@ class AtomicHistory:
                 continue
             expiry_ns = write.ended_ns + self.clocks.highest(write.ended_ns) + write.ttl_ns
             if read.started_ns + self.clocks.lowest(read.started_ns, read.ended_ns) > expiry_ns:
-                raise ViolationError("ended-is-gone", f"{read.value!r} of {self.key!r} is shown after its end")
+                raise ViolationError("ended-is-gone", f"{read.value!r} of {self.key!r} is returned after its expiry")
 
 
 def linearizable(operations: list[Operation]) -> bool:

@@ -82,7 +82,7 @@ BROKEN_RULES = {
     "put-context": BrokenRule((*LOST, "context-true"), 1),
     "clean-copy": BrokenRule(SAME_DOT, "put-back-after-a-start-unheard-of"),
     # A node does not notice that it runs on an old copy of its folder. The simulator waits in vain for it to end.
-    "count-starts": BrokenRule((*LOST, *BACK, "comes-to-rest: a change is under way"), 30),
+    "count-starts": BrokenRule((*LOST, *BACK, "comes-to-rest: a change is in progress"), 30),
     "send-before-write": BrokenRule((*SAME_DOT, "story: no replica has"), "put-after-one-that-the-disk-refused"),
     # The next rules concern writes that a client sends again (docs/internals/architecture.md, "Retries").
     "unmarked-repeat": BrokenRule((*BACK, *SAME_DOT), 235),

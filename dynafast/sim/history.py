@@ -379,7 +379,7 @@ class KeyHistory:
         began = reading.started_ns
         for _, write in found:
             if write.end and self._clocks.had_passed(write.end, began):
-                raise ViolationError("ended-is-gone", f"w{write.index} is shown after its end", self)
+                raise ViolationError("ended-is-gone", f"w{write.index} is returned after its expiry", self)
         self.note(
             now_ns,
             lambda: f"{client} get from {began / MS:.3f} found {names(found)} {'' if strict else 'not strict'}",

@@ -133,7 +133,7 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
             if not seated and held[host.name].get(partition):
                 return f"{host.name} holds records of partition {partition} that it does not own"
             if DAMAGED in held[host.name].get(partition, {}).values():
-                return f"{host.name} has a damaged record in partition {partition}"
+                return f"{host.name} has a corrupt record in partition {partition}"
         contents = [held[host.name].get(partition, {}) for host in holders]
         roots = [host.node.cluster.replica.trees.root(partition) for host in holders]
         if None in roots:
@@ -141,7 +141,7 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
         for host, content in zip(holders, contents, strict=True):
             now = host.node.coordinator.time - from_ms(ENDED_MS)
             if any(data != DAMAGED and Record.decode(data).last < now for data in content.values()):
-                return f"{host.name} holds a record of partition {partition} that has ended"
+                return f"{host.name} holds a record of partition {partition} that has expired"
         if any(content != contents[0] and _plain(content) != _plain(contents[0]) for content in contents):
             who = " ".join(host.name for host in holders)
             if len(set(roots)) == 1:

@@ -190,7 +190,7 @@ class Simulation(SimulatedCluster):
             if not client.done:
                 return f"{client.name} is not done"
         if self.changing:
-            return f"a change is under way: {' '.join(host.name for host in self.changing)}"
+            return f"a change is in progress: {' '.join(host.name for host in self.changing)}"
         running = [host for host in self.hosts if host.process is not None]
         if len(running) < len(self.hosts):
             return "a machine is down"

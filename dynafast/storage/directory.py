@@ -76,7 +76,9 @@ def _check(path: Path, sizes: dict[str, int]) -> None:
         if foreign:
             raise StoreFormatError(f"{path} holds {foreign[0]}, so it is not a store: choose an empty or new directory")
         if has_data:  # RocksDB would take this for a new database, and delete the files
-            raise StoreFormatError(f"{path} holds data but lacks its file CURRENT: put it back, or choose another")
+            raise StoreFormatError(
+                f"{path} holds data but its CURRENT file is missing: restore it, or choose another directory"
+            )
         make_private(path)
         return
     try:
@@ -102,4 +104,4 @@ def _check(path: Path, sizes: dict[str, int]) -> None:
             if tail is not None and name.endswith(".log"):  # a manifest that is cut short could lose whole files
                 os.truncate(path / name, tail)
     except OSError as error:
-        raise StoreError(f"cannot cut the torn end off a WAL in {path}: {error.strerror}") from error
+        raise StoreError(f"cannot truncate the torn tail of a WAL in {path}: {error.strerror}") from error

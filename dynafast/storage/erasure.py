@@ -255,7 +255,7 @@ class Eraser:
         if left:
             raise database.background_error() or StoreError(
                 f"RocksDB has not compacted {min(left).name}, with {size_text(database.reserve.free())} free on the "
-                "disk: free more space if that is little, or else see the file LOG in the data directory"
+                "disk: free more space, or see the file LOG in the data directory"
             )
 
     def _set_period(self) -> None:

@@ -25,7 +25,7 @@ def store_error(error: Exception) -> StoreError:
         raise error
     text = str(error)
     if text.startswith("Result incomplete"):
-        return StoreBusyError(f"the store asks for a pause: {text}")
+        return StoreBusyError(f"the store is stalling writes: {text}")
     if text.startswith("Corruption") or _MISSING_BLOBS.search(text):
         return CorruptRecordError(text)
     return StoreError(text)

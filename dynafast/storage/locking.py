@@ -27,7 +27,7 @@ class DirectoryLock:
             make_directory(path)
             descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError as error:  # as in /proc
-            raise StoreError(f"cannot make {path}: choose another directory") from error
+            raise StoreError(f"cannot create {path}: choose another directory") from error
         except (FileExistsError, NotADirectoryError) as error:
             raise StoreFormatError(f"{path} is not a directory: choose another") from error
         except OSError as error:

@@ -115,7 +115,7 @@ def _walk_block(block: bytes, place: str) -> int:
             break
         if offset + _HEADER_SIZE + length > len(block):
             if _holds_a_record(block, offset + _HEADER_SIZE):
-                raise CorruptRecordError(f"{place}: the record at {offset} says it is longer than it is")
+                raise CorruptRecordError(f"{place}: the record at {offset} is shorter than its header says")
             break
         offset += _HEADER_SIZE + length
     return offset

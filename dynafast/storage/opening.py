@@ -33,8 +33,8 @@ def begin(store: Store) -> tuple[int, bool]:
         boot, was_clean = 1, True
     elif found not in (b"%d" % FORMAT, b"%d" % NEW_FORMAT):
         raise StoreFormatError(
-            f"the store has format version {found.decode('ascii', 'replace')}, this program reads and writes "
-            f"versions {FORMAT} and {NEW_FORMAT}: use the dynafast that wrote it, or replace the node (serve --replace)"
+            f"the store has format version {found.decode('ascii', 'replace')}, but this release supports "
+            f"versions {FORMAT} and {NEW_FORMAT}: use the release that wrote it, or replace the node (serve --replace)"
         )
     else:
         last = store.read(Family.META, BOOT_KEY)

@@ -31,7 +31,7 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_keys", "Keys that the node stores, tombstones included.", _own("keys")),
     ("dynafast_stored_bytes", "Size of the node's data.", _own("bytes")),
     ("dynafast_seats", "Partitions that the node serves, counted once for each replica.", _own("seats")),
-    ("dynafast_transfers", "Partitions on their way to the node.", lambda told: told.get("moving")),
+    ("dynafast_transfers", "Partitions being streamed to the node.", lambda told: told.get("moving")),
     (
         "dynafast_partitions_differing",
         "Partitions whose replicas differed at the last comparison.",
@@ -60,17 +60,17 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ),
     (
         "dynafast_clock_offset_seconds",
-        "How far the node's system clock is ahead of the time that it keeps with the cluster.",
+        "How far the node's system clock is ahead of the cluster's time.",
         lambda told: told["clock"]["offset_ms"] / 1000 if "clock" in told else None,
     ),
     (
         "dynafast_clock_wrong",
-        "Whether the node warns of its system clock or its saved time.",
+        "Whether the node has a warning about its system clock or its saved time.",
         lambda told: told.get("clock", {}).get("wrong"),
     ),
     (
         "dynafast_warnings",
-        "Things that an operator must repair.",
+        "Warnings that need an operator.",
         lambda told: sum(len(row["warnings"]) for row in told["members"] if row["name"] == told["node"]),
     ),
     ("dynafast_corrupt_files", "Corrupt files in the node's store.", lambda told: told.get("corrupt", {}).get("files")),
@@ -79,16 +79,16 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_digest_cache_bytes", "Size of the digest cache.", _storage("digest_bytes")),
     ("dynafast_block_cache_bytes", "Size of RocksDB's block cache.", _storage("block_cache_bytes")),
     ("dynafast_memtable_bytes", "Size of RocksDB's memtables.", _storage("memtable_bytes")),
-    ("dynafast_compaction_debt_bytes", "What compactions have yet to rewrite.", _storage("compaction_debt")),
+    ("dynafast_compaction_debt_bytes", "Bytes that compactions have yet to rewrite.", _storage("compaction_debt")),
     ("dynafast_level_zero_files", "SST files in level 0.", _storage("level0_files")),
 ]
 COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
-    ("dynafast_record_cache_hits", "Lookups that the record cache has answered.", _storage("cache_hits")),
-    ("dynafast_record_cache_misses", "Lookups that it has not.", _storage("cache_misses")),
+    ("dynafast_record_cache_hits", "Record cache hits.", _storage("cache_hits")),
+    ("dynafast_record_cache_misses", "Record cache misses.", _storage("cache_misses")),
     ("dynafast_digest_cache_hits", "Reads that the digest cache has saved.", _storage("digest_hits")),
     ("dynafast_digest_cache_misses", "Lookups in it that saved none.", _storage("digest_misses")),
-    ("dynafast_store_lookups", "Lookups of requests in RocksDB.", _storage("lookups")),
-    ("dynafast_disk_lookups", "Those that waited for the disk, or were left to a thread.", _storage("disk_lookups")),
+    ("dynafast_store_lookups", "RocksDB lookups made for requests.", _storage("lookups")),
+    ("dynafast_disk_lookups", "RocksDB lookups that waited for the disk or ran on a thread.", _storage("disk_lookups")),
     ("dynafast_throttled_seconds", "Time for which backpressure has delayed writers.", _storage("throttled_ms", 1e-3)),
     ("dynafast_write_stalls", "Batches that RocksDB has refused because of its backlog.", _storage("write_stalls")),
 ]
@@ -137,8 +137,10 @@ class _States(Collector):
 
 
 def _hints(state: State) -> Iterator[Metric]:
-    count = GaugeMetricFamily("dynafast_hints", "Writes kept for a node that was away.", labels=["node", "target"])
-    size = GaugeMetricFamily("dynafast_hints_bytes", "Size of these writes.", labels=["node", "target"])
+    count = GaugeMetricFamily(
+        "dynafast_hints", "Hints: writes kept for a node that was unreachable.", labels=["node", "target"]
+    )
+    size = GaugeMetricFamily("dynafast_hints_bytes", "Size of the hints.", labels=["node", "target"])
     for node, told in state.told.items():
         for hint in told.get("hints", ()):
             count.add_metric([node, hint["target"]], float(hint["count"]))
@@ -150,7 +152,7 @@ def _hints(state: State) -> Iterator[Metric]:
 def _requests(state: State) -> Iterator[Metric]:
     latency = HistogramMetricFamily(
         "dynafast_request_duration_seconds",
-        "From the arrival of a client's request at the node to its response. Failed ones are in the errors.",
+        "Time from the arrival of a client's request to its response. Failed requests count as errors instead.",
         labels=["node", "kind"],
     )
     errors = CounterMetricFamily(

@@ -65,7 +65,7 @@ class State:
         hosts = {member["host"] for member in self.members if member["name"] in self.told}
         need = min(max(self.cluster["r"], self.cluster["w"]), self.cluster["quorum_hosts"])
         if len(hosts) < need:
-            return f"a quorum needs {need} hosts, and {len(hosts)} answer"
+            return f"a quorum needs {need} hosts, but only {len(hosts)} can be reached"
         dark = sum(not any(name in self.told for name in row) for row in self.ring.holders)
         return f"no replica responds for {dark} partitions" if dark else None
 

@@ -15,7 +15,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster cannot serve every read and write.
-          description: Too few nodes answer for a quorum, or all nodes of some keys are down. Start the missing nodes.
+          description: Too few nodes are up for a quorum, or all replicas of some keys are down. Start the missing nodes.
       - alert: DynafastNodeDown
         expr: dynafast_up == 0
         for: 5m
@@ -31,14 +31,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} needs an operator: `dynafast status` says why."
-          description: Its disk is full, for example, or a node was started on an old copy of its folder.
+          description: Its disk is full, for example, or a node was started on an old copy of its data directory.
       - alert: DynafastDamagedRecords
         expr: dynafast_damaged_records > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} has records that cannot be read, and were not repaired for an hour."
-          description: The disk may be failing. Other replicas have the records, but are all needed for the repair.
+          summary: "{{ $labels.node }} has had unrepaired corrupt records for an hour."
+          description: The disk may be failing. The repair needs all other replicas, so start any that are down.
       - alert: DynafastErrors
         expr: sum(rate(dynafast_request_errors_total{code=~"unavailable|overloaded|timeout|uncertain|store-error"}[5m])) > 1
         for: 5m
@@ -51,4 +51,4 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: One get or put in a hundred takes more than 300 ms.
+          summary: The p99 latency of gets and puts is above 300 ms.

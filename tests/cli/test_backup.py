@@ -131,7 +131,7 @@ def test_an_interrupted_export_is_continued(clusters: tuple[str, str], run: Comm
     assert (cut.status, "end of the export is missing" in cut.err) == (Exit.REFUSED, True)
     assert run("export", str(file), "--json", "--at", one).object["keys"] == whole
     complete = run("export", str(file), "--at", one)
-    assert (complete.status, "finished export already" in complete.err) == (Exit.REFUSED, True)
+    assert (complete.status, "already holds a finished export" in complete.err) == (Exit.REFUSED, True)
     other = run("export", str(file), "--at", two)
     assert (other.status, "another cluster" in other.err) == (Exit.REFUSED, True)
 
@@ -303,11 +303,11 @@ def test_a_file_that_cannot_be_written_gets_a_clear_error(
         ("a.jsonl", "{}\n[]\n", ["--key", "id"], Exit.REFUSED, "line 1"),
         ("a.jsonl", "x\n", [], Exit.REFUSED, "line 1"),
         ("a.jsonl", '{"key": "a", "value": "b", "expires": 1e999}', [], Exit.REFUSED, "line 1: expires must be"),
-        ("a.jsonl", '{"key": "a", "value": {"b": 1}}', [], Exit.REFUSED, "line 1: the field 'value' must be a text"),
-        ("a.txt", "x\n", [], Exit.USAGE, "is no export"),
+        ("a.jsonl", '{"key": "a", "value": {"b": 1}}', [], Exit.REFUSED, "line 1: the field 'value' must be a string"),
+        ("a.txt", "x\n", [], Exit.USAGE, "is not an export"),
         ("a.xlsx", "PK\x03\x04", ["--key", "id"], Exit.USAGE, "save the sheet as CSV"),
         ("a.csv", "id\n", ["--key", "id", "--delimiter", ";;"], Exit.USAGE, "give one character"),
-        ("a.json", "[]", ["--format", "json", "--delimiter", ";"], Exit.USAGE, "--delimiter is for tables"),
+        ("a.json", "[]", ["--format", "json", "--delimiter", ";"], Exit.USAGE, "--delimiter is for CSV and TSV"),
         ("a.csv", "id\n", ["--key", "id", "--encoding", "ansi!"], Exit.USAGE, "not a text encoding"),
         ("a.csv", "id\n", ["--key", "id", "--encoding", "hex"], Exit.USAGE, "not a text encoding"),
         ("a.csv", "id\n", ["--key", "id", "--encoding", "idna"], Exit.USAGE, "not a text encoding"),

@@ -205,7 +205,7 @@ def test_context_text_is_url_safe_and_unpadded() -> None:
 def test_context_that_no_get_printed_is_refused_unsent(node: Node, run: Command, text: str) -> None:
     done = run("put", "k", "v", "--context", text)
     assert (done.status, done.out) == (4, b"")
-    assert done.err == "dynafast: bad-context: the context is not the text that a get printed\n"
+    assert done.err == "dynafast: bad-context: invalid context: pass one that get --json printed\n"
     assert node.seen == []
 
 
@@ -496,7 +496,7 @@ def test_what_serve_starts_is_hidden_and_no_use_alone(run: Command) -> None:
     assert "\n  worker" not in run("--help").out.decode()
     done = run("worker", "n-0")
     assert (done.status, done.out) == (2, b"")
-    assert done.err == "dynafast: serve --workers starts this command, and tells it on stdin what to do\n"
+    assert done.err == "dynafast: this command is internal: use dynafast serve --workers\n"
 
 
 def test_get_loads_nothing_of_the_server(node: Node) -> None:

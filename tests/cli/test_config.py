@@ -94,13 +94,13 @@ def test_load_bad_value_in_environment_or_file_names_that_place(tmp_path: Path) 
 def test_load_unknown_key_in_file_is_refused_by_name(tmp_path: Path) -> None:
     file = tmp_path / "node.toml"
     file.write_text('data = "d"\nreplica = 3\n')
-    with pytest.raises(ConfigError, match="unknown key 'replica', known are data, listen"):
+    with pytest.raises(ConfigError, match="unknown key 'replica'; the valid keys are data, listen"):
         load({}, environ={}, file=file)
 
 
 @pytest.mark.parametrize(
     ("content", "complaint"),
-    [(None, "cannot be read"), (b"weight =", "is not TOML"), (b"\xff", "is not TOML")],
+    [(None, "cannot be read"), (b"weight =", "is not valid TOML"), (b"\xff", "is not valid TOML")],
 )
 def test_load_bad_file_is_refused(tmp_path: Path, content: bytes | None, complaint: str) -> None:
     file = tmp_path / "node.toml"

@@ -70,12 +70,12 @@ def test_demo_changes_the_cluster_and_gives_every_byte_back(files: Path, scratch
     assert lines[-1] == f"demo: ok files={FILES} bytes={size} failed=0 mismatches=0"
     told = [line.removeprefix("demo: ") for line in lines if re.match(r"demo: (?!(put|get|get again) \d)", line)]
     assert [re.sub(r"\d+ requests", "many requests", text) for text in told[3:-1]] == [
-        "started n6, which joins",
+        "started n6, which is joining",
         "killed n3 (SIGKILL) with many requests in flight",
         "restarted n3",
         "told n5 to leave",
         "n5 has handed over and left",
-        "check is clean: all replicas of 64 partitions agree, no hint waits",
+        "check is clean: all replicas of 64 partitions agree, no hints pending",
     ]
     assert re.fullmatch(r"watch it at http://127\.0\.0\.1:\d+", told[2])
     (in_flight,) = re.findall(r"with (\d+) requests in flight", done.stdout)

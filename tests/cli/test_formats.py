@@ -161,7 +161,7 @@ def test_warnings_are_capped() -> None:
         (JSONL + '{"id": 3\n{"id": 4}\n', "line 3: invalid JSON .* in line 4"),
         (JSONL + '{"id": "3', "line 3: invalid JSON"),
         (JSONL + "// end\n", "line 3: a JSON object is needed, found '// end'"),
-        (JSONL + '{"id": 1.0}\n', "line 3: the field 'id' must be a text or an integer"),
+        (JSONL + '{"id": 1.0}\n', "line 3: the field 'id' must be a string or an integer"),
         (JSONL + '{"id": "\\ud800"}\n', "line 3: .* surrogate"),
         ('{"rows": [{"id": 1}]}', "line 1: there is no field 'id'.*the list under 'rows'"),
     ],

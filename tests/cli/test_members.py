@@ -185,7 +185,7 @@ def test_status_shows_hints_transfers_and_what_differs(node: StatusNode, run: Co
         "target  count   size  reason",
         "n2          3  300 B  not reachable",
         "",
-        "partitions on their way to this node:",
+        "partitions being streamed to this node:",
         "partition  from  progress  waiting",
         "        5  n2          40        -",
         "streaming: 2.0 MB of about 8.0 MB received, 500 kB/s, 12 s left",

@@ -65,7 +65,7 @@ def test_keys_are_listed_counted_and_deleted_by_prefix(cluster: Cluster) -> None
         refused = run("delete", "--prefix", "old:", "--at", at, stdin=answer)
         assert refused.returncode == 130
         assert b"Delete 2 keys with the prefix 'old:'?" in refused.stderr
-        assert refused.stderr.endswith(b"nothing was done, since the answer was not yes\n")
+        assert refused.stderr.endswith(b"not confirmed: nothing was done\n")
     assert run("delete", "--prefix", "old:", "--at", at, stdin=b"y\n").stdout == b"deleted 2\n"
     assert run("delete", "--prefix", "old:", "--yes", "--json", "--at", at).stdout == b'{"deleted": 0}\n'
     assert run("count", "--prefix", "new:", "--at", at).stdout == b"1\n"

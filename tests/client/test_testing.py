@@ -42,7 +42,7 @@ def is_alive(pid: int) -> bool:
 def test_node_that_ends_at_once_is_an_error_with_its_last_words(monkeypatch: pytest.MonkeyPatch, folders: Path) -> None:
     pretend(monkeypatch, "import sys; sys.exit('the disk is full')")
     with (
-        pytest.raises(ClusterError, match=r"(?s)n1 ended with status 1 before it was ready.*the disk is full"),
+        pytest.raises(ClusterError, match=r"(?s)n1 exited with status 1 before it was ready.*the disk is full"),
         Cluster(),
     ):
         pass
@@ -165,7 +165,7 @@ def test_running_node_is_not_replaced_wiped_or_waited_for_for_ever(
         for attempt in (lambda: cluster.add_node(replace="n1"), cluster.nodes[0].wipe):
             with pytest.raises(ClusterError, match="running"):
                 attempt()
-        with pytest.raises(ClusterError, match="n1 did not end within 0 s"):
+        with pytest.raises(ClusterError, match="n1 did not exit within 0 s"):
             cluster.nodes[0].wait(0.1)
         assert cluster.nodes[0].running
 
@@ -197,4 +197,4 @@ def test_cluster_is_started_from_any_thread(monkeypatch: pytest.MonkeyPatch, fol
     thread = threading.Thread(target=enter)
     thread.start()
     thread.join()
-    assert [error.split(" before")[0] for error in errors] == ["n1 ended with status 1"]
+    assert [error.split(" before")[0] for error in errors] == ["n1 exited with status 1"]

@@ -194,7 +194,7 @@ def test_bad_arguments_are_named(client: Client) -> None:
         (lambda: view.delete_many("ab"), "put the key in a list"),
         (lambda: view.put_many(["ab"]), "expected a mapping or"),
         (lambda: client.typed("args/", User), "a codec must be a pair"),
-        (lambda: client.typed("args/", (asdict, User)).put("k", ADA), "codec's first function returns must be bytes"),
+        (lambda: client.typed("args/", (asdict, User)).put("k", ADA), "codec's encode function must be bytes"),
     ):
         with pytest.raises(TypeError, match=message):
             call()

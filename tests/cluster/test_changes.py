@@ -54,7 +54,7 @@ def test_join_and_leave_under_load(tmp_path: Path) -> None:
         assert sum(seats(cluster).values()) == 3 * 64
         load.assert_nothing_lost()
         assert load.failures == []
-        with pytest.raises(ClusterError, match=r"(?s)n2 ended with status 4.*has left its cluster permanently"):
+        with pytest.raises(ClusterError, match=r"(?s)n2 exited with status 4.*has left its cluster permanently"):
             leaver.start()
 
 

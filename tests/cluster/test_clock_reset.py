@@ -55,6 +55,6 @@ def test_a_node_works_again_and_versions_keep_rising() -> None:
 
 
 def test_a_directory_without_a_node_is_left_alone(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="holds no node"):
+    with pytest.raises(ConfigError, match="is not a node's data directory"):
         reset(tmp_path)
     assert list(tmp_path.iterdir()) == []

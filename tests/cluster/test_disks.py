@@ -68,7 +68,7 @@ def test_compact_erases_and_finds_a_corrupt_file_which_heals() -> None:
         assert (status["corrupt"]["files"], status["members"][0]["warnings"]) == (0, [])
         cluster.nodes[1].stop()
         assert all(client.get(key, r=1).value == value for key, value in values.items())
-        assert compact(cluster).stderr.endswith("not compacted, since they do not answer: n2\n")
+        assert compact(cluster).stderr.endswith("not compacted, because they are not responding: n2\n")
 
 
 def test_the_values_of_a_missing_blob_file_are_repaired() -> None:

@@ -56,7 +56,7 @@ def test_wiped_node_is_refused_under_its_name_and_may_take_its_own_place(tmp_pat
             victim.kill()
             victim.wipe()
             load.more(50)
-            with pytest.raises(ClusterError, match=r"(?s)n3 ended with status 4.*name-taken"):
+            with pytest.raises(ClusterError, match=r"(?s)n3 exited with status 4.*name-taken"):
                 victim.start()
             cluster.add_node(replace="n3")
             load.more(50)

@@ -180,7 +180,9 @@ def test_node_too_heavy_to_be_served_holds_every_partition_and_is_named() -> Non
     held = loads(placement)
     assert held.pop(node(0).id) == Q
     assert all(abs(count - Q / 2) <= 0.04 * Q / 2 for count in held.values())
-    assert placement.warnings == ("host host-0 weighs 1.80 replicas of every partition: it can hold one",)
+    assert placement.warnings == (
+        "host host-0 has 60 % of the weight, but can hold only one replica of each partition",
+    )
     check(placement, Q, N)
 
 
@@ -215,7 +217,7 @@ def test_zones_that_cannot_be_distinct_everywhere_are_so_almost_everywhere() -> 
     placement = place(members, partitions=Q, replicas=N)
     together = sum(len({member.zone for member in row}) < N for row in targets(placement))
     assert 0 < together <= 0.2 * Q
-    assert "zone a is too heavy for the others" in placement.warnings[0]
+    assert "zone a has 40 % of the usable weight, so it holds several replicas" in placement.warnings[0]
 
 
 def test_nodes_of_one_host_share_its_load_and_never_a_partition() -> None:
@@ -230,13 +232,13 @@ def test_lone_host_of_four_processes_shares_everything_by_weight() -> None:
     members = [node(i, host="only", weight=1 + i) for i in range(4)]
     placement = place(members, partitions=Q, replicas=N)
     check(placement, Q, N)
-    assert placement.warnings == ("1 host for 3 replicas: every partition has 1",)
+    assert placement.warnings == ("1 host for 3 replicas: every partition has only 1",)
 
 
 def test_host_in_two_zones_counts_for_the_zone_of_its_first_node() -> None:
     members = sorted((node(i, host="one", zone=f"zone-{i}") for i in range(2)), key=lambda member: member.id)
     placement = place([*members, node(2), node(3)], partitions=16, replicas=2)
-    assert placement.warnings[0] == f"host one has nodes in zones zone-0, zone-1: taken as {members[0].zone}"
+    assert placement.warnings[0] == f"host one has nodes in zones zone-0, zone-1: using {members[0].zone}"
     check(placement, 16, 2)
 
 

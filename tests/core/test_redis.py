@@ -134,7 +134,7 @@ REFUSED: list[tuple[tuple[bytes, ...], str]] = [
     ((b"MSET", b"k", b"v", b"k" * 4097, b"v"), "ERR the key must have at most 4096 bytes"),
     (
         (b"SELECT", b"2"),
-        "ERR DB index is out of range: this port has 0 and 1, and that of 'dynafast serve --redis' has 16",
+        "ERR DB index is out of range: this port has databases 0 and 1; the port of 'dynafast serve --redis' has 16",
     ),
     ((b"EVAL", b"return 1", b"0"), f"ERR 'eval' needs atomic keys: {ALTERNATIVE}"),
     ((b"WATCH", b"k"), f"ERR 'watch' needs atomic keys: {ALTERNATIVE}"),

@@ -85,7 +85,7 @@ def test_a_wait_is_bounded(scripts: Scripts) -> None:
     (first, second), scripts.held = connect(scripts, 2), []
     for pipe in (first, second):
         pipe.send(*INCR, b"hot")
-    assert second.wait(1)[0].startswith("OVERLOADED too many scripts wait")
+    assert second.wait(1)[0].startswith("OVERLOADED too many scripts are waiting")
     scripts.release()
     assert (first.wait(1)[0], second.ask(*INCR, b"hot")) == (1, 2)
 

@@ -257,7 +257,7 @@ def test_nothing_goes_while_a_replica_has_another_record() -> None:
     second.node.cluster.replica.merge(KEY, Record().put(actor=7, counter=1, time=5, write_id=W3, value=b"new"))
     run(cluster, 8000)
     assert stored(first, b"k") is not None
-    assert waits(first) == (1, f"{second.name} has another record")
+    assert waits(first) == (1, f"{second.name} has a different record")
 
 
 @pytest.mark.usefixtures("no_repair")
@@ -268,7 +268,7 @@ def test_nothing_goes_while_a_target_lacks_the_tombstone() -> None:
     assert second.node.cluster.replica.gc.reap(KEY, _record(second).digest())
     run(cluster, 8000)
     assert stored(first, b"k") is not None
-    assert waits(first) == (1, f"{second.name} has nothing yet")
+    assert waits(first) == (1, f"{second.name} does not have the tombstone yet")
 
 
 def test_nothing_goes_while_a_request_for_the_key_is_under_way() -> None:
@@ -282,7 +282,7 @@ def test_nothing_goes_while_a_request_for_the_key_is_under_way() -> None:
     assert KEY in second.node.coordinator.busy_keys(), "its answers are lost"
     run(cluster, 6000)
     assert stored(first, b"k") is not None
-    assert waits(first) == (1, f"{second.name} has a request in progress")
+    assert waits(first) == (1, f"{second.name} has a request in flight")
     cluster.run_until(lambda: nowhere(cluster), limit_ms=LONG_MS)
 
 

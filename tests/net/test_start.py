@@ -72,7 +72,7 @@ def test_a_node_with_a_cluster_of_its_own_that_is_told_to_join_another_one_does_
     settings = load({"data": "unused"}, environ={})
     alone = trio.run(partial(begin, settings, store, name="old", address=Address("127.0.0.1", 1)))
     greeting = [int(Op.HELLO), 0, {"version": 1, "role": "node", "cluster": b"another cluster."}]
-    with pytest.raises(ConfigError, match="cluster of its own"):
+    with pytest.raises(ConfigError, match="already has a cluster"):
         enter(greeting, store=store)
     greeting[2] = {"cluster": alone.identity.facts.cluster}
     assert enter(greeting, store=store).identity == alone.identity

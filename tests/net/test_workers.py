@@ -192,16 +192,16 @@ def test_a_worker_that_ends_unasked_is_started_anew(tmp_path: Path, end: str) ->
 @pytest.mark.parametrize(
     ("turn", "why"),
     [
-        ("ready killed", "at last by SIGKILL"),
-        ("failed=no-disk 4", "at last with status 4: no-disk"),
-        ("70", "at last with status 70"),
+        ("ready killed", "the last time by SIGKILL"),
+        ("failed=no-disk 4", "the last time with status 4: no-disk"),
+        ("70", "the last time with status 70"),
     ],
 )
 def test_a_worker_that_ends_again_and_again_stops_all(tmp_path: Path, turn: str, why: str) -> None:
     crew = supervisor({"w-0": ["ready wait"], "w-1": [turn]}, tmp_path)
     run(crew)
     assert isinstance(crew.error, WorkerFailedError)
-    assert str(crew.error) == f"worker w-1 could not be kept running: it ended 3 times in a row, {why}"
+    assert str(crew.error) == f"worker w-1 keeps failing: it exited 3 times in a row, {why}"
     assert (processes(tmp_path, 0), processes(tmp_path, 1)) == (1, 3)
 
 
@@ -262,7 +262,7 @@ def test_a_worker_that_does_not_stop_in_time_is_killed(tmp_path: Path) -> None:
     patience = Patience(stop=0.05)
     crew = supervisor({"w-0": ["deaf ready signal wait wait"], "w-1": ["wait"]}, tmp_path, patience=patience)
     run(crew)
-    assert str(crew.error) == "worker w-0 did not stop well, but by SIGKILL"
+    assert str(crew.error) == "worker w-0 did not stop cleanly: it exited by SIGKILL"
 
 
 # ---- the folder and the settings
@@ -289,7 +289,7 @@ def test_the_roster_comes_back_as_it_was_saved(tmp_path: Path) -> None:
         ("notes.txt", "x", "holds notes.txt, so it is not for workers"),
         (FILE, "{}", "is corrupt"),
         (FILE, "\0", "is corrupt"),
-        (FILE, '{"format": 9, "name": "n", "host": "h", "members": {}}', "has format 9, this program reads 1"),
+        (FILE, '{"format": 9, "name": "n", "host": "h", "members": {}}', "has format 9, but this release reads 1"),
     ],
 )
 def test_a_folder_that_is_none_of_workers_is_refused(tmp_path: Path, name: str, content: str, sentence: str) -> None:

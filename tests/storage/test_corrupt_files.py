@@ -72,11 +72,11 @@ def test_a_store_that_cannot_be_reopened_says_why_and_tries_again(
         store.scan(Family.OBJECTS, b"", None, limit=100)
     (tmp_path / "CURRENT").rename(tmp_path / "LOG.old.1")
     store.tick()
-    assert "lacks its file CURRENT" in str(store.refusal)
+    assert "its CURRENT file is missing" in str(store.refusal)
     assert (store.fatal, store.usage(), store.pauses, store.stats()["level0_files"]) == (None, (0, 0), False, 0)
     (tmp_path / "LOG.old.1").rename(tmp_path / "CURRENT")
     monkeypatch.setattr(database, "REOPEN_S", 0.0)
-    with pytest.raises(StoreError, match="lacks its file CURRENT"):
+    with pytest.raises(StoreError, match="its CURRENT file is missing"):
         store.put(b"key", b"value")
     store.put(b"key", b"value")
     assert store.refusal is None

@@ -87,7 +87,7 @@ def test_a_folder_that_is_no_store_is_refused_and_left_alone(
 
 
 def test_a_folder_that_cannot_be_made_is_refused() -> None:
-    with pytest.raises(StoreError, match="cannot make /proc/folder: choose another directory"):
+    with pytest.raises(StoreError, match="cannot create /proc/folder: choose another directory"):
         RocksStore(Path("/proc/folder"))
 
 
@@ -446,7 +446,7 @@ def test_a_length_past_the_end_is_no_torn_record_if_whole_ones_follow(killed: Pa
     second = 7 + int.from_bytes(content[4:6], "little")
     content[second + 4 : second + 6] = (30_000).to_bytes(2, "little")
     the_log(killed).write_bytes(content)
-    with pytest.raises(CorruptRecordError, match="longer than it is"):
+    with pytest.raises(CorruptRecordError, match="shorter than its header says"):
         RocksStore(killed)
 
 

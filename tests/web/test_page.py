@@ -130,7 +130,7 @@ def test_a_film_of_a_failed_run_plays_in_one_file(browser: Browser, tmp_path: Pa
         tab.on("console", lambda message: problems.append(message.text))
         tab.on("request", lambda request: problems.append(request.url) if request.url != path.as_uri() else None)
         tab.goto(path.as_uri())
-        expect(tab.locator("#verdict")).to_contain_text("Broken promise")
+        expect(tab.locator("#verdict")).to_contain_text("Violated invariant")
         before = tab.locator("#clock").inner_text()
         expect(tab.locator("#clock")).not_to_have_text(before)  # it plays by itself
         tab.get_by_role("button", name="Pause").click()

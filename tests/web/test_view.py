@@ -27,7 +27,9 @@ def test_a_node_of_release_0_1_has_no_figures_of_requests_and_everything_else() 
     assert [node["requests"] for node in state(n1={}).shown("")["nodes"]] == [None] * 3
 
 
-@pytest.mark.parametrize(("up", "problem"), [(["n1", "n2"], None), (["n1"], "a quorum needs 2 hosts, and 1 answer")])
+@pytest.mark.parametrize(
+    ("up", "problem"), [(["n1", "n2"], None), (["n1"], "a quorum needs 2 hosts, but only 1 can be reached")]
+)
 def test_a_cluster_is_ready_while_a_quorum_answers(up: list[str], problem: str | None) -> None:
     assert state(**{name: {} for name in up}).problem() == problem
 

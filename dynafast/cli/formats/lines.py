@@ -101,7 +101,7 @@ def _identifier(fields: dict[str, Any], field: str, option: str) -> bytes:
     value = fields[field]
     if not isinstance(value, str | int) or isinstance(value, bool) or value == "":
         raise TypeError(
-            f"the field {field!r} must be a text or an integer to be {'a key' if option == '--key' else 'a name'},"
+            f"the field {field!r} must be a string or an integer to be {'a key' if option == '--key' else 'a name'},"
             f" got {excerpt(_as_json(value))}: correct it, or name another field with {option}"
         )
     return str(value).encode()
@@ -124,7 +124,9 @@ def _exported_row(item: Item, *, own: bool) -> Row:
         raise TypeError("the field 'values' must be a list of objects. For other data, name the key with --key FIELD")
     versions = [version_of(_unnamed("value", value), _expiry(value.get("expires", default), key)) for value in values]
     if len(versions) > VERSIONS_MAX_COUNT:
-        raise ValueError(f"a key can have {VERSIONS_MAX_COUNT} values, and this one has {len(versions)}: merge some")
+        raise ValueError(
+            f"a key can have at most {VERSIONS_MAX_COUNT} values, and this one has {len(versions)}: merge some"
+        )
     return Row(item.line, key, versions, own)
 
 
@@ -168,5 +170,5 @@ def _unnamed(name: str, fields: dict[str, Any]) -> bytes:
         raise _missing(name, fields, "for data that is not an export, name the key with --key FIELD")
     text = fields[name]
     if not isinstance(text, str):
-        raise TypeError(f"the field {name!r} must be a text. For other data, name the key with --key FIELD")
+        raise TypeError(f"the field {name!r} must be a string. For other data, name the key with --key FIELD")
     return text.encode()

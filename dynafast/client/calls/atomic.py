@@ -82,7 +82,7 @@ class AtomicCalls(BaseCalls):
         match answer.result:
             case [_, version, end, time] if is_uint(version) and is_uint(end) and is_uint(time):
                 return list(answer.result)
-        raise PeerProtocolError("an answer to CHANGE must be [result, version, end, time]")
+        raise PeerProtocolError("a response to CHANGE must be [result, version, end, time]")
 
 
 def atomic_value(value: bytes | None, version: int, end: int) -> AtomicValue:

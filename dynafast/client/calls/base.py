@@ -134,5 +134,5 @@ class BaseCalls(Caller):
         exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, effect=effect, only=only)
         answer = yield from exchange
         if not isinstance(answer.result, dict):
-            raise PeerProtocolError("a request was not answered with a map")
+            raise PeerProtocolError("the node's response is not a map")
         return answer.result

@@ -78,7 +78,7 @@ class ItemCalls(BulkCalls, AtomicCalls):
             if value is not None:
                 options[name] = value
         if start is not None and stop is not None and start > stop:
-            raise BadRequestError("start must not be above stop: they are the low and high bound, also with reverse")
+            raise BadRequestError("start must not be above stop: they are the lower and upper bound, even with reverse")
         if not isinstance(reverse, bool):
             raise TypeError(f"reverse must be a boolean, not {type(reverse).__name__}")
         options |= {"atomic": items.atomic, "prefix": as_bytes(prefix, "prefix"), "reverse": reverse}
@@ -94,7 +94,7 @@ class ItemCalls(BulkCalls, AtomicCalls):
                 return Page(
                     _atomic_rows(rows) if items.atomic else listed_results(rows, replicas, self._resolver), cursor
                 )
-        raise PeerProtocolError("an answer to RANGE must be [rows, cursor, time, replicas]")
+        raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]")
 
     def put_items(
         self,

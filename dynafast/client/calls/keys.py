@@ -159,9 +159,7 @@ class KeyCalls(BaseCalls):
             while not turn.settled and self.has_time(0.0) and not self._core.closed:
                 yield Wait(self._deadline, turn)
             if not turn.settled and not self._core.closed:
-                raise OverloadedError(
-                    "earlier updates of the key by this client took all the time: nothing was written"
-                )
+                raise OverloadedError("timed out behind this client's earlier updates of the key: nothing was written")
             while True:
                 found = yield from self.get(key, **reads)
                 if function is None and not found.found:
@@ -170,7 +168,7 @@ class KeyCalls(BaseCalls):
                 value = yield from asked(_resolved, found)
                 new = value if function is None else (yield from asked(function, value))
                 if not isinstance(new, (bytes, str)):
-                    raise TypeError(f"the function of an update must return bytes or str, not {type(new).__name__}")
+                    raise TypeError(f"the update function must return bytes or str, not {type(new).__name__}")
                 if keep_ttl:
                     options.pop("ttl", None)
                     if found.expires is not None:

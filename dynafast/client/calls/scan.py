@@ -236,7 +236,7 @@ def _page_in(answer: object) -> tuple[list[Any], bytes | None, int]:
     match answer:
         case {"keys": list(found), "cursor": None | bytes() as cursor, "replicas": replicas} if is_uint(replicas):
             return found, cursor, replicas
-    raise PeerProtocolError("an answer to SCAN must have keys, a cursor and the number of replicas")
+    raise PeerProtocolError("a response to SCAN must have keys, a cursor and the number of replicas")
 
 
 def _split(cursor: bytes, ring: RingMap | None) -> list[Segment]:
@@ -254,5 +254,5 @@ def _split(cursor: bytes, ring: RingMap | None) -> list[Segment]:
 
 def _checked_keys(keys: list[Any]) -> list[bytes]:
     if not set(map(type, keys)) <= {bytes}:
-        raise PeerProtocolError("an answer to SCAN without values must list keys")
+        raise PeerProtocolError("a response to SCAN without values must list keys")
     return keys

@@ -79,7 +79,7 @@ class Coder(Generic[_T]):
 
     def encode(self, value: _T) -> bytes:
         """Return a value as the cluster stores it."""
-        return as_bytes(self._codec[0](value), "what the codec's first function returns")
+        return as_bytes(self._codec[0](value), "the result of the codec's encode function")
 
     def encode_pair(self, pair: tuple[str, _T]) -> tuple[bytes, bytes]:
         """Return a key and its value as the cluster stores them."""

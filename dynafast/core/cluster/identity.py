@@ -71,9 +71,9 @@ class ClusterFacts:
                 hash=fields["hash"],
             )
         except (KeyError, TypeError) as error:
-            raise PeerProtocolError(f"malformed cluster facts: {error}") from error
+            raise PeerProtocolError(f"malformed cluster settings: {error}") from error
         if facts.hash != HASH_NAME:
-            raise PeerProtocolError(f"the cluster places keys by {facts.hash!r}, this program by {HASH_NAME!r}")
+            raise PeerProtocolError(f"the cluster hashes keys with {facts.hash!r}, but this release uses {HASH_NAME!r}")
         return facts
 
 

@@ -89,7 +89,7 @@ def place(members: Collection[Member], *, partitions: int, replicas: int) -> Pla
     targets = min(replicas, len(hosts))
     if targets < replicas:
         counted = "1 host" if len(hosts) == 1 else f"{len(hosts)} hosts"
-        warnings.append(f"{counted} for {replicas} replicas: every partition has {targets}")
+        warnings.append(f"{counted} for {replicas} replicas: every partition has only {targets}")
     fair = _fair_shares(hosts, targets, warnings)
     shares = _zone_shares(hosts, fair, targets, warnings)
     for last in (False, True):
@@ -101,8 +101,6 @@ def place(members: Collection[Member], *, partitions: int, replicas: int) -> Pla
         firsts, fair_enough = _firsts(ordered, [node.ranks for node in nodes], cells, off=1 if last else 0)
         if fair_enough:
             break
-    else:
-        warnings.append("the first places could not be shared out by weight, give or take one")
     host_of, zone_of = _labels(ordered, hosts)
     loads = [float(node.share) for node in nodes]
     rows = arrange(firsts, cells, ranks=[node.ranks for node in nodes], shares=loads, hosts=host_of, zones=zone_of)
@@ -135,7 +133,7 @@ def _checked(members: Collection[Member], partitions: int, replicas: int) -> tup
     if not 1 <= replicas <= REPLICAS_MAX_COUNT:
         raise ConfigError(f"replicas must be in 1..{REPLICAS_MAX_COUNT}, got {replicas}")
     if not members:
-        raise ConfigError("members must be at least one, got none")
+        raise ConfigError("a cluster needs at least one member")
     ordered = tuple(sorted(members, key=lambda member: member.id))
     for before, member in zip((None, *ordered), ordered, strict=False):
         if before is not None and before.id == member.id:
@@ -155,7 +153,7 @@ def _hosts(ordered: Sequence[Member], warnings: list[str]) -> list[_Host]:
         of_host = [ordered[index] for index in nodes[label]]
         zones = {member.zone for member in of_host}
         if len(zones) > 1:
-            warnings.append(f"host {label} has nodes in zones {', '.join(sorted(zones))}: taken as {of_host[0].zone}")
+            warnings.append(f"host {label} has nodes in zones {', '.join(sorted(zones))}: using {of_host[0].zone}")
         weight = sum(member.weight for member in of_host)
         hosts.append(_Host(label=label, zone=of_host[0].zone, weight=weight, nodes=tuple(nodes[label])))
     return hosts
@@ -173,8 +171,10 @@ def _fair_shares(hosts: Sequence[_Host], targets: int, warnings: list[str]) -> l
         host = hosts[index]
         shares[index] = min(Fraction(1), Fraction(left * host.weight, weight))
         if targets * host.weight > whole:
-            wanted = targets * host.weight / whole
-            warnings.append(f"host {host.label} weighs {wanted:.2f} replicas of every partition: it can hold one")
+            warnings.append(
+                f"host {host.label} has {100 * host.weight / whole:.0f} % of the weight, "
+                "but can hold only one replica of each partition"
+            )
         if shares[index] == 1:
             left -= 1
             weight -= host.weight
@@ -278,8 +278,8 @@ def _warn_of_zones(totals: dict[str, Fraction], targets: int, moved: Fraction, w
     if distinct < min(len(totals), targets):
         heavy = max(sorted(totals), key=lambda zone: totals[zone])
         warnings.append(
-            f"zone {heavy} is too heavy for the others: by weight {float(totals[heavy]):.2f} replicas of every "
-            f"partition fall to it, and a partition's replicas are in {float(distinct):.2f} zones on average"
+            f"zone {heavy} has {float(100 * totals[heavy] / targets):.0f} % of the usable weight, so it holds "
+            f"several replicas of some partitions; a partition spans {float(distinct):.2f} zones on average"
         )
 
 

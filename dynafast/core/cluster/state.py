@@ -305,7 +305,7 @@ class ClusterState:
         try:
             self.replica.write_round(number)
         except StoreError as error:  # the node that needs the new number asks again
-            self.trace("store.refused", what="round number", error=str(error))
+            self.trace("store.refused", what="GC epoch", error=str(error))
             return
         self._following = number
         self._after_flush(lambda: self.replica.take_round(number))

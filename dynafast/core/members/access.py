@@ -58,7 +58,7 @@ class Access:
             return
         if token is not None:
             if connection.caller is None:
-                raise AccessDeniedError("a token must not travel in plain: connect to tls://HOST:PORT")
+                raise AccessDeniedError("a token must not be sent unencrypted: connect to tls://HOST:PORT")
             if not isinstance(token, str):
                 raise AccessDeniedError("the token must be text")
             self._give(connection, self._keys.read(token), now_ms)
@@ -66,7 +66,7 @@ class Access:
             self._give(connection, connection.caller, now_ms)
         elif not self._keys.trusted:
             encrypt = "" if connection.caller is not None else " and encryption: connect to tls://HOST:PORT"
-            raise AccessDeniedError(f"this node wants a token{encrypt}")
+            raise AccessDeniedError(f"this node requires a token{encrypt}")
 
     def _give(self, connection: Connection, given: Pass, now_ms: int) -> None:
         if self.has_ended(given, now_ms):

@@ -31,7 +31,7 @@ TOLD_SIZE = 300  # characters of one sentence
 
 FULL = "the disk is full: this node rejects writes until space is freed"
 UNWRITABLE = "this node refuses writes: check its disk. It retries every few seconds ({})"
-STALLED = "writes are stalled: the disk is too slow, or hangs"
+STALLED = "writes are stalled: the disk is too slow or not responding"
 
 
 class Alarms(BackgroundTask):
@@ -79,7 +79,7 @@ class Alarms(BackgroundTask):
         now_ns = self.runner.now_ns
         warning = (
             f"{name} of another cluster ({cluster.hex()}) expects a member at this address. If this node is that "
-            "member, stop it: its data directory was empty or not mounted, so it has founded a second cluster"
+            "member, stop it: its data directory was empty or not mounted, so it has created a second cluster"
         )
         if self._stranger is None or now_ns >= self._stranger[1]:
             self.runner.trace("cluster.foreign-caller", problem=warning)

@@ -148,14 +148,16 @@ class Changes(BackgroundTask):
                 _fail(connection, id, error)
             else:
                 _fail(
-                    connection, id, _uncertain(f"{entry.name} was told, but has not confirmed it: {error}", entry.name)
+                    connection,
+                    id,
+                    _uncertain(f"{entry.name} was sent the change, but has not confirmed it: {error}", entry.name),
                 )
 
         def pinged(*, answers: bool) -> None:
             if answers:
                 self.runner.call(peer, op, fields, PASS_ON_MS, done)
             else:
-                reason = f"{entry.name} does not answer {self.cluster.own.name}: nothing was changed"
+                reason = f"{entry.name} is not responding to {self.cluster.own.name}: nothing was changed"
                 connection.fail(id, "unreachable", reason, {"name": entry.name})
 
         self._ping(entry, pinged)
@@ -215,7 +217,7 @@ class Changes(BackgroundTask):
             self._already(fields[0], connection, id, {"lost": []}, lambda: self._remove(connection, id, fields))
             return
         if entry.id == self.cluster.own.id:
-            raise RefusedError(f"{entry.name} is alive: let it leave", {"name": entry.name}, code="alive")
+            raise RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive")
         if not fields[1]:
             self._check_hosts(entry)
         lost = self.lost_with(entry.id)
@@ -255,7 +257,7 @@ class Changes(BackgroundTask):
 
         def silent(*, answers: bool) -> None:
             if answers:
-                done(RefusedError(f"{entry.name} is alive: let it leave", {"name": entry.name}, code="alive"))
+                done(RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive"))
             else:
                 # A replacement does not change the number of hosts, so it cannot clash with the change of another node.
                 kind = "accept-loss" if accept_loss else "replace" if replaced else "remove"
@@ -284,8 +286,8 @@ class Changes(BackgroundTask):
         cluster = self.cluster
         serves = partial(cluster.seats.serves, entry.id)
         for partitions, reason in (
-            (self.lost_with(entry.id), "nobody else serves"),
-            (sorted(filter(serves, cluster.seats.lost)), "are still being taken over from a node removed before"),
+            (self.lost_with(entry.id), "no other node serves"),
+            (sorted(filter(serves, cluster.seats.lost)), "are still being taken over from a node removed earlier"),
             (
                 sorted(
                     filter(
@@ -373,7 +375,7 @@ class Changes(BackgroundTask):
             error = refusal
             if error is None and given < needed:
                 error = RefusedError(
-                    f"{given} of {total} members agree, {needed} must: the others cannot be reached",
+                    f"only {given} of {total} members agree, and {needed} are needed: the others cannot be reached",
                     {"needed": needed, "reachable": given},
                     code="unavailable",
                 )
@@ -428,10 +430,10 @@ class Changes(BackgroundTask):
         self.tick(self.runner.now_ns)
         entry = cluster.own if subject == cluster.own.id else cluster.membership.entries.get(subject)
         if self._permit not in (None, (asker, subject)):
-            raise RefusedError("another change of the members is in progress: try again", code="change-in-progress")
+            raise RefusedError("another membership change is in progress: try again", code="change-in-progress")
         if entry is None or not entry.member:
             if kind == "leave":
-                raise RefusedError("the node is not known everywhere yet: try again", code="change-in-progress")
+                raise RefusedError("not all members know the node yet: try again", code="change-in-progress")
             return
         if kind != "leave":
             peer = cluster.peers[subject]
@@ -439,7 +441,9 @@ class Changes(BackgroundTask):
                 asker != cluster.own.id and peer.link is not None and self.runner.now_ns - peer.heard_ns < HEARD_NS
             ):
                 raise RefusedError(
-                    f"{entry.name} answers {cluster.own.name}: let it leave", {"name": entry.name}, code="alive"
+                    f"{entry.name} responds to {cluster.own.name}: use dynafast leave",
+                    {"name": entry.name},
+                    code="alive",
                 )
         if kind in ("leave", "remove"):
             self._check_hosts(entry)
@@ -462,7 +466,7 @@ class Changes(BackgroundTask):
 
 
 def _little_known(name: str) -> WriteUncertainError:
-    return _uncertain(f"{name} is no member any more, but too few other members have confirmed that: ask again", name)
+    return _uncertain(f"{name} is no longer a member, but too few members have confirmed that: try again", name)
 
 
 def _uncertain(message: str, name: str) -> WriteUncertainError:

@@ -104,7 +104,7 @@ class Gossip(BackgroundTask):
         if peer is not None:
             entries = [entry.to_wire() for entry in lacking]
             self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], ANSWER_MS, lambda _result, _error: None)
-        raise RefusedError(f"{lacking[0].name} was removed, and the asker has not heard of that", code="view-differs")
+        raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
 
     def ask_everybody(self, done: Callable[[], None]) -> None:
         """Exchange entries with all peers that can be reached. Call ``done()`` when each has answered or failed."""

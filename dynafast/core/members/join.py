@@ -88,7 +88,7 @@ def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
     """
     facts, entries, number = ClusterFacts.from_wire(answer), answer.get("entries"), answer.get("round")
     if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries) or not is_uint(number):
-        raise PeerProtocolError("the answer to a JOIN must have member entries and the number of the last round")
+        raise PeerProtocolError("the response to a JOIN must have member entries and the GC epoch")
     stage = answer.get("stage")  # nodes of earlier releases tell none
     members = [*(Entry.from_wire(fields) for fields in entries), entry]
     if is_uint(time := answer.get("time")) and time < 2**63:  # the system clock of the new node may be wrong

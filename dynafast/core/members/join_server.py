@@ -75,7 +75,9 @@ class JoinServer(BackgroundTask):
             raise PeerProtocolError("a JOIN must name the node that it replaces, or null")
         self._check_facts(request)
         if self.cluster.clock.ahead:
-            raise RefusedError(f"the time of {self.cluster.own.name} is wrong: join another node", code="clock-ahead")
+            raise RefusedError(
+                f"the clock of {self.cluster.own.name} is wrong: join through another node", code="clock-ahead"
+            )
         if replaced is None:
             self._check_name(name, asker)
             self._admit(connection, id, name, asker)
@@ -118,7 +120,7 @@ class JoinServer(BackgroundTask):
         away = [other for other in away if other != cluster.own.name]
         if away:
             raise RefusedError(
-                f"{cluster.own.name} knows of no node named {name!r}, and {away[0]} cannot be asked: try again",
+                f"{cluster.own.name} knows of no node named {name!r}, and {away[0]} cannot be reached: try again",
                 {"name": name},
                 code="unavailable",
             )

@@ -103,7 +103,7 @@ class Leave(BackgroundTask):
             hints = [[target, key, data] for key, data, _ in packed.items]
             answer: Any = yield Ask(peer, Op.HINT, [packed.round, hints])
             if not isinstance(answer, list) or len(answer) != len(hints):
-                raise PeerProtocolError("an answer to HINT must have one item for each record")
+                raise PeerProtocolError("a response to HINT must have one item for each record")
             for (key, _, digest), kept in zip(packed.items, answer, strict=True):
                 if kept is not None:
                     replica.hints.end(target, key, digest)

@@ -107,7 +107,7 @@ class Links:
             self._denied[peer.id] = runner.now_ns + DENIED_NS
             raise
         if fields.get("node") != peer.id or fields.get("cluster") != cluster.facts.cluster:
-            raise RefusedError("the node at this address is another one", code="wrong-node")
+            raise RefusedError("a different node is at this address", code="wrong-node")
         self._upgrade.check_peer(fields)
         if peer.me:  # the last address of this node leads here too
             self._starts.go_on()
@@ -167,7 +167,7 @@ class Links:
         if fields.get("role") not in ("client", "peer"):  # a set would hash the value, which may not be hashable
             raise BadRequestError("a HELLO must have the role 'client' or 'peer'")
         if fields["role"] == "client" and connection in self._only_peers:
-            raise OverloadedError("this node has as many connections as its limit of open files allows")
+            raise OverloadedError("too many connections: this node has reached its open file limit")
         if fields["role"] == "client":
             self._access.admit_client(connection, fields.get("token"), self._cluster.clock.system_ms)
         else:
@@ -179,7 +179,7 @@ class Links:
             raise RefusedError(f"this node belongs to cluster {facts.cluster.hex()}", code="wrong-cluster")
         if to is not None and to != own.id:
             raise RefusedError(
-                f"this is node {own.id.hex()}, not the one the caller means",
+                f"this is node {own.id.hex()}, not the one the caller expects",
                 # If many nodes have new addresses, this may be the first that the caller hears of any of them.
                 {"entries": [self._cluster.membership.entries[own.id].to_wire()]} if cluster is not None else {},
                 code="wrong-node",

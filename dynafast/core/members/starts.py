@@ -234,7 +234,7 @@ class Starts(BackgroundTask):
                         self._copies[known.id] = (start.incarnation, True)
 
             self.runner.call(peer, Op.PING, [], ANSWER_MS, answered)
-        raise RefusedError(f"an earlier start of {known.name} may still run: call again", code="earlier-start")
+        raise RefusedError(f"an earlier start of {known.name} may still be running: try again", code="earlier-start")
 
     @staticmethod
     def _still_runs(entry: Entry) -> RefusedError:

@@ -44,7 +44,7 @@ class StatusAnswers(BackgroundTask):
             connection.reply(id, {**(self._table or self._new_table()), "nodes": self._nodes()})
             return
         if not isinstance(key, bytes) or not key:
-            raise BadRequestError("the key must be a byte string that is not empty, or null")
+            raise BadRequestError("the key must be a non-empty byte string or null")
         if len(key) > KEY_MAX:
             raise TooLargeError(f"the key must have at most {KEY_MAX} bytes, got {len(key)}")
         position = self.runner.requests.position(key)
@@ -107,7 +107,7 @@ class StatusAnswers(BackgroundTask):
         """STATUS [options or null] -> the cluster, its members, and what the background tasks show."""
         options = fields[0]
         if options not in (None, {}, {"config": False}, {"config": True}):
-            raise BadRequestError("the options of STATUS must be null, or a map with config (a boolean) alone")
+            raise BadRequestError("the options of STATUS must be null, or a map with only config (a boolean)")
         facts = self.cluster.facts
         answer: dict[str, object] = {
             "cluster": {

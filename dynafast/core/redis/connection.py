@@ -55,7 +55,11 @@ def select(session: Session, args: Words) -> Reply:
     """Choose the database."""
     number = integer(args[0])
     if not 0 <= number < session.databases:
-        others = "" if session.all_atomic else ": this port has 0 and 1, and that of 'dynafast serve --redis' has 16"
+        others = (
+            ""
+            if session.all_atomic
+            else ": this port has databases 0 and 1; the port of 'dynafast serve --redis' has 16"
+        )
         raise CommandError(f"DB index is out of range{others}")
     if number and session.all_atomic and not session.node.upgrade.enabled:
         raise needs_upgrade("databases other than 0")

@@ -19,7 +19,7 @@ SCRIPTS_MAX = 1000  # that a node remembers; clients send a forgotten one again
 SCRIPT_SIZE_MAX = 64 * 1024
 KEYS = Positions(counted=2)
 ARGUMENTS = "numkeys [key] [arg ...]"
-CROWDED = "-OVERLOADED too many scripts wait for this key: nothing was done"
+CROWDED = "-OVERLOADED too many scripts are waiting for this key: nothing was done"
 _NOT_COMPILED = re.compile(r"-ERR (Error compiling script|[\w ]+ shebang)")
 
 

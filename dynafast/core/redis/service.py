@@ -183,14 +183,14 @@ class Redis:
             if not isinstance(response, RequestError):
                 response[1], size = from_script(response[1])
                 if not connection.reserve(id, size):
-                    response = OverloadedError("too many replies of scripts wait to be read: nothing was done")
+                    response = OverloadedError("too many script replies are waiting to be read: nothing was done")
             if isinstance(response, RequestError):  # the script fails, and the rest of its transaction continues
                 response = [None, f"-{meaning(response.code).word or response.code.upper()} {response}"]
             connection.go_on(id, response)
 
         try:
             if self._script_runner is None:
-                done(CommandError("this node runs no scripts"))
+                done(CommandError("this node does not run scripts"))
             else:
                 self._script_runner.run(script, connection.session.now_ms, done)
         except RequestError as error:

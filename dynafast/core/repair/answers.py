@@ -23,7 +23,7 @@ def roots_of(answer: object, count: int) -> list[tuple[int | None, int]]:
                     found.append((root, seats))
         if len(found) == count:
             return found
-    raise PeerProtocolError("an answer to ROOTS must list [root or null, seats] for each partition")
+    raise PeerProtocolError("a response to ROOTS must list [root or null, seats] for each partition")
 
 
 def keys_of(answer: object) -> tuple[dict[bytes, int], bool]:
@@ -36,9 +36,9 @@ def keys_of(answer: object) -> tuple[dict[bytes, int], bool]:
                     case [key, digest] if isinstance(key, bytes) and is_uint(digest):
                         found[key] = digest
                     case _:
-                        raise PeerProtocolError("an answer to KEYS must list [key, digest]")
+                        raise PeerProtocolError("a response to KEYS must list [key, digest]")
             return found, over or not items
-    raise PeerProtocolError("an answer to KEYS must be [round, keys, done]")
+    raise PeerProtocolError("a response to KEYS must be [round, keys, done]")
 
 
 def records_of(answer: object, keys: list[bytes]) -> tuple[int, list[tuple[bytes, Record | None]]]:
@@ -49,7 +49,7 @@ def records_of(answer: object, keys: list[bytes]) -> tuple[int, list[tuple[bytes
     match answer:
         case [round, [*items]] if is_uint(round) and 0 < len(items) <= len(keys):
             return round, [(key, _record(item)) for key, item in zip(keys, items, strict=False)]
-    raise PeerProtocolError("an answer to READ must be [round, records]")
+    raise PeerProtocolError("a response to READ must be [round, records]")
 
 
 def _record(item: object) -> Record | None:

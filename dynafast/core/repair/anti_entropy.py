@@ -226,7 +226,7 @@ class AntiEntropy(BackgroundTask):
         if theirs is None or ours is None:
             return []  # not ready
         if not isinstance(theirs, bytes):
-            raise PeerProtocolError("an answer to TREE must be bytes or null")
+            raise PeerProtocolError("a response to TREE must be bytes or null")
         return [first + index for index in differing(ours, theirs)]
 
     def _range(self, pair: Pair, comparison: Comparison, keys: Range) -> Conversation:
@@ -253,7 +253,7 @@ class AntiEntropy(BackgroundTask):
         answer = yield Ask(pair.peer, Op.READ, [p, keys, self.cluster.replica.round])
         number, records = records_of(answer, keys)
         if number < self.cluster.replica.round:
-            raise DynafastError(f"records of round {number}, this node is in round {self.cluster.replica.round}")
+            raise DynafastError(f"records of GC epoch {number}, but this node is at epoch {self.cluster.replica.round}")
         return records
 
     def _merge(self, pair: Pair, partition: int, key: bytes, record: Record) -> int | None:

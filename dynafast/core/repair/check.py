@@ -94,7 +94,7 @@ class Check:
                 case {"hints": [*rows]}:
                     self._counted += sum(_count(row) for row in rows)
                 case _:
-                    raise PeerProtocolError("an answer to STATUS must list hints")
+                    raise PeerProtocolError("a response to STATUS must list hints")
 
         self._call(peer, Op.STATUS, [None], take)
 
@@ -139,7 +139,7 @@ def _count(row: object) -> int:
     match row:
         case {"count": count} if is_uint(count):
             return count
-    raise PeerProtocolError("hints in an answer to STATUS must have a count")
+    raise PeerProtocolError("hints in a response to STATUS must have a count")
 
 
 class Checks(BackgroundTask):

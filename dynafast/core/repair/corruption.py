@@ -135,7 +135,7 @@ class CorruptionRepair(BackgroundTask):
         # A seat that was given to this node cannot answer either: it is taken only once the record is repaired.
         silent = unseen & ~lost & ~self._seats_coming(partition)
         if silent:
-            raise DynafastError(f"no answer for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
+            raise DynafastError(f"no response for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
         if unseen or damaged_too or not answered:
             found = found.merge((yield from self._left_over(partition, object_key)))
         if object_key not in replica.damaged:
@@ -160,12 +160,12 @@ class CorruptionRepair(BackgroundTask):
             DynafastError: the peer cannot be asked now, or does not know the round yet.
         """
         if not peer.usable:
-            raise DynafastError(f"waits for {peer.name}")
+            raise DynafastError(f"waiting for {peer.name}")
         replica = self.cluster.replica
         answer = yield Ask(peer, Op.READ, [partition, [object_key], replica.round])
         number, [(_, record)] = records_of(answer, [object_key])
         if number < replica.round:
-            raise DynafastError(f"waits for {peer.name}, which has not heard of round {replica.round}")
+            raise DynafastError(f"waiting for {peer.name}, which has not reached GC epoch {replica.round}")
         return record
 
     def _seats_coming(self, partition: int) -> int:

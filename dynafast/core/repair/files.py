@@ -167,7 +167,7 @@ class FileRepair(BackgroundTask):
         others = self._others(partition)
         away = [peer.name for peer in others if not peer.usable]
         if away:
-            return f"{away[0]} does not answer. Start, replace or remove it"
+            return f"{away[0]} is not responding. Start, replace or remove it"
         return None if others else LAST_COPY.format(partition)
 
     def _share(self, peer: Peer, partition: int) -> Conversation:
@@ -235,4 +235,4 @@ def _corrupt_at(peer: Peer, status: object) -> set[int]:
             return {partition for partition in partitions if isinstance(partition, int)}
         case {}:
             return set()  # an earlier release
-    raise PeerProtocolError("an answer to STATUS must be a map")
+    raise PeerProtocolError("a response to STATUS must be a map")

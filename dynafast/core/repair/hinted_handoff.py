@@ -106,10 +106,10 @@ class HintedHandoff(BackgroundTask):
     def _go_on(self, delivery: Delivery, now_ns: int) -> None:
         entry = self.cluster.membership.entries.get(delivery.target)
         if entry is None:
-            delivery.reason = "not heard of yet"  # entries are never forgotten, so the target is new: gossip will tell
+            delivery.reason = "not known yet"  # entries are never forgotten, so the target is new: gossip will tell
             return
         if not entry.member:
-            delivery.reason = "is no member any more"
+            delivery.reason = "no longer a member"
             if now_ns >= delivery.next_ns:
                 keys = self.cluster.replica.hints.keys(delivery.target, delivery.after, MESSAGE_RECORDS_MAX)
                 delivery.after = keys[-1] if keys else b""
@@ -118,7 +118,7 @@ class HintedHandoff(BackgroundTask):
             return
         peer = self.cluster.peers[delivery.target]
         if peer.link is None or not peer.usable:
-            delivery.reason = "does not answer" if peer.link is not None else "not connected"
+            delivery.reason = "not responding" if peer.link is not None else "not connected"
             return
         if delivery.link is not peer.link:
             delivery.link, delivery.after, delivery.all_sent = peer.link, b"", False
@@ -166,7 +166,7 @@ class HintedHandoff(BackgroundTask):
                 self.runner.admission.charge(lambda: self._delivered(delivery, packed.items, result))
                 self._advance(delivery)
                 return
-            self._note(delivery, str(error or "malformed answer"), len(packed.items))
+            self._note(delivery, str(error or "malformed response"), len(packed.items))
             delivery.all_sent = (
                 True  # this pass ends: later hints wait too, since they are delivered in order if possible
             )
@@ -178,7 +178,7 @@ class HintedHandoff(BackgroundTask):
         """End the hints whose records the target has merged and flushed, unless a record has changed since."""
         for (key, _, digest), answer in zip(items, merged, strict=True):
             if answer is None:
-                self._note(delivery, "the target takes no records of the partition yet", 1)
+                self._note(delivery, "the target does not accept the partition's records yet", 1)
                 continue
             try:
                 if not self.cluster.replica.hints.end(delivery.target, key, digest):

@@ -104,7 +104,7 @@ class Comparison:
         """Return ``{object key: digest}`` of the peer's first keys in a range, and the rest of the range if any."""
         theirs, over = keys_of((yield Ask(self.peer, Op.KEYS, [self.partition, self.leaf, keys.after or None, limit])))
         if any(key <= keys.after or self.cluster.partition_of(key) != self.partition for key in theirs):
-            raise PeerProtocolError("an answer to KEYS lists keys that were not asked for")
+            raise PeerProtocolError("a response to KEYS lists keys that were not asked for")
         return _up_to(theirs, keys.last), None if over else _behind(keys, max(theirs))
 
     def page(self, keys: Range, limit: int) -> Generator[Step, Any, Page]:

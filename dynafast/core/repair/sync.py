@@ -135,14 +135,14 @@ def _give(task: BackgroundTask, peer: Peer, partition: int, keys: list[bytes]) -
     while left:
         packed = pack(task.cluster.replica, left)
         if packed.damaged:
-            raise DynafastError("a record of this node is corrupt: it is repaired first")
+            raise DynafastError("a record of this node is corrupt: it must be repaired first")
         left = packed.left
         if packed.items:
             merged = yield Ask(peer, Op.MERGE, [partition, packed.round, packed.records()])
             if not isinstance(merged, list) or len(merged) != len(packed.items):
-                raise PeerProtocolError("an answer to MERGE must have one item for each record")
+                raise PeerProtocolError("a response to MERGE must have one item for each record")
             if None in merged:
-                raise RefusedError(f"{peer.name} could not take a record into a seat", code="no-seat")
+                raise RefusedError(f"{peer.name} could not store a record as a replica", code="no-seat")
 
 
 def _take_page(
@@ -167,10 +167,10 @@ def _take_page(
         if number < replica.round:  # a round may have deleted these records since the peer read them
             tries += 1
             if tries >= TRIES_MAX:
-                raise RefusedError(f"{peer.name} answers with records of round {number}", code="stale-round")
+                raise RefusedError(f"{peer.name} sent records of GC epoch {number}", code="stale-round")
             continue
         if replica.mode(partition) == MODE_NONE:
-            raise RefusedError("the partition is not wanted any more", code="no-seat")
+            raise RefusedError("the partition is no longer needed", code="no-seat")
         wanted = wanted[len(records) :]
         for key, record in records:
             if record is None:
@@ -191,5 +191,5 @@ def _skip(task: BackgroundTask, peer: Peer, key: bytes) -> None:
 
 def _differing(ours: bytes, theirs: object) -> list[int]:
     if not isinstance(theirs, bytes) or len(theirs) != len(ours):
-        raise PeerProtocolError("an answer to TREE must be bytes, 8 for each hash, or null")
+        raise PeerProtocolError("a response to TREE must be bytes, 8 for each hash, or null")
     return differing(ours, theirs)

@@ -203,7 +203,7 @@ class SyncServer(BackgroundTask):
                 case _:
                     raise PeerProtocolError("HINT must carry [target, object key, record]")
         if self.runner.requests.draining:
-            raise RefusedError("this node ends, and keeps nothing more for others", code="stopping")
+            raise RefusedError("this node is shutting down and accepts no more hints", code="stopping")
         self._check_round(round)
         kept = [self._keep(target, key, record) for target, key, record in rows]
         self._after_flush(lambda: connection.reply(id, kept))
@@ -234,15 +234,15 @@ class SyncServer(BackgroundTask):
                     return key, Record.decode(data)
                 except ValueError as error:
                     raise PeerProtocolError(f"a record that cannot be read: {error}") from error
-        raise PeerProtocolError("a record must travel as [object key, record]")
+        raise PeerProtocolError("a record must be sent as [object key, record]")
 
     def _check_kept(self, partition: int) -> None:
         if self.cluster.replica.mode(partition) == MODE_NONE:
-            raise RefusedError("this node keeps nothing of the partition", code="no-seat")
+            raise RefusedError("this node does not store the partition", code="no-seat")
 
     def _check_round(self, number: int) -> None:
         ours = self.cluster.replica.round
         if number < ours:
             raise RefusedError(
-                f"records of round {number}: this node is in round {ours}", {"round": ours}, code="stale-round"
+                f"records of GC epoch {number}, but this node is at epoch {ours}", {"round": ours}, code="stale-round"
             )

@@ -61,10 +61,10 @@ ANSWER_MS = 3_000
 HOLDS_BUSY = 4  # a request for the key is in flight; the other HOLDS_ numbers are those of `GarbageCollector.compare`
 
 _WHY = {
-    HOLDS_NOTHING: "has nothing yet",
-    HOLDS_OTHER: "has another record",
+    HOLDS_NOTHING: "does not have the tombstone yet",
+    HOLDS_OTHER: "has a different record",
     HOLDS_HINT: "keeps a hint",
-    HOLDS_BUSY: "has a request in progress",
+    HOLDS_BUSY: "has a request in flight",
 }
 
 
@@ -443,15 +443,15 @@ class TombstoneCollection(BackgroundTask):
         cluster, runner = self.cluster, self.runner
         number, view, keys = _read_round(fields[0])
         if view != self._view():
-            raise RefusedError(f"{cluster.own.name} knows of other members or seats", code="view-differs")
+            raise RefusedError(f"{cluster.own.name} has a different view of the members or seats", code="view-differs")
         if number <= cluster.replica.round:
             raise RefusedError(
-                f"{cluster.own.name} is at round {cluster.replica.round}",
+                f"{cluster.own.name} is at GC epoch {cluster.replica.round}",
                 {"round": cluster.replica.round},
                 code="stale-round",
             )
         if not cluster.clock.accepts_epoch(number):
-            raise RefusedError(f"for {cluster.own.name} the GC epoch is from the far future", code="future-time")
+            raise RefusedError(f"the GC epoch is far ahead of {cluster.own.name}'s clock", code="future-time")
         cluster.replica.raise_round(number)
         busy = runner.requests.busy_keys()
         answer = bytes(self._judge(key, digest, busy) for key, digest in keys)

@@ -288,7 +288,7 @@ class Scans(BackgroundTask):
         match answer:
             case [bool(same), seats] if is_uint(seats):
                 return same and seats != 0
-        raise PeerProtocolError("an answer to SAME must be [same, seats]")
+        raise PeerProtocolError("a response to SAME must be [same, seats]")
 
     def _merged(
         self, partition: int, answers: list[tuple[Peer, Listed]], last: bytes | None, wanted: Selection
@@ -354,6 +354,6 @@ def _listed(answer: object) -> tuple[int, Listed]:
                     ):
                         rows[key] = digest, live
                     case _:
-                        raise PeerProtocolError("an answer to LIST must have rows of [object key, digest, live]")
+                        raise PeerProtocolError("a response to LIST must have rows of [object key, digest, live]")
             return seats, Listed(last, examined, rows, LISTED_SIZE * sum(map(is_atomic_key, rows)), {})
-    raise PeerProtocolError("an answer to LIST must be [seats, last, examined, rows]")
+    raise PeerProtocolError("a response to LIST must be [seats, last, examined, rows]")

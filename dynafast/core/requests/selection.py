@@ -76,7 +76,7 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
     """
     options = {} if options is None else options
     if not isinstance(options, dict) or not options.keys() <= set(OPTIONS):
-        raise BadRequestError(f"the options of SCAN must be null, or a map with {', '.join(OPTIONS)} alone")
+        raise BadRequestError(f"the options of SCAN must be null, or a map with only {', '.join(OPTIONS)}")
     prefix, need = options.get("prefix", b""), options.get("r", facts.read_quorum)
     values, read, listed = (options.get(name, False) for name in ("values", "atomic", "items"))
     if not isinstance(prefix, bytes) or len(prefix) > KEY_MAX:
@@ -86,10 +86,10 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
     if not is_uint(need) or not 1 <= need <= facts.replicas:
         raise BadRequestError(f"r must be in 1..{facts.replicas}")
     if values and prefix.startswith(ATOMIC_PREFIX):
-        raise BadRequestError("a scan lists no values of atomic keys: read each key")
+        raise BadRequestError("a scan cannot return the values of atomic keys: read each key")
     only_items = new_format and prefix.startswith(ITEM_MARKS)
     if listed and prefix.startswith(ATOMIC_PREFIX) and not prefix.startswith(ITEM_MARKS):
-        raise BadRequestError("a scan of atomic keys lists no items: use the prefix of atomic items")
+        raise BadRequestError("a scan of atomic keys cannot list items: use the prefix of atomic items")
     if token_prefix is not None:
         prefix = (narrowed_items if only_items else narrowed)(prefix, token_prefix)
     old_export = values and read and "items" not in options and not only_items

@@ -177,7 +177,7 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
             case [[refusal, seats, bool(keeps)]] if is_uint(seats) and (refusal is None or isinstance(refusal, bytes)):
                 pass
             case _:
-                raise PeerProtocolError("an answer to CLAIM must list [refusal, seats, keeps]")
+                raise PeerProtocolError("a response to CLAIM must list [refusal, seats, keeps]")
         if refusal is not None:
             if refusal not in {id, *holders} and refusal < cluster.own.id:  # of two claimants the smaller id goes first
                 for asked in needed:

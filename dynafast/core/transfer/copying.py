@@ -69,7 +69,7 @@ class Copying:
             if source is None and alone and self._needs.lost_seat(partition) is not None:
                 transfer.finish(Step.COMPARE, caught_up=True)  # nobody serves it any more, and the loss was accepted
             elif source is None:
-                transfer.back_off("nobody who serves the partition can be reached", now_ns)
+                transfer.back_off("no node that serves the partition can be reached", now_ns)
             elif cluster.peers[source].link is None:
                 transfer.back_off(f"{cluster.peers[source].name} cannot be reached", now_ns)
             else:
@@ -106,7 +106,7 @@ class Copying:
         for transfer in transfers:
             pool = scheduler.urgent if transfer.giver is not None and transfer.step is Step.PULL else scheduler.bulk
             if not scheduler.admits(pool, transfer):
-                transfer.reason = "other transfers go first"
+                transfer.reason = "queued behind other transfers"
                 continue
             if transfer.seat is None and transfer.step is Step.STREAM:
                 transfer.source = self._least_used(transfer)

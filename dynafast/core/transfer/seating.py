@@ -46,7 +46,7 @@ class Seating:
             elif giver is None:
                 transfer.back_off("no seat is free", now_ns)
             elif peers[giver].link is None:
-                transfer.back_off(f"{peers[giver].name} must give a seat, and cannot be reached", now_ns)
+                transfer.back_off(f"{peers[giver].name} must hand over a seat, but cannot be reached", now_ns)
             else:
                 by_giver.setdefault(giver, []).append(transfer)
         if by_giver and (now_ns >= self._ask_ns or not scheduler.is_fetching):
@@ -60,7 +60,7 @@ class Seating:
         for transfer in transfers:
             gift = gifts.get(transfer.partition)
             if gift is None or cluster.seats.is_taken(gift) or not cluster.membership.is_member(giver):
-                transfer.back_off(f"{peer.name} has no seat to give yet", self._runner.now_ns)
+                transfer.back_off(f"{peer.name} has no seat to hand over yet", self._runner.now_ns)
             else:
                 transfer.seat, transfer.giver, transfer.donors = gift, giver, [giver]
                 transfer.finish(Step.ASK)

@@ -142,11 +142,11 @@ function begin() {
   const strikes = film.events.filter(([, text]) => !/^(start|stopped|resume|ended|leave|join|faults)/.test(text));
   $("marks").append(...film.copies.map(([time]) => mark(time, "change")), ...strikes.map(([time]) => mark(time, "strike")));
   if (film.left_out) film.events.unshift([0, `${film.left_out} messages at the beginning are left out`]);
-  $("verdict").textContent = "All promises held";
+  $("verdict").textContent = "All invariants held";
   if (film.broken) {
     $("marks").append(mark(film.end, "broken"));
     $("verdict").className = "bad";
-    $("verdict").textContent = `Broken promise: ${film.broken.promise}`;
+    $("verdict").textContent = `Violated invariant: ${film.broken.promise}`;
     $("broken").hidden = false;
     $("broken").querySelector("h3").textContent = film.broken.promise;
     $("broken").querySelector("p").textContent = `${film.broken.detail}. Repeat it: ${film.replay}`;
