@@ -133,7 +133,7 @@ def _checked(members: Collection[Member], partitions: int, replicas: int) -> tup
     if not 1 <= replicas <= REPLICAS_MAX_COUNT:
         raise ConfigError(f"replicas must be in 1..{REPLICAS_MAX_COUNT}, got {replicas}")
     if not members:
-        raise ConfigError("a cluster needs at least one member")
+        raise ConfigError("members must not be empty")
     ordered = tuple(sorted(members, key=lambda member: member.id))
     for before, member in zip((None, *ordered), ordered, strict=False):
         if before is not None and before.id == member.id:
