@@ -178,6 +178,8 @@ cdef class Agreement(Ballot):
         cdef RequestTable table = self.table
         cdef ChangeRequest request
         cdef uint64_t now
+        if table.view.mine(self.partition) == 0:    # before any change counts as tried, so that it can go elsewhere
+            return self.abandon("no-seat", "this node serves no seat of the key's partition")
         try:
             now = table.clock.tick()
         except StoreError as error:

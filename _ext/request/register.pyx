@@ -15,7 +15,7 @@ from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.messages cimport send_fetch
-from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot, count_bits
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
@@ -76,11 +76,51 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         return proposer.agree(object_key, request)
     request.table = table
     request.deadline_ns = deadline_of(table.now_ns, timeout_ms)
+    if _read_alone(table, request, object_key, table.view.locate(position)):
+        return 0
     read = AtomicRead.__new__(AtomicRead)
     read.request = request
     read.proposer = proposer
     read.address(table, object_key)
     return read.begin()
+
+
+cdef bint _read_alone(RequestTable table, ChangeRequest request, bytes object_key, Py_ssize_t partition) except -1:
+    """Respond to a read at once if this node has all seats, and nothing to wait for. Else it needs an `AtomicRead`."""
+    cdef Local local
+    cdef Record own
+    cdef Register register
+    cdef uint64_t now
+    if count_bits(table.view.mine(partition)) < table.view.replicas or len(table.view.holders[partition]) > 1:
+        return False
+    try:
+        own = table.peek(object_key, &local)
+    except StoreError:
+        return False
+    if own is None or own.value_bytes() >= LARGE or (table.replica.unsynced and object_key in table.replica.unsynced):
+        return False
+    now = table.clock.now()
+    register = _readable(own, now)
+    if register is None:
+        return False
+    request.outcome = register.apply(request.change, now, floor=0, tried=False)
+    request.answer(register)
+    return True
+
+
+cdef Register _readable(Record record, uint64_t now):
+    """Return the state in the record of a majority; None if it is only half agreed on, or its value has expired."""
+    cdef Register register
+    cdef bint in_flight = record is not None and promised(record) != promise_of(accepted(record))
+    if injected("read-below-promise"): in_flight = False
+    if in_flight:
+        return None
+    try:
+        register = Register() if record is None else register_of(record)
+    except StoreError:
+        return None
+    if injected("end-alone") and register.is_over(now): register = Register(version=register.version)
+    return None if register.is_over(now) else register
 
 
 cdef int _relay_change(
@@ -225,19 +265,9 @@ cdef class AtomicRead(Ballot):
 
     cdef int settled(self, Record record) except -1:
         """Answer with the record that a majority has, unless it is only half agreed on, or its value has ended."""
-        cdef RequestTable table = self.table
-        cdef uint64_t now = table.clock.now()
-        cdef Register register
-        cdef bint in_flight = record is not None and promised(record) != promise_of(accepted(record))
-        if injected("read-below-promise"): in_flight = False
-        if in_flight:
-            return self.join()
-        try:
-            register = Register() if record is None else register_of(record)
-        except StoreError:
-            return self.join()
-        if injected("end-alone") and register.is_over(now): register = Register(version=register.version)
-        if register.is_over(now):
+        cdef uint64_t now = self.table.clock.now()
+        cdef Register register = _readable(record, now)
+        if register is None:
             return self.join()
         self.finish()
         self.request.outcome = register.apply(self.request.change, now, floor=0, tried=False)

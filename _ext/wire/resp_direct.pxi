@@ -5,7 +5,7 @@ from dynafast.limits import KEY_MAX, RECORD_MAX
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
 
 cdef enum:
-    DIRECT_MAX = 64
+    PLACES = 256                    # of the hash table of direct commands
     NAME_MAX = 8                    # commands with longer names are rare
 
 cdef enum Form:
@@ -18,6 +18,8 @@ cdef Py_ssize_t _KEY_MAX = KEY_MAX
 cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
 cdef uint8_t _RESERVED_BYTE = RESERVED_PREFIX[0]
 cdef Py_ssize_t _VALUES_MAX = RECORD_MAX    # bytes of the values in one reply
+cdef bytes _EMPTY_KEY = b"-ERR the key must not be empty\r\n"
+cdef bytes _LONG_KEY = b"-ERR the key must have at most %d bytes\r\n" % KEY_MAX
 
 
 @cython.final
@@ -30,8 +32,8 @@ cdef class Direct:
     cdef int plain                  # the `Kind` for its shortest form on a last-write-wins key; FREE: it has none
 
 
-cdef uint64_t[DIRECT_MAX] _codes    # of the names in `_DIRECT`
-cdef list _DIRECT = []
+cdef uint64_t[PLACES] _codes        # of the names in `_DIRECT`; 0: the place is free
+cdef list _DIRECT = [None] * PLACES
 
 
 cdef inline uint64_t _code(const uint8_t *name, Py_ssize_t size) noexcept:
@@ -44,35 +46,35 @@ cdef inline uint64_t _code(const uint8_t *name, Py_ssize_t size) noexcept:
     return code
 
 
+cdef inline uint8_t _place(uint64_t code) noexcept:
+    """Return the place that has a code, or else a free one."""
+    cdef uint8_t place = <uint8_t>(code * 0x9E3779B97F4A7C15u >> 56)
+    while _codes[place] != code and _codes[place] != 0:
+        place += 1
+    return place
+
+
 def run_directly(bytes name not None, Py_ssize_t arity, *, bint reads, bint lww, bytes each=None):
     """Let connections run a command without asking the node. *each*: its operation on each of several keys."""
     cdef Direct direct = Direct()
-    if len(name) > NAME_MAX:
-        return
-    if len(_DIRECT) == DIRECT_MAX:
-        raise OverflowError("raise DIRECT_MAX")
+    cdef uint64_t code = _code(name, len(name))
+    if code == 0 or _DIRECT.count(None) < PLACES // 2:
+        return                              # the node runs it
     direct.operation, direct.reads, direct.lww = each or name, reads, lww
     direct.bare = [[direct.operation]]
     direct.least, direct.most = abs(arity), arity if arity > 0 else WORDS_LIMIT
     direct.form = {None: SINGLE, b"GET": VALUES, b"SET": PAIRS, b"DEL": SUM, b"EXISTS": SUM}[each]
     direct.plain = {b"GET": PLAIN_GET, b"SET": PLAIN_SET}.get(name, FREE)
-    _codes[len(_DIRECT)] = _code(name, len(name))
-    _DIRECT.append(direct)
+    _DIRECT[_place(code)] = direct
+    _codes[_place(code)] = code
 
 
 cdef inline int _begin_direct(RespConnection conn) except -1:
     """Begin the present command if it is direct. Return a `Progress`."""
     cdef Argument *args = conn.reader.args
     cdef Py_ssize_t count = conn.reader.count, i
-    cdef uint64_t code = _code(args[0].at, args[0].size)
-    cdef Direct direct
-    for i in range(len(_DIRECT)):
-        if _codes[i] == code:
-            break
-    else:
-        return NOT_MINE
-    direct = <Direct>_DIRECT[i]
-    if not (direct.least <= count <= direct.most and (conn.atomic or direct.lww)):
+    cdef Direct direct = <Direct>_DIRECT[_place(_code(args[0].at, args[0].size))]
+    if direct is None or not (direct.least <= count <= direct.most and (conn.atomic or direct.lww)):
         return NOT_MINE
     if direct.form == PAIRS and count % 2 == 0:
         return NOT_MINE
@@ -80,11 +82,8 @@ cdef inline int _begin_direct(RespConnection conn) except -1:
         if (i % 2 or direct.form != PAIRS) and not _is_usual_key(conn, &args[i]):
             if conn.atomic:
                 return NOT_MINE
-            return _say(conn, _line("ERR", f"the key must have at most {_KEY_MAX} bytes" if args[i].size else _EMPTY))
+            return _say(conn, _LONG_KEY if args[i].size else _EMPTY_KEY)
     return _begin_single(conn, direct) if direct.form == SINGLE else _begin_batch(conn, direct)
-
-
-cdef str _EMPTY = "the key must not be empty"
 
 
 cdef inline bint _is_usual_key(RespConnection conn, const Argument *key) noexcept:

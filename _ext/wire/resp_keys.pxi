@@ -169,6 +169,8 @@ cdef int _on_found(
         value.written = context is not None
     else:
         found = None if size < 0 else PyBytes_FromStringAndSize(<const char *>data, size)
+        if request.operations[0][0] == b"GET":
+            return _respond(conn, id, [found], 0)
         value = _run_operations(conn, request, found, expiry)
     if value.written:
         _send_value(conn, id, request, value, context)

@@ -9,7 +9,7 @@ from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, database_prefix
 from tests.core.harness import Cluster, Pipe
 from tests.core.redis import RedisPipe
-from tests.core.stories import run_ms
+from tests.core.stories import okey, run_ms
 from tests.redis.servers import InlineScripts
 
 WRITE_ID = b"w" * 16
@@ -212,3 +212,39 @@ def test_after_the_switch_old_peers_are_refused_and_late_ones_follow() -> None:
     cluster.add("late")
     cluster.settle()
     assert stages(cluster) == {Stage.ENABLED}
+
+
+@pytest.mark.parametrize("line", ["INCR KEY", "DEL KEY other", "HSET KEY a 1"])
+def test_a_change_is_relayed_if_the_node_loses_its_seat_meanwhile(four: Cluster, line: str) -> None:
+    member = four.members[0]
+    view = member.node.cluster.view
+    stored = (ATOMIC_PREFIX + b"%d" % number for number in range(100))
+    key, partition = next(
+        (key.removeprefix(ATOMIC_PREFIX).decode(), partition)
+        for key in stored
+        if view.own[partition := member.node.cluster.partition_of(okey(key))]
+    )
+    pipe = connect(four)
+    if line.startswith("DEL"):
+        assert ask(connect(four, 1), f"SET {key} v") == "OK"
+    member.flushing = False  # its promise waits for the disk
+    pipe.send(*line.replace("KEY", key).encode().split())
+    others = [(peer, seats) for peer, seats in view.seats(partition) if not peer.me]
+    view.set_row(partition, others, [], view.orders[partition])
+    member.flushing = True
+    assert pipe.wait(1) == [1]
+
+
+def test_a_lone_node_shows_a_value_only_after_its_fsync() -> None:
+    cluster = Cluster(1, stage=Stage.ENABLED)
+    writer, reader = connect(cluster), connect(cluster)
+    assert ask(writer, "SET k old") == "OK"
+    reader.send(b"GET", b"k")
+    assert reader.answers() == [b"old"]
+    cluster.members[0].flushing = False
+    writer.send(b"SET", b"k", b"new")
+    reader.send(b"GET", b"k")
+    run_ms(cluster, 100)
+    assert reader.answers() == []
+    cluster.members[0].flushing = True
+    assert reader.wait(1) == [b"new"]
