@@ -159,7 +159,7 @@ cdef inline int _count(Py_ssize_t elements) except -1:
     global _room
     _room -= elements
     if _room < 0:
-        raise ValueError(f"a CBOR item may have {ITEMS_MAX} elements")
+        raise ValueError(f"a CBOR item may have at most {ITEMS_MAX} elements")
     return 0
 
 
@@ -317,7 +317,7 @@ cdef object _simple(uint8_t first, uint64_t bits):
     if first == CBOR_NULL:
         return None
     if first & 31 < 25:
-        raise ValueError("simple value without a meaning here")
+        raise ValueError("unsupported CBOR simple value")
     return PyFloat_FromDouble(_float_bits(1 << ((first & 31) - 24), bits))
 
 

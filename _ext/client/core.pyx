@@ -262,7 +262,7 @@ cdef class Core:
         """Return the link to *address* as `link` does, but give it up if it has waited too long for a hello."""
         cdef Link link = self.link(address)
         if link.state != OPEN and self.now() - link.since > OPENING_MAX_S:
-            self.lost(link, "no hello")
+            self.lost(link, "no response to the HELLO")
         return link
 
     def take_turn(self, bytes key, owner):
@@ -533,7 +533,7 @@ cdef class Core:
             health = self._health.get(address)
             link = self.links.get(address)
             if address in self.ring.dead and (link is None or link.state != OPEN):
-                self.note(address, self.down.get(address, "the other nodes do not reach it"))
+                self.note(address, self.down.get(address, "the other nodes cannot reach it"))
             elif health is None or not health.failures:
                 self.note(address, None)
         return 0

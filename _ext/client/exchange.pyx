@@ -224,10 +224,10 @@ cdef class Exchange(Steps):
                 self.answer = ticket.answer
                 return True
             if not isinstance(ticket.answer, RequestError):
-                raise PeerProtocolError(f"not the answer to a {Op(self.request.op).name}")
+                raise PeerProtocolError(f"not a response to a {Op(self.request.op).name}")
             self.refuse(ticket.answer)
         elif ticket.handed:
-            self.failure = ticket.failure or RequestTimeoutError(f"{self.address} did not answer in time")
+            self.failure = ticket.failure or RequestTimeoutError(f"{self.address} did not respond in time")
             if self.effect:
                 self.lose_track()
         else:                           # it surely had no effect

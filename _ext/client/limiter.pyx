@@ -92,7 +92,7 @@ cdef class Limiter:
             first = next(iter(self.queue))
             silent_s = now - max(self.succeeded_at, first.arrived_at)
             if silent_s >= self.patience_s:
-                first.failure = NotReachedError(f"not begun: no call of this client has succeeded for {silent_s:.1f} s")
+                first.failure = NotReachedError(f"not sent: no call of this client has succeeded for {silent_s:.1f} s")
             elif self.has_room(first.size):
                 self.resume(first)
             else:

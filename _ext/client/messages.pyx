@@ -244,7 +244,7 @@ cpdef tuple read_hello(list item):
             and type(time) is int and 0 <= time < 2**64
         ):
             return cluster, time
-    raise PeerProtocolError("the node did not answer the hello")
+    raise PeerProtocolError("the node did not respond to the HELLO")
 
 
 # ---- answers
@@ -290,7 +290,7 @@ cdef object read_decoded(list item, Request request):
         answer = read_receipted(&c, item[0], size, request)
         if answer is not None:
             return answer
-    raise PeerProtocolError(f"not an answer: op {item[0]!r} with {size} fields")
+    raise PeerProtocolError(f"not a response: op {item[0]!r} with {size} fields")
 
 
 cdef inline object _new(type base, type kind):
@@ -415,7 +415,7 @@ def read_listed(list rows not None, type kind not None, receipt, resolver):
         c.end = out.data + out.size
         found = _new(Found, kind)
         if not _read_versions(&c, found):
-            raise PeerProtocolError("a version must be [actor, counter, time, write id, value], perhaps with its end")
+            raise PeerProtocolError("a version must be [actor, counter, time, write id, value], and optionally expiry")
         found.context = row[2]
         found.resolver = resolver
         if first is None:

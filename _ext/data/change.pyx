@@ -102,7 +102,7 @@ cdef class Change:
         problem[0] = b"CHANGE must be [7, id, key, action, argument, write id, options]"
         if not self._read_action(c):
             return False
-        problem[0] = b"the action has another argument or write id"
+        problem[0] = b"invalid argument or write id for this action"
         if not self._read_argument(c):
             return False
         if read_null(c):

@@ -50,13 +50,13 @@ cdef class Hints:
         cdef bytes data, id = node_id(target)
         cdef uint64_t size = self.pending[id][1] if id in self.pending else 0
         if local.hint_count == HINTS_MAX:
-            raise HintsFullError(f"the record is kept for {HINTS_MAX} other nodes already")
+            raise HintsFullError(f"the record already has hints for {HINTS_MAX} nodes")
         local.hints[local.hint_count] = target
         local.hint_count += 1
         data = stored_bytes(record, local)
         if size + <uint64_t>len(data) > self.bytes_max:
             local.hint_count -= 1
-            raise HintsFullError(f"{size} bytes are kept for node {id.hex()}: no more until it is back")
+            raise HintsFullError(f"{size} bytes of hints are stored for node {id.hex()}: no more until it is back")
         batch = Batch()
         batch.put(_OBJECTS, object_key, data)
         batch.put(_HINTS, id + object_key, len(data).to_bytes(4, "big"))

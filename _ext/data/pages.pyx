@@ -172,7 +172,7 @@ cdef class PageMerger:
         c.at, c.end = begin + self.offset, begin + PyBytes_GET_SIZE(self.page)
         while c.at < c.end and len(items) < limit and c.at - begin - self.offset < SLICE_BYTES:
             if not read_bytes(&c, &key_at, &key_size) or not read_bytes(&c, &data_at, &data_size):
-                raise PeerProtocolError("a page must be byte strings, object key and record by turns")
+                raise PeerProtocolError("a page must be byte strings: alternating object keys and records")
             key = PyBytes_FromStringAndSize(<const char *>key_at, key_size)
             if key_size <= POSITION_SIZE or key <= before or self.replica.partition_of(key) != self.partition:
                 raise PeerProtocolError("the keys of a page must ascend, and lie in the range that was asked for")

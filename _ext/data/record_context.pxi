@@ -100,11 +100,11 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     elif size >= PLAIN_HEADER_SIZE and at[0] == PLAIN_FORMAT:
         header, entries = PLAIN_HEADER_SIZE, <Py_ssize_t>load_be(at + 1, 4)
     if header < 0 or size != header + ENTRY_SIZE * entries + NAME_SIZE * names:
-        raise BadContextError("the context is corrupt: pass on exactly the bytes that a get returned")
+        raise BadContextError("the context is corrupt: pass exactly the bytes that a get returned")
     if load_be(at + size, SEAL_SIZE) != _checksum(at, size, key, seal):
         raise BadContextError("the context is corrupt, or belongs to another key or cluster")
     if names and not entries:
-        raise BadContextError(f"{_INVALID} (it names writes that it has not seen)")
+        raise BadContextError(f"{_INVALID} (it lists writes that it does not cover)")
     if entries > SEALED_MAX or names > SEALED_MAX:
         raise BadContextError(f"{_INVALID} (more than {SEALED_MAX} entries)")
     record = Record.__new__(Record)

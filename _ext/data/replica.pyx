@@ -238,7 +238,7 @@ cdef class Replica(Records):
             local.hints[local.hint_count] = int.from_bytes(id, "big")
             local.hint_count += 1
         if local.hint_count == 0 and self.mode_at(partition) == NONE:
-            raise InvariantViolation("a record that counts for nothing is restored")
+            raise InvariantViolation("restoring a record that is neither a replica nor a hint")
         mark = self.trees.exclude(partition, object_key)
         self.log(object_key, Record.__new__(Record), record)
         self.journal.write(Batch([(_OBJECTS, object_key, stored_bytes(record, &local))]), mark)

@@ -32,7 +32,7 @@ cdef bint cast_vote(
     if injected("late-ballot"): round = table.replica.round
     if round < table.replica.round:
         raise RefusedError(
-            f"this node is in round {table.replica.round}", {"round": table.replica.round}, code="stale-round"
+            f"this node is at GC epoch {table.replica.round}", {"round": table.replica.round}, code="stale-round"
         )
     held = table.peek(voter.object_key, &local)
     if held is None:

@@ -213,7 +213,7 @@ cdef class ChangeRequest(Request):
     cdef int give_up(self, str code, str message) except -1:
         """Answer with an error after which nothing was done, or say that nobody knows."""
         if self.tried:
-            return self.refuse("uncertain", f"the change may or may not be done: {message}")
+            return self.refuse("uncertain", f"the change may or may not have been applied: {message}")
         return self.refuse(code, message)
 
     cdef int expired(self) except -1:
@@ -222,10 +222,10 @@ cdef class ChangeRequest(Request):
 
 _PROBLEMS = {
     "conflict": "the key has another version: read it again",
-    "fenced": "a change with a higher fencing token was done before",
-    "not-a-number": "the value is no integer of 64 bits, or would not be any more",
-    "future-time": "the time of the change is from the far future: nothing was done",
+    "fenced": "a change with a higher fencing token has already been applied",
+    "not-a-number": "the value is not a 64-bit integer, or the result would overflow",
+    "future-time": "the change's timestamp is too far in the future: nothing was done",
     "wrong-type": "the key holds another type of value: read hashes, sets, sorted sets and lists with a Redis client",
-    "late": "the change was first sent so long ago that nobody could recognise a copy: nothing was done",
-    "uncertain": "the key was changed so often since that nobody can tell whether the change was done",
+    "late": "the change was first sent too long ago to be retried safely: nothing was done",
+    "uncertain": "the key has changed too often since the first attempt to tell whether it was applied",
 }

@@ -145,7 +145,7 @@ cdef class Coordinator(RequestTable):
             return 0
         if self.clock.is_future(options.sent) and (options.ttl_ms or options.retry):    # the record would store it
             if injected("ttl-from-future"): return self.begin_put(conn, id, key, value, context, write_id, options)
-            conn.fail(id, "future-time", "the time of the put is from the far future", {"time": self.clock.now()})
+            conn.fail(id, "future-time", "the put's timestamp is too far in the future", {"time": self.clock.now()})
             return 0
         return self.begin_put(conn, id, key, value, context, write_id, options)
 
@@ -215,7 +215,7 @@ cdef class Coordinator(RequestTable):
 
     cdef bint _takes(self, Connection conn, uint64_t id) except -1:
         if self.draining:
-            conn.fail(id, "stopping", "this node is shutting down: ask another")
+            conn.fail(id, "stopping", "this node is shutting down: try another node")
             return False
         if self.refuses_early(conn, id):
             return False
@@ -241,7 +241,7 @@ cdef class Coordinator(RequestTable):
                     self.commits.commit()
                 request.received(peer, op, body, rest)
         except ValueError as error:
-            conn.refuse(id, "bad-request", f"malformed answer: {error}", {})
+            conn.refuse(id, "bad-request", f"malformed response: {error}", {})
             conn.close()
         return 0
 
@@ -454,7 +454,7 @@ cdef class Call(Request):
             return self.end(message[2], None)
         if op == ERROR and len(message) == 5 and isinstance(message[4], dict):
             return self.end(None, error_for(str(message[2]), str(message[3]), message[4]))
-        return self.end(None, RefusedError(f"unexpected answer of {who.name}"))
+        return self.end(None, RefusedError(f"unexpected response from {who.name}"))
 
     cdef int gone(self, Peer who) except -1:
         if who is self.asked:
@@ -462,7 +462,7 @@ cdef class Call(Request):
         return 0
 
     cdef int expired(self) except -1:
-        return self.end(None, NotReachedError(f"{self.asked.name} did not answer in time"))
+        return self.end(None, NotReachedError(f"{self.asked.name} did not respond in time"))
 
     cdef int end(self, object result, object error) except -1:
         self.table.pending.remove(self)

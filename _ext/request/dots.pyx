@@ -71,7 +71,7 @@ cdef class DotIssuer:
                 return None
             if not options.overwrite or options.sent == 0:
                 raise WriteUncertainError(
-                    "the key was written so often since that nobody can tell what became of the write"
+                    "the key has changed too often since the first attempt to tell whether it was applied"
                 )
             # The last writer wins: even if this write took effect, later ones have replaced it.
         version.actor, version.counter, version.time = write_name(version.id), 1, options.sent
@@ -109,7 +109,7 @@ cdef class DotIssuer:
         """Give a repeated write its dot and time. They follow from the write alone, so every node gives it the same."""
         version.actor, version.counter, version.time = write_name(version.id), 1, sent
         if seen.covers(version.actor, 1):
-            raise BadContextError("the context has seen the very write that it comes with")
+            raise BadContextError("invalid context: it already covers this write")
         return 0
 
     cdef int _choose_dot(
@@ -147,7 +147,7 @@ cdef class DotIssuer:
             )
         if size >= 0 and total + size > _RECORD_MAX:
             raise TooLargeError(
-                f"the versions of the key would have {total + size} bytes together, at most {_RECORD_MAX}:"
+                f"the versions of the key would have {total + size} bytes together, and the limit is {_RECORD_MAX}:"
                 " get it, resolve, and put with the context", {"bytes": total + size},
             )
         return 0

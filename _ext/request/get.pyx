@@ -411,7 +411,7 @@ cdef class Get(Quorum):
             return self.ask_spares() if self.spread else self.ask_all()
         what, needed, have = self.lacking(pending=False)
         return self.refuse(
-            "timeout", f"needed {needed} {what}, {have} answered in time", {"needed": needed, "answered": have},
+            "timeout", f"needed {needed} {what}, {have} responded in time", {"needed": needed, "answered": have},
         )
 
 

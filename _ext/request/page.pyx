@@ -38,7 +38,7 @@ def cursor_name(bytes cursor not None, bytes key not None, bint reverse):
     cdef bytes name = cursor[CHECKSUM_SIZE:]
     if cursor != _cursor(key, reverse, name):
         raise BadRequestError(
-            "the cursor is not from a page of this key, kind of items and direction: pass it on unchanged"
+            "invalid cursor: pass one from a page with the same key, kind of items and direction"
         )
     return name
 

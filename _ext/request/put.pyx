@@ -67,7 +67,7 @@ cdef class Writer:
             # This node has lost its seat while it asked other nodes, and sloppy=false allows no fallback.
             return table.begin_put(conn, id, key, value, context, write_id, options)
         if options.sent and self.dots.is_late(options):
-            conn.fail(id, "late", "the write was first sent so long ago that it could bring back deleted data",
+            conn.fail(id, "late", "the write was first sent too long ago: a retry could bring back deleted data",
                       {"time": max(table.clock.now(), table.clock.floor(table.replica.round))})
             return 0
         if injected("ask-nobody") and options.retry: remote = self.unseen
@@ -430,7 +430,7 @@ cdef class Put(Quorum):
                 self.wanted_primaries, self.strict,
             )
             if self.strict and table.view.mine(self.partition) == 0:     # this node would be a fallback
-                raise UnavailableError("this node has given its seat of the key away", {"needed": self.need})
+                raise UnavailableError("this node is no longer a replica of the key", {"needed": self.need})
             self.check_reachable()
             held = table.replica.load(self.object_key, &local)   # rarely from the disk: the key was just written
             self.options.retry = False     # the dot of a repeat is used up
@@ -506,7 +506,7 @@ cdef class Put(Quorum):
         """Answer that the outcome is unknown: too few replicas are left, but this node and perhaps others have it."""
         what, needed, have = self.lacking(pending=False)
         return self.refuse(
-            "uncertain", f"write not confirmed: needed {needed} {what}, {have} answered",
+            "uncertain", f"write not confirmed: needed {needed} {what}, {have} responded",
             {"needed": needed, "answered": have},
         )
 
@@ -517,7 +517,7 @@ cdef class Put(Quorum):
         self.memory = None
         self.client.fail(
             self.client_id, "uncertain",
-            f"write not confirmed: needed {needed} {what}, {have} answered, others are silent",
+            f"write not confirmed: needed {needed} {what}, {have} responded, the others did not",
             {"needed": needed, "answered": have},
         )
         return 0
@@ -533,7 +533,7 @@ cdef class Put(Quorum):
             return self.finish()
         what, needed, have = self.lacking(pending=False)
         return self.refuse(
-            "timeout", f"write not confirmed in time: needed {needed} {what}, {have} answered",
+            "timeout", f"write not confirmed in time: needed {needed} {what}, {have} responded",
             {"needed": needed, "answered": have},
         )
 

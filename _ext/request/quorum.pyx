@@ -74,7 +74,7 @@ cdef class Quorum(Request):
             self.arrived_ns = table.arrival()
         if view.mine(partition) == 0:
             if self.count == 0:
-                raise UnavailableError("nobody is known to serve the key", {"needed": need, "reachable": 0})
+                raise UnavailableError("no known node serves the key", {"needed": need, "reachable": 0})
             self.enter(table.me, self.slots[0].expected, target=0, extra=False)
         return 0
 
@@ -99,7 +99,7 @@ cdef class Quorum(Request):
             details = {"needed": needed, "reachable": could}
             if full:
                 raise UnavailableError(
-                    f"needed {needed} {what}, reachable {could}: the disks of {full} more take no writes",
+                    f"needed {needed} {what}, reachable {could}: the disks of {full} more refuse writes",
                     {**details, "full": full},
                 )
             raise UnavailableError(f"needed {needed} {what}, reachable {could}", details)

@@ -346,5 +346,7 @@ cdef class ChangeRelay(Forward):
         if who is not self.asked:
             return 0
         if self.change.name:
-            return self.fail("uncertain", "the coordinating replica was lost: the change may or may not be done", None)
+            return self.fail(
+                "uncertain", "the coordinating replica was lost: the change may or may not have been applied", None
+            )
         return self.next()

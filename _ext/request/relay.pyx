@@ -296,7 +296,7 @@ cdef class Relay(Forward):
                 if not self.options.strict:
                     return self.take_over()
         elif not (op == FOUND and fields == 6 if self.op == GET else op == WRITTEN and fields == 8):
-            raise ValueError("no answer to the request")
+            raise ValueError("no response to the request")
         else:
             who.answered(self.table.now_ns - self.started_ns)
             self.table.stats.sample(self.table.now_ns - self.started_ns)
@@ -324,7 +324,7 @@ cdef class Relay(Forward):
         self.asked.remove(who)
         if self.op == GET:
             return self.begin()
-        return self.fail("uncertain", "the coordinating replica was lost: the write may or may not be there",
+        return self.fail("uncertain", "the coordinating replica was lost: the write may or may not have been applied",
                          {"needed": self.need, "answered": 0})
 
     cdef int suspected(self, Peer who) except -1:
@@ -338,5 +338,5 @@ cdef class Relay(Forward):
             if len(self.asked) == 1 and self.relayer.hedged * HEDGE_SHARE < self.relayer.relayed:
                 self.relayer.hedged += self.next()
             return 0
-        return self.fail("timeout", f"needed {self.need} replicas, none answered in time",
+        return self.fail("timeout", f"needed {self.need} replicas, none responded in time",
                          {"needed": self.need, "answered": 0})

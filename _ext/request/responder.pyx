@@ -85,7 +85,7 @@ cdef int on_store(
         return 0
     if injected("late-frame"): round = table.replica.round
     if round < table.replica.round:
-        conn.fail(id, "stale-round", f"the record was read before round {table.replica.round}: read it again",
+        conn.fail(id, "stale-round", f"the record was read before GC epoch {table.replica.round}: read it again",
                   {"round": table.replica.round})
         return 0
     if flags & REPAIR and mode in (NONE, GIVEN):
@@ -101,10 +101,10 @@ cdef int on_store(
                 if (<Peer>holders[i]).reachable():
                     break
         if not target:
-            conn.fail(id, "no-seat", "this node serves no seat of the key's partition, and knows nobody who does")
+            conn.fail(id, "no-seat", "this node serves no seat of the key's partition, and knows no node that does")
             return 0
     if target and table.draining:
-        conn.fail(id, "stopping", "this node ends, and keeps nothing more for others")
+        conn.fail(id, "stopping", "this node is shutting down and accepts no more hints")
         return 0
     object_key = object_key_of(position, key)
     answer = Acknowledgement.__new__(Acknowledgement)
@@ -112,7 +112,7 @@ cdef int on_store(
         incoming = decode_record(record)
         table.clock.observe(incoming.newest())
         if flags & REPAIR and table.replica.was_reaped(object_key, incoming):
-            conn.fail(id, "reaped", "an agreed round has taken this record away")
+            conn.fail(id, "reaped", "this record has been garbage collected")
             return 0
         if replaced and not target and is_lasting(incoming):
             memset(&local, 0, sizeof(Local))

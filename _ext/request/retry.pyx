@@ -96,7 +96,7 @@ cdef class Inquiry(Get):
         if self.table.now_ns + BUCKET_NS < self.deadline_ns:     # this node's disk is slow: ask the other replicas
             return 0 if self.spread else self.ask_all()
         return self.refuse(
-            "timeout", "the nodes that serve the key did not say in time what became of the write",
+            "timeout", "the key's replicas did not report the outcome of the write in time",
             {"needed": self.need, "answered": self.seats(primaries=False, pending=False, synced=False)},
         )
 

@@ -30,7 +30,7 @@ cdef class Backlog:
     cdef int check_deferred(self, Py_ssize_t size) except -1:
         """Refuse a request that must wait for the disk if too many wait already: the disk is too slow, or hangs."""
         if self.deferred >= DEFERRED_MAX or self.deferred_bytes + size > DEFERRED_BYTES_MAX:
-            raise StoreBusyError(f"{self.deferred} requests wait for the disk")
+            raise StoreBusyError(f"{self.deferred} requests are waiting for the disk")
         return 0
 
     # ---- reads in the background

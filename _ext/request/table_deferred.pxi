@@ -30,7 +30,7 @@ cdef class Deferred(Request):
         return 0
 
     cdef int expired(self) except -1:
-        cdef str late = "the answers before this one were not read" if self.needed else "the disk has not answered"
+        cdef str late = "earlier responses were not read" if self.needed else "the disk did not respond"
         self.table.pending.remove(self)
         self.conn.fail(self.id, "overloaded", f"{late} in time, and nothing was done",
                        {"retry_after_ms": RETRY_AFTER_MS})

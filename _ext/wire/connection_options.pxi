@@ -95,5 +95,5 @@ cdef bint _read_options(Cursor *c, int op, Options *to, Problem *why) noexcept:
     if to.retry and to.time == 0:
         return _bad(why, b"option repeat needs option time: when the put was first sent")
     if to.only and to.overwrite:
-        return _bad(why, b"options overwrite and only exclude each other")
+        return _bad(why, b"options overwrite and only are mutually exclusive")
     return True

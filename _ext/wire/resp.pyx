@@ -129,7 +129,7 @@ cdef class RespConnection(Connection):
 
     def give_up(self):
         """See `Connection`."""
-        self._lose("silence for too long")
+        self._lose("timed out waiting for data")
         self.close()
 
     def finish(self):

@@ -19,7 +19,7 @@ cdef enum:
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
 
 TRIES_MAX = RETRIES_MAX
-BEATEN = f"-OVERLOADED others changed the key {TRIES_MAX} times meanwhile: nothing was done"
+BEATEN = f"-OVERLOADED concurrent writes changed the key {TRIES_MAX} times: nothing was done"
 ALTERNATIVE = "use the port of 'dynafast serve --redis', or database 1 of this port (SELECT 1)"
 
 
@@ -237,7 +237,7 @@ cdef int _on_relayed_value(RespConnection conn, uint64_t id, Cursor *c) except -
     cdef const uint8_t *sealed = NULL
     cdef Py_ssize_t size = -1, sealed_size = 0
     if not read_expect(c, ARRAY, &count) or count > 1:
-        raise ValueError("a FOUND must have the newest version alone")
+        raise ValueError("a FOUND must have only the newest version")
     if count and not (
         read_expect(c, ARRAY, &fields) and 5 <= fields <= 6 and read_uint(c, &number) and read_uint(c, &number)
         and read_uint(c, &time) and read_bytes(c, &value, &size) and read_bytes(c, &value, &size)

@@ -48,7 +48,7 @@ def test_node_that_the_others_do_not_reach_is_down_until_they_do() -> None:
     world[0].serving = lambda _: [0]
     world.get()
     world.settle()
-    assert world.core.down == {world.addresses[2]: "the other nodes do not reach it"}
+    assert world.core.down == {world.addresses[2]: "the other nodes cannot reach it"}
     world[0].dead = set()
     world.settle(RING_AGE_MAX_S + 1)
     world.get()

@@ -181,7 +181,7 @@ def test_a_corrupt_record_is_no_answer_and_too_few_replicas_are_an_error() -> No
         (b"k", {"limit": True}, "bad-request", "1..1000"),
         (b"k", {"bytes": 1 << 23}, "bad-request", "1..4194304"),
         (b"k", {"reverse": 1}, "bad-request", "boolean"),
-        (b"k", {"cursor": b""}, "bad-request", "cursor is not from"),
+        (b"k", {"cursor": b""}, "bad-request", "invalid cursor: pass one from"),
         (b"k", {"r": 4}, "bad-request", "more than the 3 replicas"),
         (b"k", {"r": 1, "atomic": True}, "bad-request", "do not apply"),
         (b"k", {"sloppy": True}, "bad-request", "no option 'sloppy'"),

@@ -502,6 +502,6 @@ def test_a_coordinator_that_is_lost_leaves_no_command_without_an_answer() -> Non
     assert get == b"v"
     assert put in (
         "OK",
-        "UNCERTAIN the coordinating replica was lost: the write may or may not be there; outcome unknown",
+        "UNCERTAIN the coordinating replica was lost: the write may or may not have been applied; outcome unknown",
     )
     assert after in (b"v", b"w")

@@ -18,7 +18,7 @@ MESSAGE = re.compile(
     r"(?:write not confirmed(?: in time)?: )?needed (\d+) (?:replicas|primaries|synced replicas|distinct hosts), "
     r"(?:reachable (\d+)|(\d+|none) answered(?: in time)?)"
 )
-LOST = "the coordinating replica was lost: the write may or may not be there"
+LOST = "the coordinating replica was lost: the write may or may not have been applied"
 
 
 def on_hosts(*hosts: str) -> Cluster:

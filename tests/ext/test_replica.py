@@ -452,7 +452,7 @@ def test_a_record_is_kept_for_sixteen_nodes_and_no_more() -> None:
     kept = replica(seats=bytes(PARTITIONS))
     for number in range(16):
         kept.merge(KEYS[0], STATES[0], number.to_bytes(8, "big").replace(b"\0\0", b"xx", 1))
-    with pytest.raises(HintsFullError, match="16 other nodes"):
+    with pytest.raises(HintsFullError, match="hints for 16 nodes"):
         kept.merge(KEYS[0], STATES[0], b"one more")
     assert len(kept.hints.targets(KEYS[0])) == 16
     assert b"one more" not in kept.hints.pending
@@ -461,14 +461,14 @@ def test_a_record_is_kept_for_sixteen_nodes_and_no_more() -> None:
 def test_a_record_larger_than_the_cap_is_refused_and_nothing_is_written() -> None:
     kept = replica(seats=bytes(PARTITIONS), cap=100)
     large = Record().put(actor=1, counter=1, time=1, write_id=W1, value=bytes(200))
-    with pytest.raises(HintsFullError, match="0 bytes are kept"):
+    with pytest.raises(HintsFullError, match="0 bytes of hints are stored"):
         kept.merge(KEYS[0], large, TARGETS[0])
     assert kept.read(KEYS[0]) is None
     assert kept.hints.pending == {}
 
 
 def test_what_counts_for_nothing_is_not_restored() -> None:
-    with pytest.raises(InvariantViolation, match="counts for nothing"):
+    with pytest.raises(InvariantViolation, match="neither a replica nor a hint"):
         replica(seats=bytes(PARTITIONS)).restore(KEYS[0], STATES[0])
 
 

@@ -158,7 +158,7 @@ def test_silence_within_a_command_is_said_so() -> None:
     connection.feed(b"*1\r\n$4\r\nPI")
     assert connection.unfinished
     connection.give_up()
-    assert connection.take() == b"-ERR Protocol error: silence for too long\r\n"
+    assert connection.take() == b"-ERR Protocol error: timed out waiting for data\r\n"
     assert connection.closing
 
 
