@@ -2,17 +2,18 @@
 
 import fcntl
 import os
+import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TextIO
 
 import click
 
-from dynafast import AccessDeniedError, Client, GetResult, Receipt, UnavailableError
+from dynafast import AccessDeniedError, Client, DynafastError, GetResult, Receipt, UnavailableError
 from dynafast._ext.keys import item_key
 from dynafast.cli.formats import lines
 from dynafast.cli.formats.rows import ITEMS_FORMAT, version_of
@@ -23,7 +24,7 @@ from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import Show, count_text, print_json, progress, warn
 from dynafast.cli.salvage import readable_pages
-from dynafast.client.archive import ArchiveReader, ArchiveWriter, Header
+from dynafast.client.archive import AFTER_A_GAP, ArchiveReader, ArchiveWriter, Header
 from dynafast.dynamodb import layout
 from dynafast.errors import ExportFileError
 from dynafast.protocol import ATOMIC_PREFIX
@@ -68,7 +69,7 @@ def export(
 
     Their contexts and expiry times are included. The cluster keeps serving, and nodes may come and go. If the
     command is interrupted, run it again: it continues the file. With --format jsonl, or if the name of FILE ends with
-    .jsonl, write a JSON object per line instead, for other programs. Such a file is not continued.
+    .jsonl, write a JSON object per line instead, for other programs. Such a file appears only once it is complete.
 
     With --table, write that table as gzipped DynamoDB JSON with manifests, like Amazon's export to S3.
     """
@@ -140,28 +141,63 @@ def _with_definitions(
 ) -> Iterator[tuple[Page, bytes | None]]:
     """Add the catalog records of the DynamoDB tables with a prefix to the first page: they have the empty key."""
     records: Page = []
-    if cursor is None and client.status().get("format", 0) >= ITEMS_FORMAT:
-        name, slash, _ = prefix.partition(b"/")
-        receipt = Receipt(0, 0, 0, 0, 0, sloppy=False, forwarded=False)
+    if cursor is None:
         with suppress(AccessDeniedError, UnavailableError):  # an import says so if it misses a definition
-            for table, value in client.atomic.sorted_map(layout.CATALOG_KEY).items(prefix=name):
-                if layout.is_stored_by_gateways(layout.CATALOG_KEY, value) and (not slash or table == name):
-                    key = ATOMIC_PREFIX + item_key(layout.CATALOG_KEY, table)
-                    records.append((key, GetResult([version_of(value)], None, receipt)))
+            records.extend(_definitions(client, prefix))
     for page, following in pages(cursor=cursor):
         yield records + page, following
         records = []
 
 
+def _definitions(client: Client, prefix: bytes) -> Iterator[tuple[bytes, GetResult]]:
+    if client.status().get("format", 0) >= ITEMS_FORMAT:
+        name, slash, _ = prefix.partition(b"/")
+        receipt = Receipt(0, 0, 0, 0, 0, sloppy=False, forwarded=False)
+        for table, value in client.atomic.sorted_map(layout.CATALOG_KEY).items(prefix=name):
+            if layout.is_stored_by_gateways(layout.CATALOG_KEY, value) and (not slash or table == name):
+                yield ATOMIC_PREFIX + item_key(layout.CATALOG_KEY, table), GetResult([version_of(value)], None, receipt)
+
+
+def _may_have_tables(client: Client, prefix: bytes) -> bool:
+    try:
+        return any(_definitions(client, prefix))
+    except DynafastError as error:
+        return not isinstance(error, AccessDeniedError)
+
+
 def _export_lines(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
     status = client.status()
     cluster, total = status["cluster"]["id"], None if prefix else _key_count(status)
-    with file.open("x", encoding="utf-8") as text:
+    has_gaps = False
 
-        def write(page: Page, _cursor: bytes | None) -> None:
-            text.writelines(f"{lines.line_of(key, found, cluster)}\n" for key, found in page)
+    def write(page: Page, cursor: bytes | None) -> None:
+        nonlocal has_gaps
+        has_gaps |= cursor == AFTER_A_GAP
+        writer.write(page)
 
-        return _write_pages(pages(cursor=None), write, show, count=0, total=total)
+    with _complete_file(file) as text:
+        writer = lines.LineWriter(text, cluster, marked=_may_have_tables(client, prefix))
+        count = _write_pages(pages(cursor=None), write, show, count=0, total=total)
+        writer.finish(has_gaps=has_gaps)
+    return count
+
+
+@contextmanager
+def _complete_file(file: Path) -> Iterator[TextIO]:
+    """Write a new file under another name, so that nobody takes an interrupted export for a complete one."""
+    if os.path.lexists(file):
+        raise FileExistsError
+    unfinished = file.with_name(f"{file.name[:50]}.{secrets.token_hex(4)}.partial")
+    try:
+        with unfinished.open("x", encoding="utf-8") as text:
+            yield text
+            text.flush()
+            os.fsync(text.fileno())
+        if os.path.lexists(file):
+            raise FileExistsError
+        unfinished.rename(file)
+    finally:
+        unfinished.unlink(missing_ok=True)
 
 
 def _export_records(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:

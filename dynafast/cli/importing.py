@@ -250,7 +250,7 @@ class _Import:
         cluster, has_items = status["cluster"]["id"], status.get("format", 0) >= ITEMS_FORMAT
 
         def read(warnings: Warnings) -> Iterator[Row]:
-            for row in lines.read_rows(self._source, field, cluster) if table is None else table.rows(warnings):
+            for row in self._read_lines(field, cluster) if table is None else table.rows(warnings):
                 if row.own and field is not None and not as_new:
                     raise BadRequestError(
                         f"line {row.line}: this is an export of this cluster, and --key would overwrite values with"
@@ -315,10 +315,23 @@ class _Import:
             text = "tables may be incomplete, because the export was written with --skip-unreadable and lacks keys"
             self._report.fail(ExportFileError(text))
 
+    def _read_lines(self, field: str | None, cluster: str) -> Iterator[Row]:
+        """Yield the rows of a JSON file, and then report whether it is an export that lacks its end."""
+        marks = lines.Marks()
+        yield from lines.read_rows(self._source, field, cluster, marks)
+        self._has_gaps = marks.has_gaps
+        if field is None and marks.unfinished > 0:
+            self._report.fail(
+                ExportFileError(
+                    "the end of the export is missing, so its tables may be incomplete: copy the file again."
+                    f" If you have removed lines on purpose, remove the field {lines.BEGINS} too"
+                )
+            )
+
     def _table_rows(self, cluster: str) -> Iterator[tuple[Address, bytes]]:
         """Read the file from its start, and yield what belongs to the DynamoDB gateway."""
         if not self._source.is_export:
-            for row in lines.read_rows(self._source, None, cluster):
+            for row in self._read_lines(None, cluster):
                 if (found := _table_row(row.key, row.versions)) is not None:
                     self._own |= row.own
                     yield found

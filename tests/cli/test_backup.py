@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from dynafast import Client
+from dynafast.cli.formats.lines import LineWriter
 from dynafast.cli.main import Exit
 from dynafast.client.archive import ArchiveWriter
 from dynafast.testing import Cluster
@@ -191,6 +192,24 @@ def test_an_export_fails_if_any_page_cannot_be_written(
     failed = run("export", str(tmp_path / "all"), "--json", "--at", clusters[0])
     assert failed.status != 0
     assert "the disk is full" in str(failed.object)
+
+
+def test_json_lines_appear_only_once_they_are_complete(
+    clusters: tuple[str, str], run: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, visible = tmp_path / "all.jsonl", []
+
+    def finish(_writer: LineWriter, **_: object) -> None:
+        visible.append(file.exists())
+        raise OSError("the disk is full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(LineWriter, "finish", finish)
+        assert "the disk is full" in run("export", str(file), "--at", clusters[0]).err
+    assert (visible, list(tmp_path.iterdir())) == ([False], [])
+    file.write_text("mine")
+    assert "exists" in run("export", str(file), "--at", clusters[0]).err
+    assert file.read_text() == "mine"
 
 
 def test_pages_with_large_atomic_values_are_short(clusters: tuple[str, str]) -> None:

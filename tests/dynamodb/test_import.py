@@ -7,6 +7,9 @@ import boto3
 import pytest
 
 from dynafast.access import Level
+from dynafast.cli import exporting
+from dynafast.cli.main import main
+from dynafast.client.archive import AFTER_A_GAP
 from dynafast.testing import Cluster
 from tests.cluster.command import run
 from tests.dynamodb.service import TABLE, item
@@ -96,6 +99,34 @@ def test_items_without_their_definition_need_a_table_and_a_cut_file_fails(cluste
     assert scan(db, "orphans") == ITEMS
     status, text = said(run(cluster, "import", cut, "--table", "orphans", "--as", "cut"))
     assert (status, "the end of the export is missing" in text) == (4, True), text
+
+
+def test_json_lines_that_are_cut_between_two_lines_fail(cluster, db, tmp_path):
+    file = tmp_path / "all.jsonl"
+    create(db, "lines")
+    assert run(cluster, "export", file, "--prefix", "lines/").returncode == 0
+    whole = file.read_text().splitlines(keepends=True)
+    for kept, options in [(whole[:1], ["--table", "lines", "--as", "cut-1"]), (whole[:-1], ["--as-new"])]:
+        file.write_text("".join(kept))
+        status, text = said(run(cluster, "import", file, *options))
+        assert (status, "the end of the export is missing" in text) == (4, True), text
+    file.write_text("".join(reversed(whole)))
+    assert run(cluster, "import", file, "--table", "lines", "--as", "reversed").returncode == 0
+    assert scan(db, "reversed") == ITEMS
+
+
+def test_json_lines_that_have_skipped_keys_fail(cluster, db, tmp_path, monkeypatch):
+    def first_partition_unreadable(client, prefix, *, cursor, skipped):
+        skipped(0)
+        yield [], AFTER_A_GAP
+        yield from client.pages(prefix, cursor=cursor, atomic=True)
+
+    file = tmp_path / "all.jsonl"
+    create(db, "gaps", ITEMS[:1])
+    monkeypatch.setattr(exporting, "readable_pages", first_partition_unreadable)
+    assert main(["export", str(file), "--skip-unreadable", "--at", cluster.addresses[0]]) == 4
+    status, text = said(run(cluster, "import", file, "--table", "gaps", "--as", "gaps-copy"))
+    assert (status, "--skip-unreadable" in text) == (4, True), text
 
 
 def test_a_token_with_a_prefix_saves_and_restores_its_tables_without_a_gateway(tmp_path):

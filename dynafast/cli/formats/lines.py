@@ -7,14 +7,18 @@ values has a list ``values`` of objects with ``value`` and ``expires``, the olde
 An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``. An earlier release therefore
 refuses the line, where it would otherwise overwrite the key's own value.
 
+An export with DynamoDB tables is useless in part, so its first and last lines have the fields `BEGINS` and `ENDS`. These
+are not lines of their own, because programs expect a key or an item in every line.
+
 People's own files have any fields. One of them is the key, and the value is the whole object.
 """
 
 import base64
 import json
 import time
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any, TextIO
 
 from dynafast import BadRequestError, GetResult, TooLargeError
 from dynafast._ext.clock import from_ms, to_seconds
@@ -28,19 +32,62 @@ from dynafast.protocol import ATOMIC_PREFIX
 
 OBJECT_MAX = 4 * VALUE_MAX  # characters of a user's object; leaves room for indentation
 EXPORT_LINE_MAX = 7 * RECORD_MAX  # a control character takes six characters in JSON
+BEGINS, ENDS, HAS_GAPS = "export_begins", "export_ends", "export_has_gaps"
 
 _as_json = json.JSONEncoder(ensure_ascii=False).encode  # `json.dumps` would make an encoder for each row
 
 
-def line_of(key: bytes, found: GetResult, cluster: str) -> str:
-    """Return the line that exports a key or an item of the cluster with the id *cluster*."""
+class LineWriter:
+    """Writes an export of the cluster with the id *cluster*. *marked*: whether to mark its first and last lines."""
+
+    def __init__(self, text: TextIO, cluster: str, *, marked: bool) -> None:
+        self._text, self._cluster, self._marked = text, cluster, marked
+        self._held: dict[str, Any] | None = None  # the latest line, which may be the last
+
+    def write(self, page: Iterable[tuple[bytes, GetResult]]) -> None:
+        """Write one page of a scan."""
+        for key, found in page:
+            fields = _fields_of(key, found, self._cluster)
+            if self._held is not None:
+                self._text.write(_as_json(self._held) + "\n")
+            elif self._marked:
+                fields[BEGINS] = True
+            self._held = fields
+
+    def finish(self, *, has_gaps: bool) -> None:
+        """Write the last line. *has_gaps*: whether unreadable keys were skipped."""
+        if self._held is not None:
+            if self._marked:
+                self._held |= {ENDS: True, HAS_GAPS: True} if has_gaps else {ENDS: True}
+            self._text.write(_as_json(self._held) + "\n")
+
+
+@dataclass(slots=True)
+class Marks:
+    """What the marks in a file say. It may hold several exports, and its lines may have been sorted.
+
+    Attributes:
+        unfinished: how many more exports begin than end.
+        has_gaps: whether one has skipped unreadable keys.
+    """
+
+    unfinished: int = 0
+    has_gaps: bool = False
+
+    def note(self, fields: dict[str, Any]) -> None:
+        """Count the marks of one line."""
+        self.unfinished += (BEGINS in fields) - (ENDS in fields)
+        self.has_gaps |= HAS_GAPS in fields
+
+
+def _fields_of(key: bytes, found: GetResult, cluster: str) -> dict[str, Any]:
     if (names := split_item(key)) is None:
         fields = named("key", key)
     else:
         fields = named("item_of", names[0]) | named("item", names[1])
         if key.startswith(ATOMIC_PREFIX):
             fields["atomic"] = True
-    return _as_json(fields | value_fields(found) | {"cluster": cluster})
+    return fields | value_fields(found) | {"cluster": cluster}
 
 
 def value_fields(found: GetResult) -> dict[str, Any]:
@@ -63,19 +110,22 @@ def as_item(row: Row, field: str) -> Row:
         raise BadRequestError(f"line {row.line}: {error}") from error
 
 
-def read_rows(source: Source, field: str | None, cluster: str) -> Iterator[Row]:
+def read_rows(source: Source, field: str | None, cluster: str, marks: Marks | None = None) -> Iterator[Row]:
     """Yield the rows of a JSON file.
 
     Args:
         source: the file.
         field: the field that holds the key; None: the file is an export.
         cluster: the id of the cluster that the rows go to.
+        marks: where to count the marks of an export.
 
     Raises:
         BadRequestError: an object is malformed. The message names its line.
     """
     for item in read_objects(source, EXPORT_LINE_MAX if field is None else OBJECT_MAX):
         own = item.fields.get("cluster") == cluster
+        if marks is not None:
+            marks.note(item.fields)
         try:
             row = _exported_row(item, own=own) if field is None else _user_row(item, field, own=own)
         except UnicodeEncodeError:
