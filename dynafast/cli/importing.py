@@ -32,7 +32,7 @@ from dynafast.errors import ExportFileError
 from dynafast.protocol import ATOMIC_PREFIX
 
 BATCHES_MAX = 4  # in flight at once
-REDIS_PARAMETERS = {"origin", "dry_run", "as_new", "as_json", "at", "timeout"}
+REDIS_PARAMETERS = {"file", "dry_run", "as_new", "as_json", "at", "timeout"}
 TABLE_PACKAGES = "botocore lark orjson"
 
 
@@ -60,7 +60,7 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
 
 
 @click.command("import")
-@click.argument("origin", metavar="FILE|URL", type=click.Path())
+@click.argument("file", metavar="FILE|URL", type=click.Path())
 @click.option(
     "--format", "kind", type=click.Choice(["jsonl", "json", "csv", "tsv"]), help="Default: by content and name."
 )
@@ -100,7 +100,7 @@ def check_table_name(_ctx: click.Context, _param: click.Parameter, value: str | 
 @node_options()
 def import_(
     *,
-    origin: str,
+    file: str,
     kind: str | None,
     field: str | None,
     item_field: str | None,
@@ -115,7 +115,7 @@ def import_(
     at: str,
     timeout: float,
 ) -> None:
-    """Load an export or a CSV, TSV or JSON file, or copy a Redis server.
+    """Load an export, a CSV or JSON file, or a Redis server.
 
     An export changes nothing in the cluster that it comes from, unless you add --as-new. In another cluster, a binary
     export leaves alone the keys that exist or were deleted there. --table brings back one table of the DynamoDB
@@ -131,14 +131,14 @@ def import_(
     It replaces keys that exist here. Keys that cannot move are listed, and make the command fail once it has copied
     the rest.
     """
-    if (url := redis_url(origin)) is not None:
+    if (url := redis_url(file)) is not None:
         _refuse_file_options()
         with needing("'redis[hiredis]'"):
             from dynafast.cli.redis_import import import_redis
         import_redis(url, dry_run=dry_run, as_json=as_json, at=at, timeout=timeout)
         return
-    file = Path(origin)
-    if (advice := serving_advice(file)) is not None:
+    path = Path(file)
+    if (advice := serving_advice(path)) is not None:
         raise click.UsageError(advice)
     if dry_run:
         raise click.UsageError("--dry-run is for a Redis URL, such as redis://HOST:PORT")
@@ -150,12 +150,12 @@ def import_(
         raise click.UsageError("--table reads no CSV or TSV, and takes the key from the table: leave out one of them")
     if description is not None and table_name is None:
         raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
-    if s3.is_directory(file) and table_name is None:
-        raise click.UsageError(f"{str(file)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
+    if s3.is_directory(path) and table_name is None:
+        raise click.UsageError(f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
     report = Report()
     try:
         with ExitStack() as stack:
-            source = None if s3.is_directory(file) else _source(stack.enter_context(file.open("rb")), file, encoding)
+            source = None if s3.is_directory(path) else _source(stack.enter_context(path.open("rb")), path, encoding)
             if source is not None and source.is_export and field is not None:
                 raise click.UsageError("--key is for CSV and JSON files, and this file is an export")
             table = None
@@ -163,7 +163,7 @@ def import_(
                 table = _table(source, kind, field, delimiter)
             client = stack.enter_context(open_client(at, timeout))
             if table_name is not None and (source is None or not typed.is_export(source)):
-                files = TableFiles(file, new_name or table_name, description, encoding, as_new)
+                files = TableFiles(path, new_name or table_name, description, encoding, as_new)
                 _load_table_files(client, at, timeout, files, report)
             elif description is not None:
                 raise click.UsageError("a dynafast export describes its own tables: leave out --description")
@@ -178,7 +178,7 @@ def import_(
     except BrokenPipeError:
         raise
     except OSError as error:
-        name = str(error.filename or file)
+        name = str(error.filename or path)
         raise click.UsageError(f"{name!r} cannot be read: {error.strerror or error}") from error
     report.finish(as_json=as_json, only_tables=table_name is not None)
 

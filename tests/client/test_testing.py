@@ -152,7 +152,7 @@ def test_node_is_waited_for_wiped_and_replaced(monkeypatch: pytest.MonkeyPatch, 
         assert instead.folder != second.folder
         assert "'--weight', '2', '--replace', 'n2', '--join', '127.0.0.1:1'" in instead.log
         assert cluster.launch_node().name == "n4"
-        with pytest.raises(ClusterError, match="n9 cannot be replaced: it is no node"):
+        with pytest.raises(ClusterError, match="n9 cannot be replaced: it is not a node"):
             cluster.add_node(replace="n9")
 
 

@@ -63,4 +63,11 @@ def test_a_full_node_restarts_and_frees_space_without_a_larger_disk(tmp_path: Pa
         eventually(lambda: (disk / reserve.FILE).stat().st_size == DISK_BYTES // reserve.DISK_SHARE, "it is taken back")
         for key in set(stored) - set(deleted):
             assert client.get(key).value == value_of(key, size)
-        assert not client.put_many((b"again/" + key, value_of(key, size)) for key in deleted[::4])
+        again = {b"again/" + key: value_of(key, size) for key in deleted[::4]}
+
+        def all_written() -> bool:  # a nearly full node refuses writes while a compaction is pending
+            nonlocal again
+            again = {key: again[key] for key in client.put_many(again)}
+            return not again
+
+        eventually(all_written, "the freed space takes new writes")

@@ -5,6 +5,7 @@ import socket
 from pathlib import Path
 
 import pytest
+from structlog.testing import CapturingLogger
 
 from dynafast.net.notify import notify
 
@@ -21,11 +22,13 @@ def test_a_state_arrives_as_one_datagram(kind: str, tmp_path: Path, monkeypatch:
 
 
 def test_a_service_manager_that_is_gone_stops_no_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    log = CapturingLogger()  # where the real log goes depends on earlier tests
+    monkeypatch.setattr("dynafast.net.notify.log", log)
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "nobody"))
     notify("READY=1")
-    assert "notify.failed" in capsys.readouterr().out
+    assert [call.args for call in log.calls] == [("notify.failed",)]
     monkeypatch.delenv("NOTIFY_SOCKET")
     notify("READY=1")
-    assert capsys.readouterr().out == ""
+    assert len(log.calls) == 1
