@@ -338,6 +338,8 @@ class _Server:
             store=self._store,
             group=self._settings.node.durability == "group",
             cache_bytes=budget.record_cache,
+            digest_bytes=budget.record_cache // 2,
+            secret=next(_random_numbers()),
             stopwatch=lambda: (monotonic_ns(), time.thread_time_ns()),
             background_limit=self._settings.node.background_limit,
             rest_ms=TIMEOUT_MAX_MS,
