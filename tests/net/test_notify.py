@@ -21,9 +21,7 @@ def test_a_state_arrives_as_one_datagram(kind: str, tmp_path: Path, monkeypatch:
         assert manager.recv(100) == b"RELOADING=1\nMONOTONIC_USEC=7"
 
 
-def test_a_service_manager_that_is_gone_stops_no_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_service_manager_that_is_gone_stops_no_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = CapturingLogger()  # where the real log goes depends on earlier tests
     monkeypatch.setattr("dynafast.net.notify.log", log)
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "nobody"))
