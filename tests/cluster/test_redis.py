@@ -13,6 +13,7 @@ import pytest
 import redis
 from redis.sentinel import Sentinel
 
+import dynafast.core.redis.service  # noqa: F401 - fills the table
 from dynafast.core.redis.table import COMMANDS
 from dynafast.testing import COMMAND, Cluster, Node
 from tests.cluster.load import eventually
