@@ -7,8 +7,8 @@ values has a list ``values`` of objects with ``value`` and ``expires``, the olde
 An item has ``item_of`` (its key), ``item`` and perhaps ``atomic`` in the place of ``key``. An earlier release therefore
 refuses the line, where it would otherwise overwrite the key's own value.
 
-An export with DynamoDB tables is useless in part, so its first and last lines have the fields `BEGINS` and `ENDS`. These
-are not lines of their own, because programs expect a key or an item in every line.
+An export with DynamoDB tables is useless in part, so its first and last lines have the fields `BEGINS` and `ENDS`.
+These are not lines of their own, because programs expect a key or an item in every line.
 
 People's own files have any fields. One of them is the key, and the value is the whole object.
 """
