@@ -16,7 +16,7 @@ from tests.core.test_requests import CODE, DETAILS, pipe
 KEY = b"written"
 MESSAGE = re.compile(
     r"(?:write not confirmed(?: in time)?: )?needed (\d+) (?:replicas|primaries|synced replicas|distinct hosts), "
-    r"(?:reachable (\d+)|(\d+|none) answered(?: in time)?)"
+    r"(?:reachable (\d+)|(\d+|none) responded(?: in time)?)"
 )
 LOST = "the coordinating replica was lost: the write may or may not have been applied"
 
