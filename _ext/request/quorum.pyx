@@ -257,7 +257,7 @@ cdef class Quorum(Request):
         """Return how many of the nodes are in *state*."""
         cdef int i, total = 0
         for i in range(self.count):
-            total += self.slots[i].state == state
+            total += self.slots[i].state == <int>state
         return total
 
     cdef bint waits(self) noexcept:
