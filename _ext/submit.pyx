@@ -29,7 +29,8 @@ def submit(database, dict handles not None, dict staged not None, journal, add_m
         add_more: adds further writes to the `WriteBatch` that it is given, and returns their bytes; or None.
         refused: returns the error to raise for an error of rocksdict.
     """
-    cdef Py_ssize_t size = 0
+    cdef Py_ssize_t i, size = 0
+    cdef tuple entry
     cdef bytes key, sealed
     changes = _WriteBatch(True)             # raw mode
     if len(staged) == 1:
@@ -46,8 +47,8 @@ def submit(database, dict handles not None, dict staged not None, journal, add_m
     if add_more is not None:
         size += add_more(changes)
     entry = None if journal is None else journal.entry()
-    if entry is not None:
-        key, sealed = entry
+    for i in range(0, 0 if entry is None else len(entry), 2):
+        key, sealed = entry[i], entry[i + 1]
         changes.put(key, sealed, handles[_MERKLE])
         size += _size(key, sealed)
     try:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from dynafast import _python  # noqa: F401 - refuses an unsupported Python before anything else fails
 from dynafast.client.blocking import Client
+from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncAtomicSortedMap, AsyncSortedMap
 from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult, Receipt, Version, lww
@@ -17,12 +18,14 @@ from dynafast.client.typed.values import TypedAtomicValue, TypedResult
 from dynafast.errors import (
     AccessDeniedError,
     BadContextError,
+    BadCursorError,
     BadRequestError,
     ConfigError,
     Conflict,
     ConflictError,
     DecodeError,
     DynafastError,
+    FeedGapError,
     NotReachedError,
     OverloadedError,
     RefusedError,
@@ -50,13 +53,17 @@ __all__ = [
     "AtomicSortedMap",
     "AtomicValue",
     "BadContextError",
+    "BadCursorError",
     "BadRequestError",
+    "Change",
+    "ChangePage",
     "Client",
     "ConfigError",
     "Conflict",
     "ConflictError",
     "DecodeError",
     "DynafastError",
+    "FeedGapError",
     "GetResult",
     "NotReachedError",
     "OverloadedError",

@@ -26,6 +26,8 @@ SOCKETS = ("auto", "reactor", "streams")
 CACHE_MAX_MIB = 1024 * 1024
 WORKERS_MAX_COUNT = 256
 
+_UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+_YEAR_S = 365 * 86_400
 _WILDCARDS = frozenset({"0.0.0.0", "::", "0::0"})  # noqa: S104 - only compared with
 
 Plain = str | int | list[str] | None
@@ -59,6 +61,21 @@ def _cache(setting: str, value: object) -> int:
 
 def _memory(setting: str, value: object) -> int:
     return _integer(setting, value, MEMORY_MIN_MIB, 2 * CACHE_MAX_MIB)
+
+
+def duration_s(text: str) -> int:
+    """Return the seconds of a duration such as ``24h``, which `_duration` has checked."""
+    return int(text[:-1]) * _UNITS_S[text[-1]]
+
+
+def _duration(setting: str, value: object) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"[1-9][0-9]{0,4}[smhd]", value) or duration_s(value) > _YEAR_S:
+        raise ConfigError(f"{setting} must be a duration from 1s to 365d, such as 30m, 24h or 7d, got {value!r}")
+    return value
+
+
+def _feed_size(setting: str, value: object) -> int:
+    return _integer(setting, value, 1, CACHE_MAX_MIB)
 
 
 def _percent(setting: str, value: object) -> int:
@@ -198,6 +215,10 @@ OPTIONS = {
     "background_limit": Option(
         _percent, "PERCENT", "Largest share of the node's time for streaming, repair and scans, even when it is idle."
     ),
+    "feed": Option(
+        _duration, "DURATION", "Keep a log for the change feed, with this retention, such as 24h.", "no feed"
+    ),
+    "feed_size": Option(_feed_size, "MIB", "Largest size of each node's log for the change feed, in MiB."),
     "sockets": Option(
         _one_of(SOCKETS),
         "|".join(SOCKETS),
@@ -331,6 +352,8 @@ class NodeConfig:
     memory: int | None = None  # MiB for caches and memtables; None: see `dynafast.storage.budget`
     cache: int | None = None  # MiB of that for the record cache
     background_limit: int = 100  # percent of the event loop's time; low: slow joins and repairs
+    feed: str | None = None  # the retention of the change feed's log, for `duration_s`; None: no log
+    feed_size: int = 1024  # MiB of that log; beyond it, the oldest entries go early
     sockets: Literal["auto", "reactor", "streams"] = "auto"  # auto: the reactor on Linux, else streams
     keys: Path | None = None  # the folder that ``dynafast keys node`` has made; None: no encryption, no access control
     trusted_network: bool = False  # whether callers without keys have all rights, from other machines too

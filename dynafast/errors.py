@@ -87,6 +87,19 @@ class BadContextError(RequestError):
     code = "bad-context"
 
 
+class BadCursorError(BadRequestError):
+    """The cursor of the change feed is corrupt, or belongs to another cluster."""
+
+
+class FeedGapError(RequestError):
+    """The change feed cannot tell all that has changed since the cursor. Read it again with ``existing=True``.
+
+    ``details["hosts"]`` names the hosts whose logs were trimmed, restarted or removed before they were read.
+    """
+
+    code = "feed-gap"
+
+
 class TooLargeError(RequestError):
     """The key, the value, or all values of the key together are larger than allowed. Nothing was written."""
 

@@ -15,6 +15,8 @@ DATABASE_PREFIX = RESERVED_PREFIX + b"d"  # then one byte: the atomic keys of th
 ITEM_PREFIX = RESERVED_PREFIX + b"i"  # then a key and the name of one of its items: see `dynafast._ext.keys`
 COLLECTION_PREFIX = ATOMIC_PREFIX + RESERVED_PREFIX + b"c"  # in exports, in the place of ATOMIC_PREFIX for a collection
 DATABASES_COUNT = 16
+LOG_START = bytes(16)  # the position at which the change feed's log of a new node begins
+FEED_KEYS_MAX = 128  # in one STATES
 NO_NODE = 0xFFFF  # in the table of RING: no node serves this place
 LABEL_MAX = 64  # characters of the name of a node, a zone or a host
 ADDRESS_MAX = 300
@@ -162,6 +164,10 @@ class Op(IntEnum):
     UPGRADE = 50, "step for_all", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     COMPACT = 52, "start", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REPLACE = 53, "key digest flags round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
+    FEED = 54, "prefix position wait", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    STATES = 55, "keys", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    CONFIRM = 56, "round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SETTLE = 57, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
 class Status(StrEnum):
@@ -216,6 +222,8 @@ ERRORS: dict[str, Meaning] = {
     "late": Meaning(),
     "future-time": Meaning(),
     "clock-ahead": Meaning(Next.WAIT),
+    "no-feed": Meaning(),
+    "feed-gap": Meaning(),
     "unauthenticated": Meaning(Next.ASK_ANOTHER, word="NOAUTH"),  # its keys may be old
     "forbidden": Meaning(word="NOPERM"),
     "unknown-op": Meaning(Next.ASK_ANOTHER),  # while a cluster is upgraded, another node may know the operation

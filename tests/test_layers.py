@@ -13,7 +13,7 @@ from Cython.Compiler.Visitor import TreeVisitor
 
 ROOT = Path(__file__).parent.parent
 PURE = ["access", "address", "errors", "limits", "protocol", "wording"]
-REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "replica", "pages"]  # these use a store
+REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "replica", "pages", "feed"]  # use a store
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
     "": ["bugs", "xxh3", "codec", "checksum", "clock", "keys"],

@@ -28,6 +28,7 @@ class Ticket:
     failure: DynafastError | None
     @property
     def settled(self) -> bool: ...
+    def hand_to(self, owner: object) -> None: ...
 
 @final
 class Link:

@@ -79,6 +79,10 @@ cdef class Ticket:
         """Whether the answer has come, or is known never to come."""
         return self.is_settled()
 
+    def hand_to(self, owner):
+        """Change the `owner` of a request that outlasts the call that has sent it."""
+        self.owner = owner
+
 
 cdef class Link:
     """The client's side of one connection. All its methods take the time as monotonic seconds.

@@ -1,5 +1,6 @@
 from collections.abc import Mapping
-from typing import final
+
+from typing_extensions import disjoint_base
 
 from dynafast._ext.data.gc import GarbageCollector
 from dynafast._ext.data.hints import Hints
@@ -17,7 +18,7 @@ MODE_PULLED: int
 MODE_SEATED: int
 MODE_GIVEN: int
 
-@final
+@disjoint_base
 class Replica(Records):
     def __init__(
         self,

@@ -61,6 +61,7 @@ _COMMANDS = {
     "items": "items",
     "scan": "listing",
     "count": "listing",
+    "watch": "watch",
     "export": "exporting",
     "import": "importing",
     "status": "inspect",

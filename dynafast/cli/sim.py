@@ -18,6 +18,9 @@ from dynafast.cli.output import print_json
 from dynafast.errors import ConfigError
 from dynafast.sim.broken_rules import BROKEN_RULES, hunt, run_broken
 from dynafast.sim.draw import named_faults
+from dynafast.sim.feed import run as feed_run
+from dynafast.sim.feed import scenarios as feed_scenarios
+from dynafast.sim.feed.bugs import BUGS as FEED_BUGS
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.report import as_json, failure, last_line, replay
@@ -63,6 +66,7 @@ TELL_S = 60.0  # between two lines that say how far a long run is
     help="Play one scripted scenario, or all of them. An unknown name lists them.",
 )
 @click.option("--dynamodb", is_flag=True, help="Simulate DynamoDB gateways on the cluster. Needs the extra dynamodb.")
+@click.option("--feed", is_flag=True, help="Turn the change feed on, and simulate its consumers too.")
 @json_option
 @click.pass_context
 def sim(
@@ -83,6 +87,7 @@ def sim(
     canaries: bool,
     scenario: str | None,
     dynamodb: bool,
+    feed: bool,
     as_json: bool,
 ) -> None:
     """Run a cluster under faults in virtual time, and check it.
@@ -96,11 +101,15 @@ def sim(
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{str(path)!r} cannot be written: there is no directory {str(path.parent)!r}")
     for name in broken_rules:
-        if name not in BROKEN_RULES and not dynamodb:
+        if name not in BROKEN_RULES and not (dynamodb or feed):
             raise ConfigError(f"--break must be one of {', '.join(BROKEN_RULES)}, got {name!r}")
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
     simulator = _gateway_simulator(broken_rules, scenario) if dynamodb else simulate
+    if feed:
+        simulator = _feed_simulator(broken_rules, other=dynamodb or scenario is not None)
+    if hunts and feed:
+        ctx.exit(_hunt_feed_bugs(broken_rules))
     if hunts:
         ctx.exit(
             _hunt_gateway_bugs(broken_rules) if dynamodb else _hunt_broken_rules(broken_rules or tuple(BROKEN_RULES))
@@ -234,6 +243,30 @@ def _gateway_simulator(bugs: Sequence[str], scenario: str | None) -> Callable[..
         if name not in BUGS:
             raise ConfigError(f"with --dynamodb, --break must be one of {', '.join(BUGS)}, got {name!r}")
     return run.simulate
+
+
+def _feed_simulator(bugs: Sequence[str], *, other: bool) -> Callable[..., Result]:
+    """Check the options for a simulation with the change feed, and return the function that runs a seed."""
+    if other:
+        raise click.UsageError("--feed excludes --dynamodb and --scenario; with --injected-bugs it plays its scenarios")
+    for name in bugs:
+        if name not in FEED_BUGS:
+            raise ConfigError(f"with --feed, --break must be one of {', '.join(FEED_BUGS)}, got {name!r}")
+    return feed_run.simulate
+
+
+def _hunt_feed_bugs(names: Sequence[str]) -> int:
+    """Do as `_hunt_gateway_bugs` for the change feed."""
+    missed = 0
+    for name in names or FEED_BUGS:
+        scenario = FEED_BUGS[name].scenario
+        violation = feed_scenarios.play(scenario, frozenset({name}))
+        if violation is not None and feed_scenarios.play(scenario) is None:
+            click.echo(f"{name} caught scenario={scenario} invariant={violation.invariant}")
+        else:
+            missed += 1
+            click.echo(f"{name} not caught by scenario={scenario}")
+    return FAILED if missed else Exit.DONE
 
 
 def _hunt_gateway_bugs(names: Sequence[str]) -> int:

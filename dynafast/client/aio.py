@@ -15,6 +15,7 @@ from dynafast.client.calls import Call, batches
 from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
+from dynafast.client.feed import Change, ChangePage, Consumer
 from dynafast.client.maps.aio import AsyncSortedMap
 from dynafast.client.paging import async_entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
@@ -397,6 +398,60 @@ class AsyncClient(AsyncLifecycle):
             yield page, cursor
             if cursor is None:
                 return
+
+    async def changes(
+        self,
+        prefix: bytes | str = b"",
+        *,
+        cursor: bytes | None = None,
+        existing: bool = False,
+        follow: bool = True,
+        timeout: float | timedelta | None = None,
+    ) -> AsyncIterator[Change]:
+        """Yield the latest state of every key with *prefix* that is written after *cursor*, at least once.
+
+        That covers ordinary and atomic keys, their items, and all Redis databases. Intermediate states may be skipped,
+        but an older state never follows a newer one. All nodes must run with ``--feed`` (docs/guide/changes.md).
+
+        Args:
+            prefix: the beginning of the keys; empty: all keys that the token allows.
+            cursor: that of a `Change` or a `ChangePage`, or one from `change_cursor`; None: begin with the iteration.
+            existing: without a *cursor*, yield all existing keys first.
+            follow: wait for more changes; if false, end once every write is delivered that was acknowledged before.
+            timeout: seconds without progress after which `UnavailableError` is raised; None: 30.
+
+        Raises:
+            FeedGapError: changes may be missing. Begin again without a cursor, with *existing*.
+            BadCursorError: the cursor is corrupt, or belongs to another cluster.
+            RefusedError: with the code ``no-feed``, a member keeps no log.
+        """
+        async for page in self.change_pages(prefix, cursor=cursor, existing=existing, follow=follow, timeout=timeout):
+            for change in page.changes:
+                yield change
+
+    async def change_pages(
+        self,
+        prefix: bytes | str = b"",
+        *,
+        cursor: bytes | None = None,
+        existing: bool = False,
+        follow: bool = True,
+        timeout: float | timedelta | None = None,
+    ) -> AsyncIterator[ChangePage]:
+        """Yield what `changes` yields page by page, each with a cursor, and with whether the feed has caught up.
+
+        While nothing changes, an empty page comes every few seconds. Save its cursor too: an old one ages into a gap.
+        """
+        consumer = Consumer(prefix, cursor, existing=existing, timeout=timeout)
+        while True:
+            page = await self._run(consumer.page)
+            yield page
+            if page.caught_up and not follow:
+                return
+
+    async def change_cursor(self) -> bytes:
+        """Return a cursor from which `changes` yields what is written from now on, under any prefix."""
+        return (await self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
 
     def sorted_map(self, key: bytes | str) -> AsyncSortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.

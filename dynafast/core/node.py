@@ -30,6 +30,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.clock import Clock
+from dynafast._ext.data.feed import LoggedReplica
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES, DEFAULT_PIECE_KEYS, Replica
 from dynafast._ext.data.values import Executor
 from dynafast._ext.request.coordinator import Coordinator
@@ -38,6 +39,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.admission import Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.runner import BackgroundRunner
+from dynafast.core.cluster.feed_log import FeedLimits, FeedLog, delete_log
 from dynafast.core.cluster.identity import Identity, load_clock, save_clock
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.placement import Placement, place
@@ -47,6 +49,7 @@ from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.links import Links
 from dynafast.core.members.starts import Starts
 from dynafast.core.redis.service import Redis, ScriptRunner
+from dynafast.core.requests.feed_polls import FeedPolls
 from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
 from dynafast.core.tasks import TASKS
 from dynafast.errors import BadRequestError, PeerProtocolError, StoreError
@@ -80,6 +83,7 @@ class Node:
         script_runner: runs the scripts of redis clients; None: the node refuses them.
         keys: checks tokens and certificates; None: every caller has all rights.
         seeds: addresses at which to look for members while no member answers at its own address.
+        feed: the limits of the change feed's log; None: the node keeps none.
 
     Attributes:
         cluster: who is a member, and who serves what.
@@ -110,15 +114,17 @@ class Node:
         script_runner: ScriptRunner | None = None,
         keys: Keys | None = None,
         seeds: Sequence[str] = (),
+        feed: FeedLimits | None = None,
     ) -> None:
         facts = identity.facts
         saved, steady_ms = load_clock(store)
         clock = Clock(saved=saved, steady_ms=steady_ms, store=partial(save_clock, store))
+        make_replica = Replica if feed is None else partial(LoggedReplica, clock=clock, salt=random64())
         self.cluster = ClusterState(
             facts=facts,
             own=own,
             store=store,
-            replica=Replica(
+            replica=make_replica(
                 store,
                 partitions=facts.partitions,
                 cache_bytes=cache_bytes,
@@ -161,13 +167,23 @@ class Node:
             stopwatch=stopwatch,
             background_limit=background_limit,
         )
+        log = self._open_log(feed, random64)
         self.cluster.start()
         self.runner.start(TASKS)
+        self.runner.task(FeedPolls).log = log
         self._starts, self._gossip = self.runner.task(Starts), self.runner.task(Gossip)
         self._dismissed = False
         self._access = Access(keys)
         self._links = Links(self.cluster, self.runner, seeds, self._access)
         self._redis = Redis(self.cluster, self.runner, settings, script_runner, self._access)
+
+    def _open_log(self, limits: FeedLimits | None, random64: Callable[[], int]) -> FeedLog | None:
+        cluster = self.cluster
+        if limits is None or not isinstance(cluster.replica, LoggedReplica):
+            delete_log(cluster.store)
+            return None
+        before, present = cluster.before.incarnation, cluster.own.incarnation
+        return FeedLog(cluster.store, cluster.replica.writer, limits, before=before, present=present, random64=random64)
 
     # ---- what shells call
 

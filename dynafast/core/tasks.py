@@ -23,6 +23,8 @@ from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.repair.trees import Checkpoints, LeafCutting, Scrub, TreeBuilding
+from dynafast.core.requests.feed_polls import FeedPolls
+from dynafast.core.requests.feed_reads import FeedReads
 from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer.claim import Claim
@@ -49,6 +51,8 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Changes,
     Scans,
     Ranges,
+    FeedPolls,
+    FeedReads,
     CorruptionRepair,
     FileRepair,
     HintedHandoff,

@@ -20,8 +20,9 @@ import trio
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.address import Address, is_loopback, parse_address
-from dynafast.config import ClusterConfig, Settings, default_name
+from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity
+from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.members.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
@@ -332,6 +333,7 @@ class _Server:
         budget = self._store.budget
         for name, size in (("memory", budget.total), ("cache", budget.record_cache)):
             told[name] = {"value": size // MIB, "source": shown[name].source}
+        feed, feed_size = self._settings.node.feed, self._settings.node.feed_size * MIB
         node = Node(
             identity=start.identity,
             own=start.own,
@@ -349,6 +351,7 @@ class _Server:
             settings=told,
             script_runner=self._scripts,
             keys=self._keys,
+            feed=None if feed is None else FeedLimits(duration_s(feed) * 1000, feed_size),
         )
         node.at(monotonic_ns(), time.time_ns() // 1_000_000)
         return node

@@ -168,6 +168,11 @@ class Disk(MemoryStore):
                     return stored
         return present
 
+    def peek(self, family: Family, key: bytes) -> bytes | None:
+        """Return an entry of any family as last written, or None."""
+        stored = self._stored[family].get(key)
+        return None if stored is None else unseal(key, stored)
+
     def object_keys(self) -> list[bytes]:
         """Return all object keys, in order."""
         return list(self._keys[Family.OBJECTS])

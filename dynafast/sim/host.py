@@ -13,6 +13,7 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast._ext.sim.wires import End
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import identity
+from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.cluster.identity import ClusterFacts, Identity
 from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.placement import Placement, place
@@ -50,6 +51,7 @@ class HostOptions:
     build_count: int = BUILD_COUNT
     cache_bytes: int = DEFAULT_CACHE_BYTES
     digest_bytes: int = 0
+    feed: FeedLimits | None = None
     cold: float = 0.0  # share of the records outside a node's own memory that only a read of the disk finds
     read_ns: int = 0  # how long a half of a read of the disk takes, about
     # All nodes that know the same members compute the same placement, so they share the results.
@@ -295,6 +297,7 @@ class Process:
             cache_bytes=host.plan.cache_bytes,
             digest_bytes=host.plan.digest_bytes,
             seeds=host.seeds,
+            feed=host.plan.feed,
         )
         self.id = own.id
         self._duties = Duties(

@@ -87,8 +87,8 @@ class Batch:
 class Journal(Protocol):
     """Describes the owner's changes in entries of `Family.MERKLE`, each of which is atomic with its change."""
 
-    def entry(self) -> tuple[bytes, bytes] | None:
-        """Return key and sealed value of the entry that goes with the next change, if there is one."""
+    def entry(self) -> tuple[bytes, ...] | None:
+        """Return key and sealed value of each entry that goes with the next change, in one flat tuple; or None."""
 
     def accepted(self) -> None:
         """The store has accepted a change with that entry."""

@@ -182,7 +182,7 @@ class MemoryStore:
         journal = self.journal if counts or changes else None
         entry = None if journal is None else journal.entry()
         if entry is not None:
-            changes.append((Family.MERKLE, *entry))
+            changes += [(Family.MERKLE, entry[at], entry[at + 1]) for at in range(0, len(entry), 2)]
         before = [(family, key, self._stored[family].get(key)) for family, key, _ in changes]
         if counts or changes:
             # Save the old entries first, and all at once: a sync at the same time then covers all changes or none.

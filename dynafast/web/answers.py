@@ -19,6 +19,7 @@ _STATUSES = {
     "too-large": HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
     "conflict": HTTPStatus.PRECONDITION_FAILED,
     "fenced": HTTPStatus.PRECONDITION_FAILED,
+    "feed-gap": HTTPStatus.GONE,
     "unauthenticated": HTTPStatus.UNAUTHORIZED,
     "forbidden": HTTPStatus.FORBIDDEN,
     "unknown-op": HTTPStatus.NOT_IMPLEMENTED,

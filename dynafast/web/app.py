@@ -17,12 +17,13 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
 from dynafast.http.origins import is_foreign, is_local
-from dynafast.web import keys, metrics, search
+from dynafast.web import changes, keys, metrics, search
 from dynafast.web.access import Visitors
 from dynafast.web.answers import answer_error, answer_http_error, problem, streamed
 
 PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
+STREAMS_MAX = 32  # streams of the change feed; each holds a page of changes, and what it has delivered
 KEYS_S = 60.0  # for one of them, with its value on the way in and out
 
 _HEADERS = {
@@ -42,6 +43,7 @@ class Guard:
     def __init__(self, app: ASGIApp, *, loopback: bool) -> None:
         self._app, self._loopback = app, loopback
         self._room = anyio.CapacityLimiter(KEYS_MAX)
+        self._streams = anyio.CapacityLimiter(STREAMS_MAX)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one request: the interface of ASGI."""
@@ -74,8 +76,17 @@ class Guard:
                 await problem("overloaded", f"no capacity for the request within {KEYS_S:.0f} s")(
                     scope, receive, send_guarded
                 )
+        elif scope["path"] == "/changes":
+            await self._stream(scope, receive, send_guarded)
         else:
             await self._app(scope, receive, send_guarded)
+
+    async def _stream(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if not self._streams.available_tokens:
+            await problem("overloaded", f"{STREAMS_MAX} streams of changes are open already")(scope, receive, send)
+            return
+        async with self._streams:
+            await self._app(scope, receive, send)
 
 
 async def _index(_: Request) -> Response:
@@ -145,6 +156,7 @@ def make_app(addresses: Sequence[str], ca: Path | None, *, loopback: bool) -> St
         routes=[
             Route("/", _index),
             Route("/cluster", _cluster),
+            Route("/changes", changes.changes),
             Route("/key", _key),
             Route("/metrics", _metrics),
             Route("/ready", _ready),

@@ -18,7 +18,12 @@ PREFIX, INSIDE, OUTSIDE = b"shop:", b"shop:1", b"ledger:1"
 REFUSALS = ("unauthenticated", "unknown-op", "forbidden")
 COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.REPLACE, Op.PREPARE, Op.ACCEPT}
 # For each operation with `Scope.HANDLER`: fields that ask for OUTSIDE.
-ASKS_FOR_OUTSIDE = {Op.SCAN: [{"prefix": OUTSIDE}], Op.RANGE: [OUTSIDE, None]}
+ASKS_FOR_OUTSIDE = {
+    Op.SCAN: [{"prefix": OUTSIDE}],
+    Op.RANGE: [OUTSIDE, None],
+    Op.FEED: [OUTSIDE, None, 0],
+    Op.STATES: [[OUTSIDE]],
+}
 
 
 class Caller(NamedTuple):
@@ -99,7 +104,8 @@ def test_a_row_grants_nothing_by_default() -> None:
 
 def test_only_these_operations_need_no_admin() -> None:
     """A second look at the table, since the matrix believes it: opening an operation to tokens shows up here."""
-    assert {op.name for op in Op if op.right < Level.WRITE} == {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE"}
+    reading = {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE", "FEED", "STATES"}
+    assert {op.name for op in Op if op.right < Level.WRITE} == reading
     assert {op.name for op in Op if op.right is Level.WRITE} == {"PUT", "CHANGE"}
 
 

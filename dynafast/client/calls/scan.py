@@ -65,6 +65,17 @@ class ScanCalls(AtomicCalls):
         keys, cursor, replicas = yield from self._scan(prefix, cursor, r, timeout, atomic=atomic)
         return _checked_keys(keys), cursor, replicas
 
+    def stored_keys(
+        self, prefix: bytes, cursor: bytes | None
+    ) -> Generator[Step, Any, tuple[list[bytes], bytes | None]]:
+        """Return the next keys and items of every kind that the change feed covers, as nodes store them."""
+        keys, cursor, _ = yield from self._scan(prefix, cursor, None, None, atomic=True, items=True)
+        return _checked_keys(keys), cursor
+
+    def feed_members(self, prefix: bytes) -> Generator[Step, Any, dict[str, Any]]:
+        """Return the response of any node to a poll without a position, which lists the members."""
+        return (yield from self._done(None, Request(Op.FEED, (prefix, None, 0))))
+
     def segment_keys(
         self, prefix: bytes | str, segments: list[Segment], *, r: int | None, timeout: float | timedelta | None
     ) -> Generator[Step, Any, tuple[list[bytes], list[Segment], int]]:

@@ -22,6 +22,7 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Conversation, Rest, Sleep
 from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.cluster.feed_log import unlogged
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
 from dynafast.protocol import Op, is_uint
@@ -107,7 +108,8 @@ def stream(
                 raise RefusedError("the partition is not wanted any more", code="no-seat")
             if epoch < replica.round:
                 break
-            merger.merge(max(1, runner.build_count // MERGE_COST))
+            with unlogged(replica):  # a stream brings no news, and consumers of the feed would read it all again
+                merger.merge(max(1, runner.build_count // MERGE_COST))
         for key in (*corrupt, *merger.corrupt):  # comparing replicas repairs them
             runner.trace("transfer.skipped", key=key[:72], source=peer.name)
         passed.merged += merger.merged

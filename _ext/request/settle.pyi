@@ -1,0 +1,10 @@
+from collections.abc import Callable
+
+from dynafast._ext.data.atomic import Register
+from dynafast._ext.request.coordinator import Coordinator
+
+__all__ = ["settle"]
+
+def settle(
+    coordinator: Coordinator, object_key: bytes, timeout_ms: int, done: Callable[[Register | None], None]
+) -> None: ...

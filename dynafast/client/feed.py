@@ -1,0 +1,439 @@
+"""The consumer of the change feed: polls every member's log, and reads the keys that they name.
+
+For each log, a poll returns keys with tags, which identify their states. A key whose tag is that of its last delivery
+is dropped. The others are read at the log's node, and then the log's position moves on. A key is read by one request at
+a time, so its states arrive in order. docs/internals/feed.md has the reasons.
+
+Requests outlast the call that has sent them, so that a slow member's response is not thrown away with every page.
+
+May not: touch a socket, a clock or a random source; wait.
+"""
+
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from datetime import timedelta
+from itertools import islice
+from typing import Any, NamedTuple
+
+from dynafast._ext.client.arguments import as_bytes, as_seconds
+from dynafast._ext.client.core import Core, check_timeout
+from dynafast._ext.client.exchange import Wait
+from dynafast._ext.client.link import Ticket
+from dynafast._ext.client.messages import Done, Request
+from dynafast._ext.clock import to_seconds
+from dynafast._ext.keys import split_item
+from dynafast.client.calls import Call, Step
+from dynafast.client.feed_cursor import REMEDY, Log, Place
+from dynafast.client.results import Version
+from dynafast.errors import (
+    BadCursorError,
+    DynafastError,
+    NotReachedError,
+    PeerProtocolError,
+    RefusedError,
+    RequestError,
+    RequestTimeoutError,
+    UnavailableError,
+)
+from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, FEED_KEYS_MAX, Next, Op, is_uint, meaning
+
+TIMEOUT_S = 30.0  # without progress, by default
+WAIT_MS = 1000  # of a poll
+PATIENCE_S = 0.5  # a node that owes a response and is silent for so long must respond to a PING
+PAUSE_MIN_S, PAUSE_MAX_S = 0.01, 0.5  # after a failure; it doubles
+REMEMBERED_SIZE = 16 * 1024 * 1024  # bytes of memory for each of the two generations of delivered tags
+TAG_SIZE = 150  # of one of them, without its key
+
+
+class Change(NamedTuple):
+    """The state of a key or an item that has been written.
+
+    Attributes:
+        key: the key.
+        item: the name of the item; None: the state is the key's own.
+        atomic: whether it is an atomic key or item.
+        database: the Redis database of an atomic key; 0 is that of `Client.atomic`.
+        versions: the values, the oldest first, each with its expiry; empty: it is deleted. Some may have expired.
+        context: of an ordinary key or item, as a `get` returns it.
+        version: of an atomic one, the version, which a deletion has too; 0 once that is forgotten.
+        fence: of an atomic one, the highest fencing token that it has seen.
+        collection: whether the value is an encoded Redis hash, set, sorted set or list.
+        stored_key: one name for key, item, atomic and database together, under which nodes store it.
+        cursor: resumes the feed without missing anything that follows this change.
+    """
+
+    key: bytes
+    item: bytes | None
+    atomic: bool
+    database: int
+    versions: tuple[Version, ...]
+    context: bytes | None
+    version: int
+    fence: int
+    collection: bool
+    stored_key: bytes
+    cursor: bytes
+
+    @property
+    def values(self) -> list[bytes]:
+        """The values of all versions, the oldest first; empty if it is deleted."""
+        return [version.value for version in self.versions]
+
+    @property
+    def expires(self) -> float | None:
+        """When the last value expires, in seconds of Unix time; None: never, or it is deleted."""
+        ends = [version.end for version in self.versions]
+        return to_seconds(max(ends)) if ends and all(ends) else None
+
+
+class ChangePage(NamedTuple):
+    """Some changes, perhaps none.
+
+    Attributes:
+        changes: the changes, in the order in which to apply them.
+        cursor: resumes the feed behind them.
+        caught_up: every write has been delivered that was acknowledged before the previous such page was returned, or
+            for the first one, before the iteration began.
+    """
+
+    changes: list[Change]
+    cursor: bytes
+    caught_up: bool
+
+
+@dataclass(slots=True)
+class _Reader:
+    """The work on one log, or on the scan of existing data.
+
+    Attributes:
+        tags: the keys of the last poll that are not delivered yet, each with its tag.
+        position: the one that the log reaches with them.
+        goal: the turn of a poll, and the head that it has returned; None once the log has reached that.
+        ticket: the request in flight.
+        keys: those that it reads; empty for a poll.
+        turn: the turn in which it was sent.
+        due, deadline: when to look at it, or without one to send the next; when to give it up.
+    """
+
+    tags: dict[bytes, int | None] = field(default_factory=dict)
+    position: bytes | None = None
+    goal: tuple[int, bytes] | None = None
+    ticket: Ticket | None = None
+    keys: list[bytes] = field(default_factory=list)
+    turn: int = 0
+    due: float = 0.0
+    deadline: float = 0.0
+    pause_s: float = 0.0
+
+
+class Consumer:
+    """One iteration over the feed. Call `page` for each page; it must not be used again after an error.
+
+    Args:
+        prefix, cursor, existing, timeout: see `Client.changes`.
+    """
+
+    def __init__(
+        self, prefix: bytes | str, cursor: bytes | None, *, existing: bool, timeout: float | timedelta | None
+    ) -> None:
+        if cursor is not None and not isinstance(cursor, bytes):
+            raise TypeError(f"a cursor must be bytes, not {type(cursor).__name__}")
+        self._prefix = as_bytes(prefix, "a prefix")
+        self._timeout_s = TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout))
+        self._existing = existing
+        self._saved = None if cursor is None else Place.decode(cursor)
+        if self._saved and self._saved.scan and self._saved.scan[0] != self._prefix:
+            raise BadCursorError(f"the cursor is from the middle of a scan of another prefix: {REMEDY}")
+        self._cursor = cursor or b""  # the last one handed out
+        self._place: Place
+        self._core: Core | None = None
+        self._owner: object = None
+        self._readers: dict[bytes, _Reader] = {}  # by node id; b"": the scan
+        self._reading: set[bytes] = set()
+        self._delivered: dict[bytes, int] = {}  # key -> the tag of its last delivery
+        self._delivered_before: dict[bytes, int] = {}
+        self._delivered_size = 0
+        self._states: list[tuple[bytes, list[Any]]] = []  # for the next page
+        self._turn = self._caught_up_turn = 0
+        self._moved = False  # whether a position has changed since the last page
+        self._failure: DynafastError | None = None
+        self._left_at = 0.0
+
+    @property
+    def settled(self) -> bool:
+        """Whether a response has come; for `Wait`."""
+        return any(reader.ticket is not None and reader.ticket.settled for reader in self._readers.values())
+
+    def page(self, call: Call) -> Generator[Step, Any, ChangePage]:
+        """Return the next page: once there are changes, the cursor has moved, or the feed has caught up."""
+        if self._core is None:
+            yield from self._begin(call)
+        core = call._core
+        self._enter(core, call._owner)
+        try:
+            deadline = core.clock() + self._timeout_s + WAIT_MS / 1000
+            while True:
+                self._receive(core)
+                self._place.check()
+                if (page := self._finished_page()) is not None:
+                    self._send(core)  # the nodes work while the caller does
+                    return page
+                if core.closed:
+                    raise NotReachedError("the client is closed")
+                if core.clock() >= deadline:
+                    cause = self._failure or "too few members respond"
+                    raise UnavailableError(f"the change feed has not advanced for {self._timeout_s:g} s: {cause}")
+                if self._cursor and self._place.scan is not None and b"" not in self._readers:
+                    yield from self._scan(call)
+                    deadline = core.clock() + self._timeout_s
+                    continue
+                self._send(core)
+                now = core.clock()
+                until = min([deadline, *(reader.due for reader in self._readers.values() if reader.due > now)])
+                yield Wait(until, self)  # type: ignore[arg-type]  # it needs only `settled`
+        finally:
+            self._left_at = core.clock()
+            self._hand_to(None)
+
+    def _begin(self, call: Call) -> Generator[Step, Any, None]:
+        """Ask any node for the members."""
+        try:
+            response = _checked_poll((yield from call.feed_members(self._prefix)))
+        except RefusedError as error:
+            raise _explained(error, "a node") from None
+        cluster = call._core.cluster or b""
+        self._place = place = self._saved or Place(cluster, response["w"])
+        if place.cluster != cluster:
+            raise BadCursorError(f"the cursor belongs to another cluster: {REMEDY}")
+        if self._saved is None and self._existing:
+            place.scan = self._prefix, None
+        place.learn(response["members"], 0, new=self._saved is None)
+
+    def _enter(self, core: Core, owner: object) -> None:
+        """Take over the requests of the previous call. The time between two calls does not count against them."""
+        away_s = core.clock() - self._left_at
+        for reader in self._readers.values():
+            if core is not self._core:
+                self._end_request(reader)
+            elif reader.ticket is not None:
+                reader.due, reader.deadline = reader.due + away_s, reader.deadline + away_s
+        self._core = core
+        self._hand_to(owner)
+
+    def _hand_to(self, owner: object) -> None:
+        self._owner = owner
+        for reader in self._readers.values():
+            if reader.ticket is not None:
+                reader.ticket.hand_to(owner)
+
+    def _finished_page(self) -> ChangePage | None:
+        place = self._place
+        caught_up = place.has_caught_up(self._caught_up_turn)
+        if not self._cursor:  # the first cursor needs the heads of enough logs, and waits for those that are quick
+            if not caught_up or any(not log.fresh and self._is_quick(id) for id, log in place.logs.items()):
+                return None
+        elif not (self._states or self._moved or (caught_up and place.scan is None)):
+            return None
+        caught_up = caught_up and place.scan is None
+        if caught_up:
+            self._caught_up_turn = self._turn
+        before, self._cursor = self._cursor, place.encode()
+        states, self._states, self._moved = self._states, [], False
+        changes = [_change(key, state, before) for key, state in states[:-1]]
+        changes += [_change(key, state, self._cursor) for key, state in states[-1:]]
+        return ChangePage(changes, self._cursor, caught_up)
+
+    def _is_quick(self, id: bytes) -> bool:
+        reader = self._readers.get(id)
+        return reader is None or not reader.pause_s
+
+    def _scan(self, call: Call) -> Generator[Step, Any, None]:
+        """List the next existing keys. They are read like logged ones, since a scan may show a state that is lost."""
+        assert self._place.scan is not None
+        keys, cursor = yield from call.stored_keys(*self._place.scan)
+        self._readers[b""] = reader = _Reader(dict.fromkeys(keys), cursor)
+        self._advance(b"", reader)
+
+    # ---- requests
+
+    def _send(self, core: Core) -> None:
+        """Send the next request of each reader that can."""
+        now = core.clock()
+        scanning = bool(self._cursor) and self._place.scan is not None
+        for id in [b""] if scanning else self._place.logs:
+            reader = self._readers.get(id) if scanning else self._readers.setdefault(id, _Reader())
+            if reader is None or reader.ticket is not None or now < reader.due:
+                continue
+            address = core.choose(None, (), True) if scanning else self._place.logs[id].address
+            if not address or core.closed:
+                continue
+            reader.keys = list(islice((key for key in reader.tags if key not in self._reading), FEED_KEYS_MAX))
+            wait_ms = 0
+            if reader.keys:
+                self._reading.update(reader.keys)
+                request = Request(Op.STATES, (reader.keys,))
+            elif reader.tags or (not self._cursor and self._place.logs[id].fresh):
+                continue
+            else:
+                log = self._place.logs[id]
+                wait_ms = WAIT_MS if log.fresh and reader.goal is None else 0
+                request = Request(Op.FEED, (self._prefix, log.position, wait_ms))
+            self._turn += 1
+            reader.turn = self._turn
+            reader.due = now + wait_ms / 1000 + PATIENCE_S
+            reader.deadline = reader.due + max(core.timeout_s, self._timeout_s / 2)
+            reader.ticket = core.send(address, request, reader.deadline, self._owner)
+
+    def _end_request(self, reader: _Reader) -> None:
+        if reader.ticket is not None:
+            reader.ticket.link.recall(reader.ticket)
+        self._reading.difference_update(reader.keys)
+        reader.ticket, reader.keys, reader.due = None, [], 0.0
+
+    def _receive(self, core: Core) -> None:
+        """Take in the responses that have come, and give up the requests that are overdue."""
+        now = core.clock()
+        for id, reader in list(self._readers.items()):
+            ticket, keys = reader.ticket, reader.keys
+            if ticket is not None and not ticket.settled and now >= reader.due:
+                core.examine(ticket, PATIENCE_S)
+                reader.due = now + PATIENCE_S
+            if ticket is None or not (ticket.settled or now >= reader.deadline):
+                continue
+            self._end_request(reader)
+            failure = self._take(id, reader, keys, ticket) if not id or id in self._place.logs else None
+            if failure is None:
+                reader.pause_s = 0.0
+            else:
+                self._failure = failure
+                reader.pause_s = min(PAUSE_MAX_S, max(PAUSE_MIN_S, 2 * reader.pause_s))
+                reader.due = now + reader.pause_s
+        for id, reader in list(self._readers.items()):
+            if id and id not in self._place.logs:
+                self._end_request(self._readers.pop(id))
+            elif reader.tags and reader.ticket is None:
+                reader.tags = {key: tag for key, tag in reader.tags.items() if not self._is_delivered(key, tag)}
+                self._advance(id, reader)
+
+    def _take(self, id: bytes, reader: _Reader, keys: list[bytes], ticket: Ticket) -> DynafastError | None:
+        """Take in the outcome of a request. Return why it should be sent again, or raise if that is no use."""
+        answer, address = ticket.answer, ticket.link.address
+        if not isinstance(answer, Done):
+            error = answer or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
+            assert isinstance(error, DynafastError)
+            if isinstance(error, RequestError) and error.code != "wrong-cluster":
+                if error.code == "unknown-op" or meaning(error.code).then is Next.GIVE_UP:
+                    raise _explained(error, address)
+                if error.code == "unauthenticated" and answer is not None and self._core is not None:
+                    self._core.lost(ticket.link, error)  # a new connection presents the current token
+            return error
+        if not isinstance(answer.result, dict):
+            raise PeerProtocolError("a request of the change feed was not answered with a map")
+        if id and answer.result.get("node") != id:
+            if not keys:  # it may know where the member has gone
+                self._place.learn(_checked_poll(answer.result)["members"], self._turn, new=not self._cursor)
+            return NotReachedError(f"another node listens at {address}")
+        if keys:
+            return self._take_states(id, reader, keys, answer.result.get("states"))
+        self._take_poll(id, self._place.logs[id], reader, _checked_poll(answer.result))
+        return None
+
+    def _take_poll(self, id: bytes, log: Log, reader: _Reader, response: dict[str, Any]) -> None:
+        place = self._place
+        if response["lost"] or (log.position is None and self._cursor):
+            place.lose(log.host, self._turn)
+            reader.goal = None
+        place.report(log, response["w"], self._turn)
+        reader.tags = dict(zip(response["keys"], response["tags"], strict=True))
+        reader.position = response["position"]
+        reader.goal = reader.goal or (reader.turn, response["head"])
+        self._advance(id, reader)
+        place.learn(response["members"], self._turn, new=not self._cursor)
+
+    def _take_states(self, id: bytes, reader: _Reader, keys: list[bytes], states: object) -> DynafastError | None:
+        if not isinstance(states, list) or len(states) != len(keys):
+            raise PeerProtocolError("a response to STATES must have a state or null for each key")
+        for key, state in zip(keys, states, strict=True):
+            tag = reader.tags.pop(key)
+            if state is None:
+                reader.tags[key] = tag  # at the end, so that it does not hold up the others
+            elif not isinstance(state, list) or not state or not is_uint(state[0]):
+                raise PeerProtocolError("a state must begin with its tag")
+            elif not self._is_delivered(key, state[0]):
+                self._remember(key, state[0])
+                self._states.append((key, state))
+        self._advance(id, reader)
+        return None if any(states) else UnavailableError(f"a majority of the replicas of {keys[0]!r} did not respond")
+
+    def _advance(self, id: bytes, reader: _Reader) -> None:
+        """Move a position past the last poll, if all its keys are delivered."""
+        place = self._place
+        if reader.tags:
+            return
+        if not id:
+            place.scan = None if reader.position is None else (self._prefix, reader.position)
+            del self._readers[id]
+            self._moved = True
+            return
+        log = place.logs[id]
+        self._moved |= log.position != reader.position
+        log.position = reader.position
+        if reader.goal is not None and reader.position is not None and reader.position >= reader.goal[1]:
+            log.fresh, reader.goal = reader.goal[0], None
+
+    # ---- what was delivered
+
+    def _is_delivered(self, key: bytes, tag: int | None) -> bool:
+        last = self._delivered.get(key)
+        return tag is not None and tag == (self._delivered_before.get(key) if last is None else last)
+
+    def _remember(self, key: bytes, tag: int) -> None:
+        if self._delivered_size > REMEMBERED_SIZE:
+            self._delivered_before, self._delivered, self._delivered_size = self._delivered, {}, 0
+        if key not in self._delivered:
+            self._delivered_size += TAG_SIZE + len(key)
+        self._delivered[key] = tag
+
+
+def _explained(error: RequestError, who: str) -> RequestError:
+    """Return *error*, with a remedy if it comes from a release without the feed."""
+    if error.code != "unknown-op":
+        return error
+    return RefusedError(f"{who} runs a release without the change feed: upgrade it, and add --feed", code="no-feed")
+
+
+def _checked_poll(response: dict[str, Any]) -> dict[str, Any]:
+    match response:
+        case {"lost": bool(), "position": bytes(), "head": bytes(), "keys": [*keys], "tags": [*tags], "w": int()}:
+            members = response.get("members")
+            listed = isinstance(members, list) and all(map(_is_member, members))
+            if listed and len(keys) == len(tags) and set(map(type, keys)) <= {bytes}:
+                return response
+    raise PeerProtocolError("a response to FEED is malformed")
+
+
+def _is_member(row: object) -> bool:
+    match row:
+        case [bytes(), int(), str(), None | str()]:
+            return True
+    return False
+
+
+def _change(stored: bytes, state: list[Any], cursor: bytes) -> Change:
+    atomic = stored.startswith(ATOMIC_PREFIX)
+    key, item, database = stored.removeprefix(ATOMIC_PREFIX), None, 0
+    if names := split_item(stored):
+        key, item = names
+    elif atomic and key.startswith(DATABASE_PREFIX) and len(key) > len(DATABASE_PREFIX):
+        database, key = key[len(DATABASE_PREFIX)], key[len(DATABASE_PREFIX) + 1 :]
+    try:
+        if atomic:
+            _, value, version, end, fence, collection = state
+            versions = () if value is None else (Version(0, 0, version, b"", value, end),)
+            return Change(key, item, True, database, versions, None, version, fence, collection, stored, cursor)
+        _, rows, context = state
+        found = [Version(*row) for row in rows]
+    except (TypeError, ValueError) as error:
+        raise PeerProtocolError(f"the state of {stored!r} is malformed") from error
+    found.sort(key=lambda version: (version.time, version.actor, version.counter))
+    return Change(key, item, False, 0, tuple(found), context, 0, 0, False, stored, cursor)

@@ -1,0 +1,124 @@
+"""A consumer's place in the change feed: a position in each member's log, and the logs that it has lost.
+
+An acknowledged write is in the logs of W hosts. So nothing is missed while fewer than W hosts have lost a log. A loss
+is forgiven once all other logs are read to heads that were fetched after it was learned.
+
+*Turns* order these events without a clock: the consumer numbers its polls.
+"""
+
+from dataclasses import dataclass
+from zlib import crc32
+
+from dynafast._ext.codec import dumps, loads
+from dynafast.errors import BadCursorError, FeedGapError
+from dynafast.protocol import LOG_START, is_uint
+
+FORMAT = 1
+REMEDY = "read the feed again without a cursor, with existing=True (dynafast watch --existing)"
+
+
+@dataclass(slots=True)
+class Log:
+    """What a consumer knows of one member's log.
+
+    Attributes:
+        host: the member's host.
+        position: all entries up to here are delivered; None: the member has never responded.
+        address, generation: where the member listens, according to that start of it; "": unknown.
+        fresh: the last turn whose poll has returned a head that *position* has reached; 0: none.
+        w: the write quorum that the member has reported last.
+    """
+
+    host: str
+    position: bytes | None
+    address: str = ""
+    generation: int = 0
+    fresh: int = 0
+    w: int = 0
+
+
+class Place:
+    """The state behind a cursor.
+
+    Attributes:
+        logs: node id -> its log, for the members.
+        departed: the ids of the nodes that have left or were removed.
+        losses: host -> the turn in which the loss of one of its logs was learned; until it is forgiven.
+        w: the smallest write quorum under which undelivered writes may have been made.
+        scan: the prefix and the cursor of the scan of existing data, until that ends.
+    """
+
+    def __init__(self, cluster: bytes, w: int) -> None:
+        self.cluster, self.w = cluster, w
+        self.logs: dict[bytes, Log] = {}
+        self.departed: set[bytes] = set()
+        self.losses: dict[str, int] = {}
+        self.scan: tuple[bytes, bytes | None] | None = None
+        self._low_turn = 0  # the last in which a member has reported no more than `w`
+
+    def encode(self) -> bytes:
+        """Return the cursor."""
+        logs = [[id, log.host, log.position] for id, log in self.logs.items()]
+        scan = self.scan and list(self.scan)
+        data = dumps([FORMAT, self.cluster, self.w, logs, sorted(self.departed), sorted(self.losses), scan])
+        return data + crc32(data).to_bytes(4, "big")
+
+    @classmethod
+    def decode(cls, cursor: bytes) -> "Place":
+        """Return the state in a cursor. Raises BadCursorError."""
+        try:
+            fields = loads(cursor[:-4]) if crc32(cursor[:-4]).to_bytes(4, "big") == cursor[-4:] else None
+            match fields:
+                case [1, bytes(cluster), w, [*logs], [*departed], [*losses], None | [bytes(), _] as scan] if is_uint(w):
+                    place = cls(cluster, w)
+                    place.logs = {id: Log(host, position) for id, host, position in logs}
+                    place.departed, place.losses = set(departed), dict.fromkeys(losses, 0)
+                    place.scan = None if scan is None else (scan[0], scan[1])
+                    return place
+        except (TypeError, ValueError):
+            pass
+        raise BadCursorError(f"the cursor is corrupt, or is not one of the change feed: {REMEDY}")
+
+    def learn(self, members: list[list[object]], turn: int, *, new: bool) -> None:
+        """Take in the members that a poll has listed. *new*: no cursor has been handed out yet."""
+        for id, generation, host, address in members:
+            assert isinstance(id, bytes) and isinstance(generation, int) and isinstance(host, str)  # noqa: PT018
+            if id in self.departed:
+                continue
+            if address is None:
+                self.departed.add(id)
+                known = self.logs.pop(id, None)
+                if not new:
+                    self.lose(host if known is None else known.host, turn)
+                continue
+            log = self.logs.setdefault(id, Log(host, None if new else LOG_START))
+            if generation >= log.generation:
+                log.host, log.address, log.generation = host, str(address), generation
+
+    def report(self, log: Log, w: int, turn: int) -> None:
+        """Take in the write quorum that a member has reported."""
+        log.w = w
+        if w <= self.w:
+            self.w, self._low_turn = w, turn
+
+    def lose(self, host: str, turn: int) -> None:
+        """Note that entries of a log on *host* will never be read."""
+        self.losses[host] = turn
+
+    def check(self) -> None:
+        """Raise FeedGapError if a write may be in lost logs alone. Otherwise forgive what can be forgiven."""
+        if len(self.losses) >= self.w:
+            hosts = sorted(self.losses)
+            raise FeedGapError(
+                f"changes may be missing, since the logs of {', '.join(hosts)} were trimmed, restarted or removed "
+                f"before they were read: {REMEDY}",
+                {"hosts": hosts},
+            )
+        fresh = min((log.fresh for log in self.logs.values()), default=0)
+        self.losses = {host: turn for host, turn in self.losses.items() if turn >= fresh}
+        if fresh > self._low_turn and not self.losses:
+            self.w = min(log.w for log in self.logs.values())
+
+    def has_caught_up(self, turn: int) -> bool:
+        """Whether every write is delivered that was acknowledged before the end of *turn*."""
+        return len({log.host for log in self.logs.values() if log.fresh <= turn} | self.losses.keys()) < self.w

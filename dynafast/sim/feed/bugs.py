@@ -1,0 +1,105 @@
+"""The injected bugs of the change feed. Each replaces a safeguard, and names the scenario that catches it."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from dynafast.client.feed import Consumer
+from dynafast.client.feed_cursor import Place
+from dynafast.core.cluster import feed_log
+from dynafast.core.repair.answers import ABSENT
+from dynafast.core.requests import feed_reads
+from dynafast.core.requests.feed_polls import FeedPolls
+from dynafast.core.requests.feed_reads import FeedReads
+from dynafast.core.transfer import stream
+from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.bugs import _WITHOUT_SYNC, Function, Patch, around, during, instead
+
+_Read = feed_reads._Read
+
+
+class Bug(NamedTuple):
+    """An injected bug, and the scenario that fails with it."""
+
+    scenario: str
+    patch: Patch
+
+
+def _skip_write_back(conclude: Function, read: Any, one: Any) -> object:
+    if not one.key.startswith(ATOMIC_PREFIX, 8):
+        one.synced = dict(one.heard)
+    return conclude(read, one)
+
+
+def _trust_own_vote(is_majority: Function, read: Any, one: Any, votes: Any) -> object:
+    return one.key.startswith(ATOMIC_PREFIX, 8) or is_majority(read, one, votes)
+
+
+def _read_at_once(send: Function, consumer: Consumer, core: object) -> None:
+    for _ in consumer._readers or "1":
+        consumer._reading.clear()
+        send(consumer, core)
+
+
+def _drop_absent(is_delivered: Function, consumer: Consumer, key: bytes, tag: int | None) -> object:
+    return tag == 0 or is_delivered(consumer, key, tag)
+
+
+def _forgive_at_once(check: Function, place: Place) -> None:
+    check(place)
+    place.losses.clear()
+
+
+def _never_forgive(check: Function, place: Place) -> None:
+    losses = place.losses
+    check(place)
+    place.losses = losses
+
+
+def _ignore_strangers(learn: Function, place: Place, members: list[list[Any]], turn: int, *, new: bool) -> None:
+    learn(place, [row for row in members if row[3] is not None or row[0] in place.logs], turn, new=new)
+
+
+def _cursor_after_scan(advance: Function, consumer: Consumer, id: bytes, reader: object) -> None:
+    advance(consumer, id, reader)
+    if not id and consumer._place.scan is None:
+        consumer._cursor = b""
+        for log in consumer._place.logs.values():
+            log.position, log.fresh = None, 0
+
+
+def _stay_without_keys(take: Function, consumer: Consumer, id: bytes, log: Any, reader: object, response: Any) -> None:
+    if log.position is not None and not response["keys"] and not response["lost"]:
+        response["position"] = response["head"] = log.position
+    take(consumer, id, log, reader, response)
+
+
+BUGS = {
+    "serve-unsynced-entries": Bug("power-cut-after-a-poll", during(FeedPolls, "_after_sync", _WITHOUT_SYNC)),
+    "deliver-unsynced-states": Bug("power-cut-after-a-read", during(FeedReads, "after_sync", _WITHOUT_SYNC)),
+    "skip-own-record": Bug("write-at-a-fallback", instead(_Read, "_own_record", lambda *_: ABSENT)),
+    "skip-write-back": Bug("write-at-one-replica", around(_Read, "_conclude", _skip_write_back)),
+    "late-write-back": Bug("write-back-after-gc", instead(FeedReads, "_is_stale", lambda *_: False)),
+    "overlapping-reads": Bug("read-overtaken", around(Consumer, "_send", _read_at_once)),
+    "deliver-unchosen": Bug("vote-without-majority", around(_Read, "_is_majority", _trust_own_vote)),
+    "drop-collected": Bug("tombstone-collected", around(Consumer, "_is_delivered", _drop_absent)),
+    "ignore-lost-logs": Bug("logs-trimmed", instead(Place, "lose", lambda *_: None)),
+    "forgive-early": Bug("logs-trimmed-in-turn", around(Place, "check", _forgive_at_once)),
+    "never-forgive": Bug("nodes-replaced-in-turn", around(Place, "check", _never_forgive)),
+    "log-streams": Bug("nodes-replaced-in-turn", instead(stream, "unlogged", nullcontext)),
+    "trust-old-log": Bug("release-without-logs", instead(feed_log, "_has_logged", lambda *_: True)),
+    "ignore-strangers": Bug("member-comes-and-goes", around(Place, "learn", _ignore_strangers)),
+    "cursor-after-scan": Bug("write-behind-the-scan", around(Consumer, "_advance", _cursor_after_scan)),
+    "no-bare-cursor": Bug("quiet-prefix", around(Consumer, "_take_poll", _stay_without_keys)),
+}
+
+
+@contextmanager
+def injected(names: Iterable[str]) -> Iterator[None]:
+    """Inject bugs for a ``with`` block."""
+    with ExitStack() as stack:
+        for name in sorted(names):
+            owner, attribute, change = BUGS[name].patch
+            stack.enter_context(patch.object(owner, attribute, change(getattr(owner, attribute))))
+        yield

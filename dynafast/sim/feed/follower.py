@@ -1,0 +1,196 @@
+"""A user of the shipped consumer, who keeps a copy of the keys under a prefix, and the checks of what it is given."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.atomic import register_of
+from dynafast._ext.data.feed import LOG_PREFIX
+from dynafast._ext.data.record import open_context
+from dynafast.client.calls import Call
+from dynafast.client.feed import Change, ChangePage, Consumer
+from dynafast.client.feed_cursor import Place
+from dynafast.core.requests.rights import listed_prefixes
+from dynafast.errors import DynafastError, FeedGapError, PeerProtocolError
+from dynafast.protocol import ATOMIC_PREFIX, LOG_START
+from dynafast.sim.clients import Client, Script, Sleep
+from dynafast.sim.history import ViolationError
+from dynafast.sim.invariants import merged_record
+from dynafast.sim.run import Simulation
+from dynafast.sim.world import MS
+from dynafast.storage.interface import Family
+
+TIMEOUT_S = 5
+SOON_MS = 3_600_000  # values that expire so soon may be deleted at any time, by a node whose clock is ahead
+
+
+class Follower:
+    """What outlasts the consumer's process: its copy, its cursor, and what it has ever been given.
+
+    Attributes:
+        copy: stored key -> its last change.
+        gaps: how often it was told of a gap, after which it starts again from nothing.
+        caught_up: how many pages have said so.
+    """
+
+    def __init__(self, sim: Simulation, name: str, prefix: bytes = b"") -> None:
+        self.sim, self.name, self.prefix = sim, name, prefix
+        self.copy: dict[bytes, Change] = {}
+        self.cursor: bytes | None = None
+        self.process: Process | None = None
+        self.gaps = self.caught_up = self.deliveries = self._starts = 0
+        self._last: dict[bytes, Change] = {}
+        self._replaced: dict[bytes, set[bytes]] = {}  # key -> the write ids of values that have come and gone
+        self._versions: dict[bytes, int] = {}  # atomic key -> the lowest version that it may still have
+        self._unread: set[str] = set()  # hosts that did not respond when a cursor was made
+        self._fewest = len(sim.hosts)
+
+    def start(self, go_on: Callable[[ChangePage], int | None] = lambda _page: 0) -> None:
+        """Start a process. After each page it sleeps for ``go_on(page)`` nanoseconds, or ends if that is None."""
+        self.stop()
+        self._starts += 1
+        self.process = Process(self, f"{self.name}.{self._starts}", go_on)
+        self.process.start()
+
+    def stop(self) -> None:
+        """Kill the process."""
+        if self.process is not None:
+            self.process.kill()
+        self.process = None
+
+    def apply(self, page: ChangePage, count: int) -> None:
+        """Apply the first *count* changes of a page, and save the cursor that goes with them."""
+        self._fewest = min(self._fewest, len(self.sim.hosts))
+        if self.cursor is None:
+            self._unread |= {log.host for log in Place.decode(page.cursor).logs.values() if log.position is None}
+        for change in page.changes[:count]:
+            self._check_order(change)
+            self.copy[change.stored_key] = self._last[change.stored_key] = change
+            self.cursor = change.cursor
+            self.deliveries += 1
+        if count == len(page.changes):
+            self.cursor = page.cursor
+            self.caught_up += page.caught_up
+
+    def values(self, key: bytes) -> list[bytes]:
+        """Return the values that the copy has under a stored key."""
+        return self.copy[key].values if key in self.copy else []
+
+    # ---- checks
+
+    def _check_order(self, change: Change) -> None:
+        key, last = change.stored_key, self._last.get(change.stored_key)
+        if not key.startswith(listed_prefixes(self.prefix)):
+            raise ViolationError("feed-complete", f"{self.name} was given {key!r}, which has another prefix")
+        if self.sim.votes_lost:  # an old backup has taken back what was synced
+            return
+        if change.atomic:
+            least = self._versions.get(key, 0)
+            older = 0 < change.version < least
+            self._versions[key] = max(least, change.version) + (change.version == 0 and bool(last and last.versions))
+        else:
+            replaced, present = self._replaced.setdefault(key, set()), self._lasting(change)
+            older = bool(present & replaced) or (last is not None and self._is_covered(change, last))
+            replaced |= (set() if last is None else self._lasting(last)) - present
+        if older:
+            raise ViolationError("feed-in-order", f"{self.name} was given {change[:-1]} after {last and last[:-1]}")
+
+    def _is_covered(self, change: Change, last: Change) -> bool:
+        """Whether *change* has a value that *last* had already replaced."""
+        if last.context is None:
+            return False
+        seen = {
+            actor: counter for actor, counter, _ in open_context(last.context, last.stored_key, self.sim.facts.cluster)
+        }
+        new = self._lasting(change) - {version.write_id for version in last.versions}
+        return any(one.write_id in new and seen.get(one.actor, 0) >= one.counter for one in change.versions)
+
+    def _lasting(self, change: Change) -> set[bytes]:
+        return {version.write_id for version in change.versions if self._lasts(version.end, version.time)}
+
+    def _lasts(self, end: int, time: int) -> bool:
+        return not end or end > time + from_ms(SOON_MS)
+
+    def check_copy(self) -> None:
+        """Check that the copy equals the store, but for values that expire soon."""
+        sim = self.sim
+        if sim.votes_lost:
+            return
+        stored = {key[8:] for host in sim.hosts for key in host.disk.object_keys()}
+        now = max(host.node.coordinator.time for host in sim.hosts)
+        for key in sorted({key for key in stored if key.startswith(listed_prefixes(self.prefix))} | self.copy.keys()):
+            record, change = merged_record(sim, key), self.copy.get(key)
+            rows: list[list[Any]] = [] if record is None else record.shown_at(0)
+            want = [(row[4], row[5] if len(row) > 5 else 0) for row in rows]
+            have = [] if change is None else [(version.value, version.end) for version in change.versions]
+            if record is not None and key.startswith(ATOMIC_PREFIX):
+                register = register_of(record)
+                want = [] if register.value is None else [(register.value, register.end)]
+                if want and change and (change.version, change.collection) != (register.version, register.collection):
+                    have.append((b"another version", register.end))
+            if sorted(one for one in want if self._lasts(one[1], now)) != sorted(
+                one for one in have if self._lasts(one[1], now)
+            ):
+                raise ViolationError("feed-complete", f"the store has {want} under {key!r}, and {self.name} has {have}")
+
+    def told_of_gap(self, error: FeedGapError) -> None:
+        """Check that as many hosts as the smallest W have really lost a log, and start again from nothing."""
+        sim, options = self.sim, self.sim.options
+        lost = set(self._unread)
+        for host in sim.every_host:
+            header = host.disk.peek(Family.MERKLE, LOG_PREFIX)
+            if host not in sim.hosts or host in sim.changing or header is None or not header.startswith(LOG_START):
+                lost.add(host.name)
+            if host.up:
+                lost |= {entry.host for entry in host.node.cluster.membership.entries.values() if not entry.member}
+        hosts = min(options.replicas, self._fewest, len(sim.hosts)) - options.most_changes * sim.members_change
+        named: Any = error.details["hosts"]
+        if not sim.votes_lost and (not set(named) <= lost or len(named) < min(options.w, hosts)):
+            raise ViolationError("feed-no-needless-gap", f"{self.name}: {error}; but only {sorted(lost)} lost a log")
+        sim.world.trace(f"gap {self.name} {' '.join(named)}")
+        self.gaps += 1
+        self.copy, self.cursor = {}, None
+
+
+class Process(Client):
+    """One process of a `Follower`. After an error it ends, and the next one resumes from the saved cursor."""
+
+    def __init__(self, follower: Follower, name: str, go_on: Callable[[ChangePage], int | None]) -> None:
+        sim = follower.sim
+        super().__init__(sim, name, [], replace(sim.options.habits, timeout_ms=2000), replicas=sim.options.replicas)
+        self._follower, self._go_on = follower, go_on
+        self.consumer = Consumer(follower.prefix, follower.cursor, existing=True, timeout=TIMEOUT_S)
+
+    def kill(self) -> None:
+        """End at once, and close the connections."""
+        self._turn += 1
+        self._step = None
+        self.done = True
+        self._library.core.close()
+        self._library.perform()
+
+    def _life(self) -> Script[None]:
+        follower = self._follower
+        try:
+            while True:
+                page = yield from self._call(self.consumer.page(Call(self._library.core, self, None)))
+                pause_ns = self._go_on(page)
+                count = len(page.changes)
+                follower.apply(page, count if pause_ns is not None else self._rng.randint(0, count))
+                if pause_ns is None:
+                    break
+                yield Sleep(pause_ns)
+        except FeedGapError as error:
+            follower.told_of_gap(error)
+        except PeerProtocolError:
+            raise
+        except DynafastError as error:
+            self._world.trace(f"follower {self.name} failed: {error}")
+        self._library.core.close()
+        yield Sleep(100 * MS)
+        self._world.after(0, self._restart)
+
+    def _restart(self) -> None:
+        if self._follower.process is self:
+            self._follower.start(self._go_on)

@@ -1,0 +1,314 @@
+"""Scenarios of the change feed, one for each safeguard. Each ends by comparing the consumer's copy with the store."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
+
+from dynafast._ext.data.atomic import Register, accepted_record
+from dynafast.core import node
+from dynafast.core.node import BUILD_COUNT
+from dynafast.core.requests.feed_polls import FeedPolls
+from dynafast.core.requests.feed_reads import FeedReads
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.feed.bugs import injected
+from dynafast.sim.feed.follower import Follower
+from dynafast.sim.feed.run import AMPLE, catch_up
+from dynafast.sim.history import ViolationError
+from dynafast.sim.host import Host
+from dynafast.sim.operators import OperatorRequest
+from dynafast.sim.run import Simulation
+from dynafast.sim.stage import Stage
+from dynafast.sim.world import MS, SECOND, US
+from dynafast.storage.interface import object_key
+
+KEY = b"key"
+Scenario = Callable[["FeedStage"], None]
+SCENARIOS: dict[str, tuple[Scenario, dict[str, int]]] = {}
+
+
+class FeedStage(Stage):
+    """A cluster with the feed on, and a follower of the prefix `KEY` that has not started."""
+
+    def __init__(self, *, nodes: int = 3, replicas: int = 3) -> None:
+        super().__init__(nodes=nodes)
+        quorum = replicas // 2 + 1
+        options = replace(self.sim.options, replicas=replicas, r=quorum, w=quorum, build_count=BUILD_COUNT)
+        self.sim = Simulation(self.sim.seed, options, self.world)
+        self.sim.plan.feed = AMPLE
+        self.sim.set_up()
+        self.follower = Follower(self.sim, "follower", KEY)
+
+    def follow(self, seconds: float) -> None:
+        """Run a new process of the follower for a while."""
+        self.follower.start()
+        self.wait(seconds)
+        self.follower.stop()
+
+    def send_put(self, key: bytes, value: bytes) -> None:
+        """Begin a put that no history knows of, and do not wait for it."""
+        fields = [key, value, None, value.ljust(16), {"overwrite": True}]
+        OperatorRequest(self.sim, self.hosts[0], Op.PUT, fields, lambda _answer: None)
+
+    def cut_power(self) -> None:
+        """Restart all machines without their unsynced writes."""
+        self.follower.stop()
+        for host in self.hosts:
+            host.kill()
+            host.disk.lose_power(_Unlucky())  # type: ignore[arg-type]
+        self.sim.plan.flush_ns = 500 * US
+        for host in self.hosts:
+            host.start()
+        self.settle()
+
+    def trim(self, host: Host) -> None:
+        """Let all entries of a node's log pass their retention."""
+        log = host.node.runner.task(FeedPolls).log
+        assert log is not None
+        log.trim(2**63)
+
+    def stored(self, key: bytes) -> bytes:
+        """Return the object key of *key*."""
+        return object_key(self.sim.position(key), key)
+
+    def expect_gaps(self, count: int) -> None:
+        """Let the follower catch up, and check how often it was told of a gap."""
+        self.follower.start()
+        catch_up(self.follower)
+        self.follower.stop()
+        self.expect(self.follower.gaps == count, f"{count} gaps, not {self.follower.gaps}")
+
+
+class _Unlucky:
+    def random(self) -> float:
+        return 1.0
+
+
+def scenario(**shape: int) -> Callable[[Scenario], Scenario]:
+    """Register a scenario, with the arguments of its `FeedStage`."""
+
+    def register(function: Scenario) -> Scenario:
+        SCENARIOS[function.__name__.replace("_", "-")] = function, shape
+        return function
+
+    return register
+
+
+def play(name: str, bugs: frozenset[str] = frozenset()) -> ViolationError | None:
+    """Play a scenario; return the violation that ended it, or None."""
+    function, shape = SCENARIOS[name]
+    try:
+        with injected(bugs):
+            stage = FeedStage(**shape)
+            function(stage)
+            stage.follower.start()
+            stage.finish()
+            catch_up(stage.follower)
+    except ViolationError as violation:
+        return violation
+    return None
+
+
+@scenario()
+def power_cut_after_a_poll(stage: FeedStage) -> None:
+    """Polls pass over entries that are not synced, and all nodes lose power. The saved cursor stays valid."""
+    stage.follow(1)
+    stage.sim.plan.flush_ns = 100 * SECOND
+    stage.send_put(b"other", b"value")
+    stage.follow(0.5)
+    stage.cut_power()
+    stage.expect_gaps(0)
+
+
+@scenario()
+def power_cut_after_a_read(stage: FeedStage) -> None:
+    """The first scan meets a value that is not synced, and all nodes lose power. The value was not delivered."""
+    stage.send_put(KEY, b"synced")
+    stage.wait(1)
+    stage.follower.start(lambda _page: 100 * MS)
+    stage.world.run(stage.world.now + 50 * MS)
+    stage.sim.plan.flush_ns = 100 * SECOND
+    stage.send_put(KEY, b"lost")
+    stage.wait(2)
+    stage.cut_power()
+
+
+@scenario(nodes=5)
+def write_at_a_fallback(stage: FeedStage) -> None:
+    """A write is on a dead owner and on fallbacks. The feed does not say that it has caught up without it."""
+    stage.follow(1)
+    one, two, three = stage.holders(KEY)
+    two.disk.full = three.disk.full = True
+    stage.put(one, KEY, b"value")
+    one.kill()
+    before = stage.follower.caught_up
+    stage.follow(3)
+    stage.expect(stage.follower.caught_up == before or stage.follower.values(KEY), "the write is delivered")
+    two.disk.full = three.disk.full = False
+
+
+@scenario()
+def write_at_one_replica(stage: FeedStage) -> None:
+    """One replica has a newer value, and dies. A consumer that starts again is not taken back to the older one."""
+    one, two, three = stage.holders(KEY)
+    seen = stage.put(one, KEY, b"old", w=3)
+    stage.follow(1)
+    two.disk.full = three.disk.full = True
+    stage.put(one, KEY, b"new", seen, w=1)
+    stage.follow(1)
+    one.kill()
+    two.disk.full = three.disk.full = False
+    stage.follower.cursor = None
+    stage.follow(3)
+
+
+@scenario()
+def write_back_after_gc(stage: FeedStage) -> None:
+    """A write-back arrives after its value was deleted and the tombstone collected. The value does not return."""
+    one, two, _ = stage.holders(KEY)
+    seen = stage.put(one, KEY, b"value", w=3)
+    replica = one.node.cluster.replica
+    record = replica.read(stage.stored(KEY))
+    assert record is not None
+    fields = [replica.round, [[stage.stored(KEY), record.encode()]]]
+    stage.put(one, KEY, None, seen)
+    stage.until(lambda: not any(host.disk.object_keys() for host in stage.hosts), "the tombstone is collected")
+    one.node.runner.task(FeedReads).ask(one.node.cluster.peers[two.id], Op.CONFIRM, fields, lambda *_: None)
+    stage.wait(1)
+
+
+@scenario()
+def read_overtaken(stage: FeedStage) -> None:
+    """The response to a read is held up while the key is written again. The newer state comes last."""
+    stage.follower.start()
+    stage.wait(1)
+    process: Any = stage.follower.process
+    stage.send_put(KEY, b"old")
+    while not (reading := [reader for reader in process.consumer._readers.values() if reader.keys]):
+        stage.world.run(stage.world.now + 20 * US)
+    end = process._library._ends[reading[0].ticket.link]
+    stage.sim.network.clog(end.far)
+    stage.wait(0.1)
+    stage.send_put(KEY, b"new")
+    stage.wait(0.2)
+    stage.sim.network.unclog(end.far)
+    stage.wait(1)
+
+
+@scenario()
+def vote_without_majority(stage: FeedStage) -> None:
+    """One isolated node has accepted a state of an atomic key. It is not delivered before a decision."""
+    stage.follow(1)
+    key = ATOMIC_PREFIX + KEY
+    one, *others = stage.holders(key)
+    stage.part([one], others)
+    time = one.node.coordinator.time
+    one.node.cluster.replica.merge(stage.stored(key), accepted_record(Register(b"vote", version=time), time | 1))
+    stage.follow(3)
+    stage.expect(not stage.follower.values(key), "the vote is not delivered")
+    stage.unite([one], others)
+
+
+@scenario()
+def tombstone_collected(stage: FeedStage) -> None:
+    """A key is deleted and its tombstone collected while the consumer is away. It learns of the deletion."""
+    seen = stage.put(stage.hosts[0], KEY, b"value")
+    stage.follow(1)
+    stage.put(stage.hosts[0], KEY, None, seen)
+    stage.until(lambda: not any(host.disk.object_keys() for host in stage.hosts), "the tombstone is collected")
+    stage.expect_gaps(0)
+
+
+@scenario()
+def logs_trimmed(stage: FeedStage) -> None:
+    """One trimmed log is harmless, and is forgiven. With all logs trimmed, the consumer is told of a gap."""
+    stage.follow(1)
+    for gaps, hosts in ((0, stage.hosts[:1]), (0, stage.hosts[1:2]), (1, stage.hosts)):
+        stage.put(stage.hosts[0], b"key-%d" % len(stage.sim.histories), b"value", w=3)
+        for host in hosts:
+            stage.trim(host)
+        stage.expect_gaps(gaps)
+
+
+@scenario()
+def logs_trimmed_in_turn(stage: FeedStage) -> None:
+    """The consumer reaches one node at a time, whose log is trimmed each time. The losses add up to a gap."""
+    stage.follow(1)
+    stage.put(stage.hosts[0], KEY, b"value", w=3)
+    network = stage.sim.network
+    for host in stage.hosts:
+        stage.trim(host)
+        others = [other.name for other in stage.hosts if other is not host]
+        for name in others:
+            network.block("clients", name)
+        stage.follow(4)
+        for name in others:
+            network.unblock("clients", name)
+    stage.expect_gaps(1)
+
+
+@scenario()
+def nodes_replaced_in_turn(stage: FeedStage) -> None:
+    """All nodes are replaced, and the consumer catches up after each. There is no gap, and no key comes again."""
+    stage.fill(50, prefix=KEY)
+    stage.rest()
+    stage.expect_gaps(0)
+    for host in stage.hosts[:]:
+        host.kill()
+        host.counts = False
+        stage.sim.forget(host)
+        stage.join(replaced=host.name)
+        stage.rest()
+        stage.expect_gaps(0)
+    stage.expect(stage.follower.deliveries == 50, f"50 deliveries, not {stage.follower.deliveries}")
+
+
+@scenario()
+def release_without_logs(stage: FeedStage) -> None:
+    """The cluster is rolled back to a release that leaves the logs alone, takes a write, and is upgraded again."""
+    stage.follow(1)
+    for limits in (None, AMPLE):
+        stage.sim.plan.feed = limits
+        with patch.object(node, "delete_log"):
+            for host in stage.hosts:
+                host.kill()
+                host.start()
+        stage.settle()
+        if limits is None:
+            stage.put(stage.hosts[0], KEY, b"value", w=3)
+    stage.expect_gaps(1)
+
+
+@scenario(nodes=1, replicas=1)
+def member_comes_and_goes(stage: FeedStage) -> None:
+    """A node joins, takes the only copy of some writes, and leaves, all while the consumer is away."""
+    stage.follow(1)
+    host = stage.join()
+    stage.rest()
+    stage.fill(20, prefix=KEY)
+    host.may_leave = True
+    stage.operate(stage.hosts[0], Op.LEAVE, host.name)
+    stage.until(lambda: len(stage.hosts) == 1, "the node has left")
+    stage.expect_gaps(1)
+
+
+@scenario()
+def write_behind_the_scan(stage: FeedStage) -> None:
+    """A key is written after the first scan has passed it."""
+    key = next(key for number in range(1000) if stage.partition(key := b"key-%d" % number) == 0)
+    seen = stage.put(stage.hosts[0], key, b"old", w=3)
+    stage.follower.start(lambda _page: SECOND)
+    stage.until(lambda: stage.follower.values(key), "the scan has passed the key")
+    stage.put(stage.hosts[0], key, b"new", seen, w=3)
+    stage.wait(10)
+
+
+@scenario()
+def quiet_prefix(stage: FeedStage) -> None:
+    """Only other keys are written, and the logs are trimmed. The cursor has moved on all the same."""
+    stage.follow(1)
+    stage.fill(5)
+    stage.follow(3)
+    for host in stage.hosts:
+        stage.trim(host)
+    stage.expect_gaps(0)

@@ -1,0 +1,56 @@
+"""The change feed as server-sent events: ``/changes``."""
+
+import json
+from collections.abc import AsyncIterator
+from urllib.parse import parse_qsl
+
+from starlette.requests import Request
+from starlette.responses import Response, StreamingResponse
+
+from dynafast.client.feed import ChangePage
+from dynafast.client.feed_text import change_fields, cursor_text, parse_cursor
+from dynafast.errors import BadRequestError, DynafastError, RequestError, without_tokens
+from dynafast.web.access import Visitors
+
+_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # nginx would hold events back
+_FLAGS = {"true": True, "1": True, "false": False, "0": False}
+
+
+async def changes(request: Request) -> Response:
+    """Stream the changes under a prefix. An error before the first page gets an HTTP status, a later one an event."""
+    query = dict(parse_qsl(request.scope["query_string"].decode("latin-1"), encoding="latin-1"))  # any bytes
+    text = request.headers.get("last-event-id") or query.get("cursor")
+    visitors: Visitors = request.app.state.visitors
+    pages = (await visitors.view(request)).client.change_pages(
+        query.get("prefix", "").encode("latin-1"),
+        cursor=None if text is None else parse_cursor(text),
+        existing=_flag(query, "existing", "false"),
+        follow=_flag(query, "follow", "true"),
+    )
+    first = await anext(pages)
+
+    async def events() -> AsyncIterator[str]:
+        yield _events(first)
+        try:
+            async for page in pages:
+                yield _events(page)
+                await visitors.view(request)  # the token's client is still in use
+        except DynafastError as error:
+            code = error.code if isinstance(error, RequestError) else "not-reached"
+            yield f"event: failure\ndata: {json.dumps({'code': code, 'message': without_tokens(str(error))})}\n\n"
+
+    return StreamingResponse(events(), headers=_HEADERS, media_type="text/event-stream")
+
+
+def _events(page: ChangePage) -> str:
+    """Return an event for each change, and then one whose id is the cursor."""
+    found = [f"event: change\ndata: {json.dumps(change_fields(change))}\n\n" for change in page.changes]
+    end = f"event: cursor\nid: {cursor_text(page.cursor)}\ndata: {json.dumps({'caught_up': page.caught_up})}\n\n"
+    return "".join([*found, end])
+
+
+def _flag(query: dict[str, str], name: str, default: str) -> bool:
+    text = query.get(name, default)
+    if text not in _FLAGS:
+        raise BadRequestError(f"{name} must be true or false, got {text!r}")
+    return _FLAGS[text]
