@@ -11,8 +11,9 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Self
 from urllib.parse import urlsplit
 
+import hiredis
 import redis
-from redis.connection import parse_url
+from redis.connection import DefaultParser, parse_url
 
 from dynafast._ext.data.values import END_MAX as END_MAX
 from dynafast._ext.data.values import UnsupportedError, Value
@@ -25,6 +26,7 @@ SCAN_COUNT = 1000
 FETCH_SIZE = 4 * 1024 * 1024  # bytes of values that one round trip asks for, about
 MEMORY_MAX = 32 * COLLECTION_MAX  # a collection that takes more of the server's memory is too large, without a look
 DATABASES_MAX = 65_536  # how many are looked for
+RECEIVE_SIZE = 256 * 1024
 
 _NO_SUCH_DATABASE = re.compile(r"out of range|invalid DB index|cluster mode", re.IGNORECASE)
 _TOO_LARGE = f"larger than a collection may be: {COLLECTION_MAX // 1024} KiB and {MEMBERS_MAX_COUNT:,} members"
@@ -238,15 +240,8 @@ class RedisSource:
 
     def _pipeline(self, commands: Sequence[Command]) -> list[Any]:
         """Return the reply to each command; an error reply as a `redis.ResponseError`."""
-        replies: list[Any] = []
         try:
-            if commands:
-                self._connection.send_packed_command(self._connection.pack_commands(commands))
-            for _ in commands:
-                try:
-                    replies.append(self._connection.read_response())
-                except redis.ResponseError as error:
-                    replies.append(error.with_traceback(None))
+            return self._exchange(commands) if commands else []
         except redis.AuthenticationError as error:
             raise DynafastError(
                 f"{self._place} needs a valid password: put it in the URL, as in redis://USER:PASSWORD@HOST, "
@@ -254,12 +249,32 @@ class RedisSource:
             ) from error
         except redis.BusyLoadingError as error:
             raise NotReachedError(f"{self._place} is still loading its data: try again when it has finished") from error
-        except (redis.RedisError, OSError) as error:
+        except (redis.RedisError, hiredis.ProtocolError, OSError) as error:
             raise NotReachedError(
                 f"no response from a Redis server at {self._place} ({error}). Check the address, and whether it needs "
                 "rediss:// for TLS. The import can be run again"
             ) from error
+
+    def _exchange(self, commands: Sequence[Command]) -> list[Any]:
+        """Send *commands* and parse the replies with hiredis alone: redis-py takes ten times as long for each."""
+        self._connection.send_packed_command([b"".join(map(hiredis.pack_command, commands))])
+        replies: list[Any] = []
+        incomplete = object()
+        parser = hiredis.Reader(replyError=_reply_error, notEnoughData=incomplete)
+        while len(replies) < len(commands):
+            if not (received := self._connection._sock.recv(RECEIVE_SIZE)):
+                raise redis.ConnectionError("it closed the connection")
+            parser.feed(received)
+            replies += iter(parser.gets, incomplete)
         return replies
+
+
+def _reply_error(text: str) -> redis.ResponseError:
+    """Return the error in a reply. Raise one that concerns the connection or the server, and not the command."""
+    error: Exception = DefaultParser.parse_error(text)
+    if not isinstance(error, redis.ResponseError):
+        raise error
+    return error
 
 
 def _bad_name(database: int, name: bytes) -> str | None:

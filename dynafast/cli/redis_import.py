@@ -1,5 +1,6 @@
 """``dynafast import redis://...``: copies the keys of a running server. Threads write while more keys are read."""
 
+import gc
 import os
 import time
 from collections import deque
@@ -21,6 +22,7 @@ from dynafast.redis_source import END_MAX, Entry, RedisSource, Skipped
 BATCHES_MAX = 4  # in flight at once
 FAILURES_MAX = 100  # failed writes after which the import gives up
 STALE_S = 0.05  # the client turns an expiry into a TTL by the last time that a node has told it
+GC_COUNT = 100_000  # above the number of objects in flight: visiting those would take a quarter of the time
 SHOWN_SIZE = 200  # bytes of a key that a line of text shows
 
 
@@ -31,6 +33,8 @@ def import_redis(url: str, *, dry_run: bool, as_json: bool, at: str, timeout: fl
         DynafastError: the source or the cluster failed, or a real run has left keys behind.
     """
     with ExitStack() as stack:
+        stack.callback(gc.set_threshold, *gc.get_threshold())
+        gc.set_threshold(GC_COUNT)
         source = stack.enter_context(RedisSource(url, password=os.environ.get("REDISCLI_AUTH"), timeout=timeout))
         counts = source.databases()
         if source.is_shard():

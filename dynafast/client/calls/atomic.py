@@ -70,10 +70,10 @@ class AtomicCalls(BaseCalls):
         return [answer if isinstance(answer, DynafastError) else self._changed_to(answer) for answer in found]
 
     def _changing(
-        self, key: bytes | str, action: str, argument: object, options: dict[str, object]
+        self, key: bytes | str, action: str, argument: object, options: dict[str, object], id: bytes | None = None
     ) -> "Exchange[Done]":
         key = as_key(key)
-        id = None if action == "get" else self._core.random.randbytes(16)
+        id = None if action == "get" else id or self._core.random.randbytes(16)
         request = Request(Op.CHANGE, (key, action, argument, id), options, timed=True)
         where = ATOMIC_PREFIX + key
         return Exchange(self._core, request, self._deadline, self._owner, key=where, effect=id is not None)

@@ -121,17 +121,18 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                     new[key] = wanted[key]
             wanted = new
         asked: list[tuple[Any, ...]] = []
+        drawn = BytesIO(self._core.random.randbytes(16 * len(wanted)))  # at once, as in `_restore`
         for stored, version in wanted.items():
             options: dict[str, object] = {} if replace else {"version": 0}
             if stored.startswith(ATOMIC_PREFIX + RESERVED_PREFIX) and not item_start(stored):
                 # A cluster refuses this before its format switch.
                 kind = b"collection" if stored.startswith(COLLECTION_PREFIX) else b"string"
                 load = [b"LOAD", kind, version.value, b"%d" % to_ms(version.end)]
-                asked.append((_atomic_name(stored), "run", [load], options))
+                asked.append((_atomic_name(stored), "run", [load], options, drawn.read(16)))
                 continue
             if version.end:
                 options["ttl"] = min(max(1, to_ms(version.end - self._core.time)), TTL_MAX_MS)
-            asked.append((_atomic_name(stored), "set", version.value, options))
+            asked.append((_atomic_name(stored), "set", version.value, options, drawn.read(16)))
         self._limit_anew(None)
         for key, answer in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
             if not isinstance(answer, DynafastError):
