@@ -2,14 +2,30 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from random import Random
 from typing import Any, TypeVar
 
 from dynafast import AsyncClient
 from dynafast.dynamodb import times
-from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write
-from dynafast.errors import RefusedError
+from dynafast.dynamodb.errors import ApiError
+from dynafast.dynamodb.steps import (
+    Address,
+    Context,
+    InTurn,
+    Operation,
+    Pause,
+    Read,
+    ReadRange,
+    Start,
+    Step,
+    Together,
+    Write,
+)
+from dynafast.errors import DynafastError, RefusedError
 from dynafast.monotonic import monotonic_ns
+
+BACKGROUND_MAX_COUNT = 1024
 
 _T = TypeVar("_T")
 
@@ -22,17 +38,24 @@ def monotonic_s() -> float:
 class _Queue:
     """The operations of one item: one holds the lock, and the others wait for it in order."""
 
-    __slots__ = ("length", "lock")
+    __slots__ = ("cleanup", "length", "lock")
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
         self.length = 0
+        self.cleanup: asyncio.Task[None] | None = None  # what an earlier holder has left running
 
 
 class Driver:
-    """Runs operations with the rights of one client."""
+    """Runs operations with the rights of one client.
 
-    def __init__(self, client: AsyncClient) -> None:
+    Args:
+        client: an open client.
+        background: holds the tasks of `Start` steps while they run. Its owner ends them. None: nothing is started.
+    """
+
+    def __init__(self, client: AsyncClient, background: set[asyncio.Task[None]] | None = None) -> None:
+        self._background = background
         self._items = client.atomic.sorted_map
         self._queues: dict[Address, _Queue] = {}
         self._cluster_time = client.cluster_time
@@ -77,6 +100,8 @@ class Driver:
                 return [(name, found.value, found.version) for name, found in rows], cursor
             case Together():
                 return await self._together(step)
+            case Start():
+                return self._start(step)
             case Pause():
                 await asyncio.sleep(step.seconds)
         return None
@@ -94,17 +119,45 @@ class Driver:
         return 0
 
     async def _in_turn(self, step: InTurn) -> Any:
-        queue = self._queues.get(step.address)
-        if queue is None:
-            queue = self._queues[step.address] = _Queue()
-        queue.length += 1
+        queue = self._enter(step.address)
         try:
             async with queue.lock:
+                if queue.cleanup is not None and not queue.cleanup.done():
+                    await asyncio.wait([queue.cleanup])
                 return await self.run(step.operation)
         finally:
-            queue.length -= 1
-            if not queue.length:
-                del self._queues[step.address]
+            self._leave(step.address)
+
+    def _enter(self, address: Address) -> _Queue:
+        queue = self._queues.get(address)
+        if queue is None:
+            queue = self._queues[address] = _Queue()
+        queue.length += 1
+        return queue
+
+    def _leave(self, address: Address) -> None:
+        queue = self._queues[address]
+        queue.length -= 1
+        if not queue.length:
+            del self._queues[address]
+
+    def _start(self, step: Start) -> bool:
+        if self._background is None or len(self._background) >= BACKGROUND_MAX_COUNT:
+            return False
+        task = asyncio.create_task(self._run_quietly(step))
+        self._background.add(task)
+        task.add_done_callback(self._background.discard)
+        for address in step.items:
+            self._enter(address).cleanup = task
+        return True
+
+    async def _run_quietly(self, step: Start) -> None:
+        try:
+            with suppress(DynafastError, ApiError):
+                await self.run(step.operation)
+        finally:
+            for address in step.items:
+                self._leave(address)
 
     async def _together(self, step: Together) -> list[Any]:
         tasks = [asyncio.create_task(self.run(operation)) for operation in step.operations]

@@ -14,6 +14,7 @@ from dynafast.dynamodb.steps import (
     Pause,
     Read,
     ReadRange,
+    Start,
     Step,
     Together,
     Write,
@@ -121,13 +122,15 @@ class Memory:
 
 
 def sequential(operation: Operation[_T]) -> Operation[_T]:
-    """Return an operation without `Together` and `InTurn`: what they hold runs in its order."""
+    """Return an operation without `Together` and `InTurn`: what they hold runs in its order. Starts nothing."""
     return interpret(operation, _unfold)
 
 
 def _unfold(step: Step) -> Operation[Any]:
     if isinstance(step, InTurn):
         return (yield from sequential(step.operation))
+    if isinstance(step, Start):
+        return False
     if not isinstance(step, Together):
         return (yield step)
     results, errors = [], []

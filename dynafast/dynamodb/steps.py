@@ -26,9 +26,14 @@ class Address(NamedTuple):
 
 @dataclass(slots=True)
 class Read:
-    """Read an atomic item. The result is ``(value, version)``, or ``(None, 0)``."""
+    """Read an atomic item. The result is ``(value, version)``, or ``(None, 0)``.
+
+    Attributes:
+        for_update: a write of the item will follow, which then takes one round trip between the nodes instead of two.
+    """
 
     address: Address
+    for_update: bool = False
 
 
 @dataclass(slots=True)
@@ -92,7 +97,21 @@ class InTurn:
     operation: "Operation[Any]"
 
 
-Step: TypeAlias = Read | Write | ReadRange | Pause | Together | InTurn
+@dataclass(slots=True)
+class Start:
+    """Start an operation that nobody waits for. Its `DynafastError` or `ApiError` is dropped.
+
+    The result is False if it was not started: the driver runs nothing in the background, or too much already.
+
+    Attributes:
+        items: an `InTurn` for one of these waits until the operation has ended.
+    """
+
+    operation: "Operation[Any]"
+    items: Collection[Address] = ()
+
+
+Step: TypeAlias = Read | Write | ReadRange | Pause | Together | InTurn | Start
 Operation: TypeAlias = Generator[Step, Any, _T]
 
 
@@ -141,6 +160,13 @@ def try_all(steps: Iterable[Step]) -> Operation[None]:
     """Perform steps concurrently and ignore their failures. For cleaning up what others would clean up later."""
     with suppress(DynafastError):
         yield from together(map(perform, steps))
+
+
+def later(operation: Operation[Any], items: Collection[Address] = ()) -> Operation[None]:
+    """Clean up in the background if the driver can, and else now. Ignores the cluster's errors, as `try_all` does."""
+    if not (yield Start(operation, items)):
+        with suppress(DynafastError):
+            yield from operation
 
 
 def interpret(operation: Operation[_T], handle: Callable[[Step], Generator[_Y, Any, Any]]) -> Generator[_Y, Any, _T]:

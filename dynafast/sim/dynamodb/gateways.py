@@ -12,7 +12,19 @@ from dynafast.client.calls.items import Items
 from dynafast.client.results import lww
 from dynafast.dynamodb import envelope, times
 from dynafast.dynamodb.errors import ApiError
-from dynafast.dynamodb.steps import Context, InTurn, Operation, Pause, Read, ReadRange, Step, Together, Write, interpret
+from dynafast.dynamodb.steps import (
+    Context,
+    InTurn,
+    Operation,
+    Pause,
+    Read,
+    ReadRange,
+    Start,
+    Step,
+    Together,
+    Write,
+    interpret,
+)
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
 from dynafast.sim.atomic import AtomicHistory
 from dynafast.sim.clients import Library, Sleep
@@ -145,6 +157,9 @@ class Gateway:
                 return (yield Sleep(int(seconds * SECOND) + 1))
             case InTurn(_, operation):  # without a queue, which must not matter
                 return (yield from interpret(operation, self._perform))
+            case Start(operation):
+                self.start(operation)
+                return True
             case Together(operations):
                 yield (tasks := [self.start(operation) for operation in operations])
                 for task in tasks:
