@@ -8,7 +8,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
 2. Call `accept` for each incoming connection, and `dial` for each connection that it has opened to a peer of `wanted`.
    Pass received bytes to the connection's ``feed``. Send what ``take`` returns for each connection of `take_dirty`.
    Call ``drop`` when the transport ends.
-3. Call `tick` at least every 50 ms.
+3. Call `tick` at least every 50 ms, or every 300 ms while the node is idle (see `dynafast.shell.sleeping`).
 4. When `flush_wanted` is true, sync the store in a thread, then call `flushed` with the number that the sync returned.
    A failed sync counts as a crash: stop the process, and send none of the answers that wait for the flush.
 5. When `reads_wanted` is true, take keys with `take_reads`, call the store's ``get_many`` with them, in a thread if the

@@ -4,6 +4,8 @@ May not: use the core outside the trio thread.
 """
 
 import socket
+import time
+from collections.abc import Callable
 from functools import partial
 
 import trio
@@ -21,6 +23,7 @@ from dynafast.storage.throttle import Throttle
 # With 2 and 1 ms, rounds through trio took a quarter of the processor time of a node with 300 requests a second.
 LIMIT_NS = 10_000_000  # one turn of the reactor; other tasks wait at most that long
 PATIENCE_MS = 5  # the reactor itself waits so long for more events, which is cheaper than a round through trio
+SPARSE_S = 0.02  # after such a silence it does not: the next event is probably as far away
 
 
 class ReactorSockets:
@@ -31,6 +34,7 @@ class ReactorSockets:
         self._flusher = flusher
         self._reader = reader
         self._limit = ConnectionLimit()
+        self.notice: Callable[[], None] = lambda: None
         self._reactor = Reactor(
             node.coordinator,
             most=self._limit.most,
@@ -70,10 +74,16 @@ class ReactorSockets:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._check)
             task_status.started()
+            patience_ms = PATIENCE_MS
             while True:
-                if self._reactor.turn(LIMIT_NS, PATIENCE_MS):
+                is_quiet = self._reactor.turn(LIMIT_NS, patience_ms)
+                self.notice()
+                if is_quiet:
+                    since = time.monotonic()
                     await trio.lowlevel.wait_readable(self._reactor.fd)
+                    patience_ms = PATIENCE_MS if time.monotonic() - since < SPARSE_S else 0
                 else:
+                    patience_ms = PATIENCE_MS
                     await trio.lowlevel.checkpoint()
 
     def close(self) -> None:

@@ -37,9 +37,11 @@ from dynafast.net.scripts import Scripts
 from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
 from dynafast.net.start import Start, begin
+from dynafast.net.ticks import Ticks
 from dynafast.security.keys import NodeKeys
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
+from dynafast.shell.sleeping import Sleep
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
@@ -48,7 +50,6 @@ from dynafast.storage.pacing import Pacing, thread_pacer
 from dynafast.storage.reading import Reader
 from dynafast.storage.rocks import RocksStore
 
-TICK_S = 0.02
 # A thread that has read from the disk waits this long for a busy loop. Python's default is 5 ms. Each waiting thread
 # wakes up once per interval, so a much shorter one spends the processor on context switches.
 SWITCH_S = 0.001
@@ -187,6 +188,8 @@ class _Server:
         self._node: Node
         self._sockets: Sockets
         self._duties: Duties
+        self._sleep: Sleep
+        self._ticks: Ticks
 
     async def run(self) -> str | None:
         """Start, serve and stop. Return why the node is no member of its cluster any more; None if it still is one."""
@@ -204,6 +207,9 @@ class _Server:
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
         kind, flusher, reader = self._settings.node.sockets, self._store.flusher(), Reader(self._store.get_many)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
+        self._sleep = Sleep(self._node)
+        self._ticks = Ticks(self._sleep)
+        self._sockets.notice = self._ticks.notice
         try:
             await self._serve(start, address)
         finally:
@@ -259,6 +265,7 @@ class _Server:
             log.info("stop.asked", signal=signal.Signals(number).name)
             notify("STOPPING=1")
             self._duties.stop(time.monotonic_ns())
+            self._ticks.wake()
 
     def _read_keys(self) -> None:
         """Use new certificates, and the present list of what was withdrawn. Open connections go on."""
@@ -364,11 +371,14 @@ class _Server:
         stopped, pacing = False, Pacing(self._store, thread_pacer())
         while not stopped:
             self._turn()
+            self._sleep.before_tick()
             pacing.tick(time.monotonic())
             self._store.tick()
             stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
-            # Sleep after the last tick too: a signal that came but is not read yet would end the process.
-            await trio.sleep(TICK_S)
+            wait_ns = self._sleep.after_tick()
+            self._sockets.pump()
+            # Wait after the last tick too: a signal that came but is not read yet would end the process.
+            await self._ticks.wait(wait_ns)
 
     async def _dial(self, peer: bytes, where: str) -> None:
         """Connect to a peer and serve the connection."""
@@ -396,7 +406,7 @@ class _Server:
         while True:
             work = self._node.computations.take()
             if work is None:
-                await trio.sleep(TICK_S)
+                await self._ticks.until(lambda: self._node.computations.waiting)
                 continue
             result = await trio.to_thread.run_sync(work.run, abandon_on_cancel=True)
             self._turn()
@@ -414,7 +424,7 @@ class _Server:
                     await trio.to_thread.run_sync(eraser.work, abandon_on_cancel=True)
             except StoreError as error:  # tried again later
                 log.warning("store.untidy", error=str(error))
-            await trio.sleep(ERASE_S)
+            await self._ticks.after(ERASE_S)
 
     async def _warn_of_expiry(self) -> None:
         """Warn once a day if the certificate expires soon."""
@@ -431,8 +441,7 @@ class _Server:
     async def _announce(self, start: Start, address: Address) -> None:
         """Print that the node is ready: it has its seats and has heard from its peers, or `READY_S` have passed."""
         with trio.move_on_after(READY_S):
-            while not self._node.serves or self._duties.dialler.busy:
-                await trio.sleep(TICK_S)
+            await self._ticks.until(lambda: self._node.serves and not self._duties.dialler.busy)
         words = [f"ready {start.own.name} {address} cluster={start.identity.facts.cluster.hex()}"]
         words += [f"{name}={bound}" for name, bound in self._redis_addresses.items()]
         print(*words, flush=True)  # noqa: T201

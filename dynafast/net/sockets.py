@@ -5,6 +5,7 @@ connection has a trio task (`dynafast.net.transport`). May not: look into the by
 """
 
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol
 
@@ -31,7 +32,13 @@ class Make(Protocol):
 
 
 class Sockets(Protocol):
-    """The sockets of one node. All methods are called in the trio thread."""
+    """The sockets of one node. All methods are called in the trio thread.
+
+    Attributes:
+        notice: called after the core has handled some events.
+    """
+
+    notice: Callable[[], None]
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """Accept connections on *listener* once `run` has begun. For each, *make* returns the core's connection."""

@@ -43,6 +43,7 @@ class StreamSockets:
         self._flush = trio.Event()
         self._work = trio.Event()
         self._nursery: trio.Nursery
+        self.notice: Callable[[], None] = lambda: None
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """See `Sockets`."""
@@ -67,6 +68,7 @@ class StreamSockets:
             self.flush()
         if self._node.has_work:
             self._work.set()
+        self.notice()
 
     def flush(self) -> None:
         """See `Sockets`."""

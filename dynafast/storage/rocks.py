@@ -260,7 +260,7 @@ class RocksStore(Database):
         return self.throttle.rate > 0
 
     def tick(self) -> None:
-        """Recover from errors, keep up the reserve, and adapt the throttle. Call this every 20 ms or so."""
+        """Recover from errors, keep up the reserve, and adapt the throttle. Call this at each tick of the node."""
         with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
             self._recover()
             self._watch_space()

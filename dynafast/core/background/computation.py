@@ -31,6 +31,11 @@ class Computations:
     def __init__(self) -> None:
         self._waiting: deque[Computation] = deque()
 
+    @property
+    def waiting(self) -> int:
+        """How many computations wait."""
+        return len(self._waiting)
+
     def add(self, run: Callable[[], _R], done: Callable[[_R], None]) -> None:
         """Queue *run* for a thread; *done* gets its result (see `Computation`).
 

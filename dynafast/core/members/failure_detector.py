@@ -35,7 +35,7 @@ PATIENCE_MAX_NS = 3_000_000_000
 STALL_NS = 1_000_000_000  # a peer whose flush takes longer is suspected
 HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and made anew
 HELLO_NS = 3_000_000_000  # so is a connection on which the hello is not answered for this long
-PAUSE_NS = 300_000_000  # if this node had no tick for this long, it was away itself
+PAUSE_NS = 350_000_000  # longer than an idle node sleeps: if this node had no tick for so long, it was away itself
 ANSWER_MS = 10_000  # longer than `HOPELESS_NS`
 
 
@@ -103,7 +103,7 @@ class FailureDetector(BackgroundTask):
         pause = now_ns - self._ticked_ns
         if pause > PAUSE_NS:
             for watch in self._watches.values():
-                watch.sent_ns += pause  # while this node was away, no peer could answer it
+                watch.sent_ns += pause if watch.waits else 0  # while this node was away, no peer could answer it
         self._ticked_ns = now_ns
         if self._dialled:
             self._hang_up(now_ns)
@@ -120,6 +120,12 @@ class FailureDetector(BackgroundTask):
             self._judge(watch, now_ns)
             if not watch.waits and now_ns - watch.sent_ns >= ping_ns:
                 self._send(watch, now_ns)
+
+    def ping_all(self) -> None:
+        """Send a heartbeat to every peer that owes no response, whether or not one is due."""
+        for watch in self._watches.values():
+            if not watch.waits and watch.peer.link is not None:
+                self._send(watch, self.runner.now_ns)
 
     def _hang_up(self, now_ns: int) -> None:
         """Close connections without an answered hello: a new connection may get through where an old one is stuck."""
