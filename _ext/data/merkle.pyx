@@ -153,7 +153,6 @@ cdef class MerkleTree:
             <int>_checked(partition_bits, "partition_bits", PARTITION_BITS_MAX),
         )
 
-    @cython.binding(False)          # makes the call cheaper: it would cost as much as the work
     def replace(self, leaf, old, new):
         """Replace the hash *old* of a record by *new* in a leaf; 0 stands for no record.
 
@@ -168,7 +167,6 @@ cdef class MerkleTree:
             _checked(new, "new", U64_MAX),
         )
 
-    @cython.binding(False)
     def root(self):
         """Return the hash of the partition: equal for equal contents, whatever the order of the writes."""
         return self.fresh(0)
