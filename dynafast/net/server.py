@@ -63,9 +63,9 @@ GC_COUNT = 50_000  # allocations between two passes of the garbage collector
 
 # `Node.ended` -> error code and sentence, for nodes that may not go on. A node that has left in good order is not here.
 _ENDS = {
-    "removed": ("removed", "this node was removed from its cluster, and others serve what it held"),
-    "stale": ("stale-generation", "this directory is an old copy: its node has run since it was made{at}"),
-    "copy": ("alive", "this directory is a copy: its node still runs{at}"),
+    "removed": ("removed", "this node was removed from its cluster, and other nodes have taken over its data"),
+    "stale": ("stale-generation", "this directory is an old copy: the node has run{at} since the copy was made"),
+    "copy": ("alive", "this directory is a copy: the original node is still running{at}"),
 }
 
 _OLD = frozenset({"stale", "copy"})
@@ -126,8 +126,8 @@ def run(settings: Settings) -> bool:
         store.close(clean=clean)
     if ended in _ENDS:
         code, why = _ENDS[ended]
-        why = why.format(at=f", at {server.rival}" if server.rival else "")
-        raise RefusedError(f"{why}. To join the cluster, a node needs an empty directory", code=code)
+        why = why.format(at=f" at {server.rival}" if server.rival else "")
+        raise RefusedError(f"{why}. To join as a new node, start with an empty data directory", code=code)
     return ended is not None
 
 
@@ -309,8 +309,8 @@ class _Server:
             return
         if identity.is_protected(self._store):
             raise ConfigError(
-                "this data directory was protected by TLS, and would now be open.\n"
-                "Pass --certs DIR again, or --trusted-network"
+                "this data directory was protected by TLS. Without it, anyone could read and write all data.\n"
+                "Pass --certs DIR again, or --trusted-network to turn TLS off"
             )
         last = identity.last_address(self._store)
         known = last is not None and not is_loopback(parse_address(last).host)
@@ -324,7 +324,7 @@ class _Server:
                     "Give the node certificates (dynafast certs create, then --certs DIR), or pass --trusted-network"
                 )
             log.warning(
-                "access.open", address=host, hint="--certs DIR protects the data, --trusted-network accepts this"
+                "access.open", address=host, hint="pass --certs DIR for TLS, or --trusted-network to accept open access"
             )
             return
 
@@ -430,7 +430,7 @@ class _Server:
         """Warn once a day if the certificate expires soon."""
         while self._keys is not None:
             if self._days_left() < WARN_DAYS:
-                log.warning("keys.expire", days=self._days_left(), hint="renew with dynafast certs node, then SIGHUP")
+                log.warning("keys.expire", days=self._days_left(), hint="run dynafast certs node, then send SIGHUP")
             await trio.sleep(DAY_S)
 
     async def _answer_probes(self) -> None:

@@ -98,7 +98,10 @@ def test_copy_of_a_folder_that_is_started_aside_ends_and_its_node_goes_on(tmp_pa
         command = [*cluster.command, "--data", str(tmp_path / "copy"), "--listen", "127.0.0.1:0"]
         copy = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
         assert copy.returncode == 4
-        assert f"dynafast: alive: this directory is a copy: its node still runs, at {live.address}" in copy.stderr
+        assert (
+            f"dynafast: alive: this directory is a copy: the original node is still running at {live.address}"
+            in copy.stderr
+        )
         assert live.running
         assert client.get(b"k", r=3).value == b"v"
 

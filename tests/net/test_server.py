@@ -27,9 +27,13 @@ sys.exit(main(["serve", "--data", sys.argv[2], "--listen", "127.0.0.1:0", "--par
     ("ended", "status", "last"),
     [
         ("left", 0, "stop.drained"),
-        ("removed", 4, "dynafast: removed: this node was removed from its cluster, and others serve what it held"),
-        ("stale", 4, "dynafast: stale-generation: this directory is an old copy: its node has run since"),
-        ("copy", 4, "dynafast: alive: this directory is a copy: its node still runs. To join the cluster"),
+        (
+            "removed",
+            4,
+            "dynafast: removed: this node was removed from its cluster, and other nodes have taken over its data",
+        ),
+        ("stale", 4, "dynafast: stale-generation: this directory is an old copy: the node has run since"),
+        ("copy", 4, "dynafast: alive: this directory is a copy: the original node is still running. To join"),
     ],
 )
 def test_node_that_has_ended_stops_its_process_and_says_why(tmp_path: Path, ended: str, status: int, last: str) -> None:

@@ -43,7 +43,7 @@ class Computations:
             RefusedError: too many computations wait already.
         """
         if len(self._waiting) >= WAITING_MAX:
-            raise RefusedError(f"{WAITING_MAX} long computations wait at this node: try again later", code="overloaded")
+            raise RefusedError("this node is busy with other long computations: try again later", code="overloaded")
         self._waiting.append(Computation(run, done))
 
     def take(self) -> Computation | None:

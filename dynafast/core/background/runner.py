@@ -102,7 +102,7 @@ class BackgroundRunner:
 
     def _has_room(self, connection: Connection, id: int) -> bool:
         if self.admission.waiting >= WAITING_MAX:
-            connection.fail(id, "overloaded", "too much background work waits at this node")
+            connection.fail(id, "overloaded", "this node's queue of background work is full")
         return self.admission.waiting < WAITING_MAX
 
     def _answer(self, connection: Connection, id: int, piece: Piece) -> None:

@@ -71,7 +71,7 @@ class StreamServer(BackgroundTask):
     def _read(self, connection: Connection, id: int, partition: int, reader: PageReader, epoch: int) -> None:
         runner = self.runner
         if self.cluster.replica.mode(partition) == MODE_NONE:
-            raise RefusedError("this node keeps nothing of the partition", code="no-seat")
+            raise RefusedError("this node has no data for the partition", code="no-seat")
         reader.read(runner.build_count)
         if not reader.over and reader.size < PAGE_BYTES and reader.count < PAGE_READS * runner.build_count:
             runner.answer_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
@@ -103,9 +103,9 @@ def stream(
         while not merger.over:
             yield Sleep(THROTTLED_NS) if cluster.store.throttled else Rest()
             if peer.link is not link:  # what an earlier start of a node has sent counts for nothing
-                raise NotReachedError(f"the connection to {peer.name} has ended")
+                raise NotReachedError(f"the connection to {peer.name} was closed")
             if replica.mode(partition) == MODE_NONE:
-                raise RefusedError("the partition is not wanted any more", code="no-seat")
+                raise RefusedError("this node no longer needs the partition", code="no-seat")
             if epoch < replica.round:
                 break
             with unlogged(replica):  # a stream brings no news, and consumers of the feed would read it all again
@@ -139,4 +139,4 @@ def _page_of(
             and all(isinstance(key, bytes) for key in corrupt)
         ):
             return epoch, page, last, over, cast("list[bytes]", corrupt)
-    raise PeerProtocolError("an answer to STREAM must be [round, page, a key above the cursor, done, keys]")
+    raise PeerProtocolError("a response to STREAM must be [round, page, a key above the cursor, done, keys]")
