@@ -64,11 +64,12 @@ def _memory(setting: str, value: object) -> int:
 
 
 def duration_s(text: str) -> int:
-    """Return the seconds of a duration such as ``24h``, which `_duration` has checked."""
+    """Return the seconds of a duration such as ``24h``, which `check_duration` has checked."""
     return int(text[:-1]) * _UNITS_S[text[-1]]
 
 
-def _duration(setting: str, value: object) -> str:
+def check_duration(setting: str, value: object) -> str:
+    """Return *value* if it is a duration such as ``24h``. Raises ConfigError."""
     if not isinstance(value, str) or not re.fullmatch(r"[1-9][0-9]{0,4}[smhd]", value) or duration_s(value) > _YEAR_S:
         raise ConfigError(f"{setting} must be a duration from 1s to 365d, such as 30m, 24h or 7d, got {value!r}")
     return value
@@ -216,7 +217,7 @@ OPTIONS = {
         _percent, "PERCENT", "Largest share of the node's time for streaming, repair and scans, even when it is idle."
     ),
     "feed": Option(
-        _duration, "DURATION", "Keep a log for the change feed, with this retention, such as 24h.", "no feed"
+        check_duration, "DURATION", "Keep a log for the change feed, with this retention, such as 24h.", "no feed"
     ),
     "feed_size": Option(_feed_size, "MIB", "Largest size of each node's log for the change feed, in MiB."),
     "sockets": Option(

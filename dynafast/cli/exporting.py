@@ -143,13 +143,14 @@ def _with_definitions(
     records: Page = []
     if cursor is None:
         with suppress(AccessDeniedError, UnavailableError):  # an import says so if it misses a definition
-            records.extend(_definitions(client, prefix))
+            records.extend(definitions(client, prefix))
     for page, following in pages(cursor=cursor):
         yield records + page, following
         records = []
 
 
-def _definitions(client: Client, prefix: bytes) -> Iterator[tuple[bytes, GetResult]]:
+def definitions(client: Client, prefix: bytes) -> Iterator[tuple[bytes, GetResult]]:
+    """Yield the catalog records of the DynamoDB tables that a prefix covers."""
     if client.status().get("format", 0) >= ITEMS_FORMAT:
         name, slash, _ = prefix.partition(b"/")
         receipt = Receipt(0, 0, 0, 0, 0, sloppy=False, forwarded=False)
@@ -160,14 +161,14 @@ def _definitions(client: Client, prefix: bytes) -> Iterator[tuple[bytes, GetResu
 
 def _may_have_tables(client: Client, prefix: bytes) -> bool:
     try:
-        return any(_definitions(client, prefix))
+        return any(definitions(client, prefix))
     except DynafastError as error:
         return not isinstance(error, AccessDeniedError)
 
 
 def _export_lines(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
     status = client.status()
-    cluster, total = status["cluster"]["id"], None if prefix else _key_count(status)
+    cluster, total = status["cluster"]["id"], None if prefix else key_count(status)
     has_gaps = False
 
     def write(page: Page, cursor: bytes | None) -> None:
@@ -203,7 +204,7 @@ def _complete_file(file: Path) -> Iterator[TextIO]:
 def _export_records(client: Client, pages: Pages, file: Path, prefix: bytes, show: Show) -> int:
     status = client.status()
     header = Header(status["cluster"]["id"], prefix, time.time_ns() // 1_000_000)
-    count, total, cursor = 0, None if prefix else _key_count(status), None
+    count, total, cursor = 0, None if prefix else key_count(status), None
     with file.open("r+b" if file.exists() else "xb") as archive:
         try:
             fcntl.flock(archive, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -263,7 +264,7 @@ def _go_on(archive: BinaryIO, header: Header) -> tuple[int, bytes | None]:
     return count, cursor
 
 
-def _key_count(status: dict[str, Any]) -> int | None:
+def key_count(status: dict[str, Any]) -> int | None:
     """Return about how many keys the cluster has; None if that is unknown."""
     counts = [member["keys"] for member in status["members"] if member["keys"] is not None]
     return sum(counts) // min(status["cluster"]["replicas"], len(counts)) if counts else None

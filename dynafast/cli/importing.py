@@ -189,7 +189,8 @@ def _source(opened: BinaryIO, file: Path, encoding: str | None) -> Source:
     return Source(opened, file, encoding)
 
 
-def _check_format(status: dict[str, Any]) -> None:
+def check_format(status: dict[str, Any]) -> None:
+    """Refuse a cluster that cannot store tables yet."""
     if status.get("format", 0) < ITEMS_FORMAT:
         raise BadRequestError("tables need the new data format: run dynafast upgrade")
 
@@ -199,7 +200,7 @@ def _load_table_files(client: Client, at: str, timeout: float, files: TableFiles
         from dynafast.cli.table_files import import_files
 
     try:
-        _check_format(client.status())
+        check_format(client.status())
         report.add_tables(import_files(client, at, timeout, files))
     except BadRequestError as error:
         report.fail(error)
@@ -227,7 +228,7 @@ def _table(source: Source, kind: str | None, field: str | None, delimiter: str |
     return Table(source, field, delimiter or likely + DELIMITERS.replace(likely, ""))
 
 
-def _table_row(key: bytes, versions: Sequence[Version]) -> tuple[Address, bytes] | None:
+def table_row(key: bytes, versions: Sequence[Version]) -> tuple[Address, bytes] | None:
     """Return the address and value of an exported key if it belongs to the DynamoDB gateway."""
     names = split_item(key) if key.startswith(ATOMIC_PREFIX) and versions else None
     if names is None or not layout.is_stored_by_gateways(names[0], versions[-1].value):
@@ -302,7 +303,7 @@ class _Import:
             from dynafast.dynamodb.saved import SavedTables
 
         status = self._client.status()
-        _check_format(status)
+        check_format(status)
         saved = SavedTables(partial(self._table_rows, status["cluster"]["id"]))
         if table is not None and table not in saved.tables and self._report.failure is not None:
             return
@@ -332,7 +333,7 @@ class _Import:
         """Read the file from its start, and yield what belongs to the DynamoDB gateway."""
         if not self._source.is_export:
             for row in self._read_lines(None, cluster):
-                if (found := _table_row(row.key, row.versions)) is not None:
+                if (found := table_row(row.key, row.versions)) is not None:
                     self._own |= row.own
                     yield found
             return
@@ -340,7 +341,7 @@ class _Import:
             reader = ArchiveReader(content)
             self._own = reader.header is not None and reader.header.cluster == cluster
             for page in reader.pages():
-                yield from filter(None, (_table_row(key, versions) for key, versions, _ in page))
+                yield from filter(None, (table_row(key, versions) for key, versions, _ in page))
         self._has_gaps = reader.has_gaps
         self._check_whole(reader)
 
@@ -349,7 +350,7 @@ class _Import:
     ) -> Iterator[tuple[bytes, Sequence[Version]]]:
         """Leave out what `load_tables` restores. Written back as it is, it could be purged or lack its table."""
         for item in items:
-            if (row := _table_row(*item)) is None:
+            if (row := table_row(*item)) is None:
                 yield item
             elif row[0].key != layout.JANITOR_KEY:
                 self.has_tables = True

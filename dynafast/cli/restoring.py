@@ -1,4 +1,4 @@
-"""The part of ``dynafast import`` that restores the gateway's tables. It needs the extra ``dynamodb``."""
+"""Restores the gateway's tables for ``dynafast import`` and ``restore``. It needs the extra ``dynamodb``."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -57,11 +57,13 @@ class Job:
     Attributes:
         error: what has ended it early.
         refused: why the first item that was refused is invalid.
+        remedy: what to do after a failure of the cluster.
     """
 
     restore: Restore
     error: DynafastError | ApiError | None = None
     refused: str | None = None
+    remedy: str = "Run the import again"
 
     def _failure(self) -> DynafastError | None:
         """Return the error that says why the table is incomplete."""
@@ -71,7 +73,7 @@ class Job:
         if self.error is None:
             cause = f"{count_text(self.restore.counts['failed'], 'item')} cannot be restored. The first: {cause}"
         elif isinstance(self.error, DynafastError):
-            cause = f"{cause}. Run the import again"
+            cause = f"{cause}. {self.remedy}"
         return ExportFileError(f"table {self.restore.name!r} is not restored: {cause}")
 
     def outcome(self) -> TableOutcome:
@@ -87,6 +89,7 @@ class Job:
             "left": "left alone: the table has them",
             "expired": "expired",
             "deleted": "not brought back: they were deleted since the export",
+            "removed": "others deleted",
             "failed": "failed",
         }
         parts = [f"{counts[outcome]:,} {remark}" for outcome, remark in remarks.items() if counts[outcome]]
@@ -182,19 +185,20 @@ async def restore_export(saved: SavedTables, choice: Choice, loader: Loader) -> 
         table = saved.tables[name]
         jobs[name] = job = loader.job(choice.name or name, choice.mode, table.prefix)
         await loader.run(job, _begin(job.restore, table, choice))
+    await loader.load(saved_items(saved, jobs))
 
-    def items() -> Iterator[tuple[Job, Sized]]:
-        for one in saved.items(jobs):
-            if (job := jobs[one.table]).error is not None:
-                continue
-            try:
-                if (item := saved.item(one, job.restore.table)) is not None:
-                    yield job, item
-            except ValueError as error:
-                job.restore.counts["failed"] += 1
-                job.refused = job.refused or str(error)
 
-    await loader.load(items() if any(job.error is None for job in jobs.values()) else ())
+def saved_items(saved: SavedTables, jobs: dict[str, Job]) -> Iterator[tuple[Job, Sized]]:
+    """Yield the valid items for the jobs that have not failed. *jobs* go by the saved names of their tables."""
+    for one in saved.items(jobs) if any(job.error is None for job in jobs.values()) else ():
+        if (job := jobs[one.table]).error is not None:
+            continue
+        try:
+            if (item := saved.item(one, job.restore.table)) is not None:
+                yield job, item
+        except ValueError as error:
+            job.restore.counts["failed"] += 1
+            job.refused = job.refused or str(error)
 
 
 def _begin(restore: Restore, table: SavedTable, choice: Choice) -> Operation[None]:

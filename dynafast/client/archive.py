@@ -54,6 +54,27 @@ class Row(NamedTuple):
     context: bytes | None
 
 
+def write_block(file: BinaryIO, item: object) -> None:
+    """Write an item as one block. The files of ``dynafast backup`` consist of such blocks too."""
+    payload = zlib.compress(dumps(item), LEVEL)
+    file.write(_HEAD.pack(MARK, len(payload), xxhash.xxh3_64_intdigest(payload)))
+    file.write(payload)
+
+
+def read_block(file: BinaryIO) -> Any:
+    """Return the item of the next block; None if it is corrupt or there is none."""
+    head = file.read(_HEAD.size)
+    if len(head) < _HEAD.size:
+        return None
+    mark, size, checksum = _HEAD.unpack(head)
+    if mark != MARK or size > BLOCK_MAX:
+        return None
+    payload = file.read(size)
+    if len(payload) < size or xxhash.xxh3_64_intdigest(payload) != checksum:
+        return None
+    return loads(zlib.decompress(payload))
+
+
 class ArchiveWriter:
     """Writes an export to *file*, which must be open for writing in binary mode."""
 
@@ -63,17 +84,12 @@ class ArchiveWriter:
     def begin(self, header: Header) -> None:
         """Write the beginning of a new file."""
         self._file.write(MAGIC)
-        self._add(header._asdict())
+        write_block(self._file, header._asdict())
 
     def write(self, page: Sequence[tuple[bytes, GetResult]], cursor: bytes | None) -> None:
         """Write one page of a scan, and the cursor behind it. Flush it, so that an interruption loses nothing."""
-        self._add([[[key, it.versions, it.context] for key, it in page], cursor])
+        write_block(self._file, [[[key, it.versions, it.context] for key, it in page], cursor])
         self._file.flush()
-
-    def _add(self, item: object) -> None:
-        payload = zlib.compress(dumps(item), LEVEL)
-        self._file.write(_HEAD.pack(MARK, len(payload), xxhash.xxh3_64_intdigest(payload)))
-        self._file.write(payload)
 
 
 class ArchiveReader:
@@ -100,7 +116,7 @@ class ArchiveReader:
             raise ExportFileError("the file is not a dynafast export")
         self.header: Header | None = None
         try:
-            self.header = Header(**self._next())
+            self.header = Header(**read_block(self._file))
         except TypeError:
             file.seek(len(MAGIC))  # `pages` skips what is damaged
 
@@ -109,7 +125,7 @@ class ArchiveReader:
         skipped = False
         while not self.complete:
             start = self._file.tell()
-            item = self._next()
+            item = read_block(self._file)
             if item is None:
                 if not self._find_mark(start):
                     return
@@ -121,19 +137,6 @@ class ArchiveReader:
             self.complete = self.cursor is None
             self.has_gaps |= self.cursor == AFTER_A_GAP
             yield [Row(key, tuple(Version(*version) for version in versions), it) for key, versions, it in rows]
-
-    def _next(self) -> Any:
-        """Return the item of the next block; None if it is damaged or there is none."""
-        head = self._file.read(_HEAD.size)
-        if len(head) < _HEAD.size:
-            return None
-        mark, size, checksum = _HEAD.unpack(head)
-        if mark != MARK or size > BLOCK_MAX:
-            return None
-        payload = self._file.read(size)
-        if len(payload) < size or xxhash.xxh3_64_intdigest(payload) != checksum:
-            return None
-        return loads(zlib.decompress(payload))
 
     def _find_mark(self, start: int) -> bool:
         """Go to the next `MARK` behind the damaged place at *start*; return False if the file has none."""
