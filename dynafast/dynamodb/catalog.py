@@ -19,13 +19,15 @@ from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import unknown_format
 from dynafast.dynamodb.errors import ApiError, LimitExceeded, ResourceNotFound, Throttling
 from dynafast.dynamodb.receipts import Receipt, Response
-from dynafast.dynamodb.schema import Definition, Index, Space, Table
+from dynafast.dynamodb.schema import Definition, Index, Space, Stream, Table
 from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, ReadRange, Write
 from dynafast.errors import AccessDeniedError
 
 KEY = layout.CATALOG_KEY
 FORMAT = b"DT1"
 COMPOUND_FORMAT = b"DT2"  # with an index key of several attributes, whose entries an older gateway would get wrong
+STREAMS_FORMAT = b"DT3"  # with streams: an older gateway would write without a record, or purge unpublished ones
+FORMATS = (FORMAT, COMPOUND_FORMAT, STREAMS_FORMAT)
 LEASE_S = 0.25
 READS_S = 1.0  # for so long after the end of a lease, the items of a deleted table are still whole
 DRIFT = 1.2  # allows for clocks that run at different rates
@@ -46,11 +48,17 @@ class Record:
         table: the definition; None: there is no such table.
         dropped: deleted tables and indexes whose space the janitor has not finished freeing.
         receipts: the last requests that were about a table of this name.
+        retired: the streams of deleted tables, the oldest first.
     """
 
     table: Definition | None = None
     dropped: list[dict[str, Any]] = field(default_factory=list)
     receipts: list[Receipt] = field(default_factory=list)
+    retired: list[dict[str, Any]] = field(default_factory=list)
+
+    def streams(self) -> list[Stream]:
+        """Return the streams of all tables that have had this name, the oldest first."""
+        return [Stream(**stream) for stream in (*self.retired, *(self.table or {}).get("streams", ()))]
 
     def drop(self, spaces: list[Space], registers: Space | None = None) -> None:
         """Hand spaces over to the janitor, and the transaction registers of a deleted table."""
@@ -82,6 +90,14 @@ def find(context: Context, name: str) -> Operation[Table | None]:
     if cached is not None and cached.table is not None and cached.settled <= context.monotonic() < cached.until:
         return cached.table
     return (yield from load(context, name))
+
+
+def is_leased(context: Context, table: Table) -> bool:
+    """Whether no rewrite for a later epoch than that of a definition can have begun."""
+    cached: _Cached | None = context.tables.get(table.name)
+    if cached is None or cached.table is None:
+        return False
+    return cached.table.epoch == table.epoch and context.monotonic() < cached.until
 
 
 def find_index(context: Context, name: str, index: str) -> Operation[Table | None]:
@@ -198,11 +214,11 @@ def decode(value: bytes | None) -> Record:
     """Return the record in a stored value."""
     if value is None:
         return Record()
-    if not value.startswith((FORMAT, COMPOUND_FORMAT)):
+    if not value.startswith(FORMATS):
         raise unknown_format("The catalog's record of this name")
-    table, entries = orjson.loads(value[len(FORMAT) :])
+    table, entries, *retired = orjson.loads(value[len(FORMAT) :])
     listed = [[str(one[0]), float(one[1]), *one[2:]] for entry in entries for one in entry.get("receipts", ())]
-    return Record(table, [entry for entry in entries if "receipts" not in entry], listed)
+    return Record(table, [entry for entry in entries if "receipts" not in entry], listed, *retired)
 
 
 def _store(name: str, record: Record, version: int, now: float) -> Write:
@@ -214,6 +230,8 @@ def _store(name: str, record: Record, version: int, now: float) -> Write:
     if needed_s := receipts.needed_s(record.receipts, now):
         newest = max(receipt[1] for receipt in record.receipts)
         entries = [*entries, {"spaces": [], "registers": None, "purged": newest, "receipts": record.receipts}]
+    if record.streams():
+        return Write(address, STREAMS_FORMAT + orjson.dumps([record.table, entries, record.retired]), version)
     if not record.table and not entries:
         return Write(address, None, version)
     ttl = None if record.table or record.dropped else needed_s
@@ -230,6 +248,7 @@ def checked(name: str, value: bytes | None) -> Record:
     try:
         record = decode(value)
         integrity.check_record(name, record.table, record.dropped)
+        integrity.check_streams(name, record.table, record.streams())
     except integrity.MALFORMED as error:
         raise integrity.Malformed(f"The catalog's record of {name[:255]!r}", error) from error
     return record
@@ -278,7 +297,7 @@ def answer(context: Context, name: str, edit: Callable[[Record], Response]) -> O
             refusal = error
             record.receipts = receipts.with_refusal(context.request_id, record.receipts, error, context.time())
             return {}
-        record.table, record.dropped = edited.table, edited.dropped
+        record.table, record.dropped, record.retired = edited.table, edited.dropped, edited.retired
         record.receipts = receipts.recent(record.receipts, context.time())
         for described in [one for one in record.receipts if one[2]][: 1 - RESPONSES_MAX_COUNT]:
             described[2] = None
@@ -307,7 +326,7 @@ def records(
     while True:
         rows, step.cursor = yield step
         for stored, value, _ in rows:
-            if not value.startswith((FORMAT, COMPOUND_FORMAT)):  # other programs may use the empty key too
+            if not value.startswith(FORMATS):  # other programs may use the empty key too
                 continue
             name = stored.decode(errors="replace")
             try:

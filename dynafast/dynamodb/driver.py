@@ -2,16 +2,18 @@
 
 import asyncio
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from random import Random
 from typing import Any, TypeVar
 
-from dynafast import AsyncClient
+from dynafast import AsyncClient, Change
 from dynafast.dynamodb import times
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.steps import (
     Address,
     Context,
+    Follow,
     InTurn,
     Operation,
     Pause,
@@ -33,6 +35,15 @@ _T = TypeVar("_T")
 def monotonic_s() -> float:
     """Return the time on the monotonic clock of contexts."""
     return monotonic_ns() / 1e9
+
+
+def changed_items(changes: Iterable[Change]) -> list[tuple[Address, bytes | None]]:
+    """Return the changes of atomic items, as the result of `Follow` has them."""
+    return [
+        (Address(change.key, change.item), change.versions[0].value if change.versions else None)
+        for change in changes
+        if change.atomic and change.item is not None
+    ]
 
 
 class _Queue:
@@ -57,6 +68,7 @@ class Driver:
     def __init__(self, client: AsyncClient, background: set[asyncio.Task[None]] | None = None) -> None:
         self._background = background
         self._items = client.atomic.sorted_map
+        self._change_pages = client.change_pages
         self._queues: dict[Address, _Queue] = {}
         self._cluster_time = client.cluster_time
         self._tables: dict[str, Any] = {}
@@ -98,6 +110,10 @@ class Driver:
                     start=step.start, stop=step.stop, reverse=step.reverse, limit=step.limit, cursor=step.cursor
                 )
                 return [(name, found.value, found.version) for name, found in rows], cursor
+            case Follow():
+                step.consumer = step.consumer or self._change_pages(step.prefix, cursor=step.cursor)
+                page = await anext(step.consumer)
+                return changed_items(page.changes), page.cursor
             case Together():
                 return await self._together(step)
             case Start():

@@ -10,13 +10,17 @@ from dynafast.dynamodb import receipts
 from dynafast.dynamodb.errors import InternalServerError
 from dynafast.dynamodb.schema import Sized
 from dynafast.dynamodb.steps import Address, Write
+from dynafast.dynamodb.streams import records
 from dynafast.limits import TTL_MAX_MS
 
 STATE, LOCK = b"DS1", b"DL1"  # the kind of envelope, and the version of its format
+STREAMED = b"DS2"  # a state that is pinned or has an outbox, which an older gateway would drop
+STATES = (STATE, STREAMED)
 GRACE_S = 60.0  # an item outlives its TTL attribute, and its last write, by so long
 PLACEHOLDER_S = 60.0
 _HEAD = struct.Struct(">3sII")
 _BODY = _HEAD.size
+_OUTBOX = b"\n"  # ends the JSON after the item, which has no line break
 
 
 @dataclass(slots=True)
@@ -28,6 +32,8 @@ class State:
         expires: the time in the TTL attribute, if that definition has one.
         marks: by index id, the random end of the name of the one entry that counts for this item, in hexadecimal.
         receipts: the last requests that it has answered; see `dynafast.dynamodb.receipts`.
+        pinned: nodes must not expire it; see `dynafast.dynamodb.streams.outbox`.
+        outbox: its stream records that may be unpublished, the oldest first. With any, it does not expire either.
     """
 
     item: Sized | None = None
@@ -35,6 +41,8 @@ class State:
     expires: float | None = None
     marks: dict[str, str] = field(default_factory=dict)
     receipts: list[list[Any]] = field(default_factory=list)
+    pinned: bool = False
+    outbox: tuple[records.StreamRecord, ...] = ()
 
 
 class Lock(NamedTuple):
@@ -53,6 +61,9 @@ def encode(held: State | Lock) -> bytes:
         old = encode(held.old)
         return b"".join((_HEAD.pack(LOCK, len(owner), len(old)), owner, old, encode(held.new)))
     body, size = (b"", 0) if held.item is None else (held.item.json, held.item.size)
+    if held.pinned or held.outbox:
+        fields = orjson.dumps([held.epoch, held.expires, held.marks, held.receipts, held.pinned])
+        return b"".join((_HEAD.pack(STREAMED, len(body), size), body, fields, _OUTBOX, records.pack(held.outbox)))
     return (
         _HEAD.pack(STATE, len(body), size) + body + orjson.dumps([held.epoch, held.expires, held.marks, held.receipts])
     )
@@ -72,13 +83,19 @@ def decode(value: bytes | None) -> State | Lock:
 
 
 def _state(value: bytes) -> State:
-    if not value.startswith(STATE):
+    if value.startswith(STATE):
+        return State(item_in(value), *orjson.loads(value[_BODY + _HEAD.unpack_from(value)[1] :]))
+    if not value.startswith(STREAMED):
         raise unknown_format("An item")
-    return State(item_in(value), *orjson.loads(value[_BODY + _HEAD.unpack_from(value)[1] :]))
+    start = _BODY + _HEAD.unpack_from(value)[1]
+    end = value.index(_OUTBOX, start)
+    state = State(item_in(value), *orjson.loads(value[start:end]))
+    state.outbox = records.unpack(value, end + 1)
+    return state
 
 
 def item_in(value: bytes) -> Sized | None:
-    """Return the item in an envelope that begins with `STATE`, without decoding the rest."""
+    """Return the item in an envelope that begins with one of `STATES`, without decoding the rest."""
     _, length, size = _HEAD.unpack_from(value)
     return Sized(value[_BODY : _BODY + length], size) if length else None
 
@@ -93,6 +110,8 @@ def store(address: Address, state: State, version: int, now: float) -> Write:
 
     An absent item is stored as a placeholder for as long as its receipts are needed.
     """
+    if state.pinned or state.outbox:
+        return Write(address, encode(state), version)
     if state.item is None:
         needed_s = receipts.needed_s(state.receipts, now)
         return Write(address, encode(state), version, needed_s) if needed_s else Write(address, None, version)

@@ -5,9 +5,10 @@ from typing import Any
 
 from dynafast.dynamodb import layout
 from dynafast.dynamodb.errors import InternalServerError
-from dynafast.dynamodb.schema import Definition, Space, Table
+from dynafast.dynamodb.schema import Definition, Space, Stream, Table
 
 SPACES_MAX_COUNT = 64  # of one deleted table
+STREAMS_MAX_COUNT = 64  # of one table name
 
 # What parsing stored data of the wrong shape raises.
 MALFORMED = (AttributeError, LookupError, TypeError, ValueError, struct.error)
@@ -50,6 +51,24 @@ def _check_definition(name: str, definition: Definition) -> None:
     for field, kind in types.items():
         if not isinstance(definition[field], kind):
             raise TypeError(f"invalid {field}")
+
+
+def check_streams(name: str, definition: Definition | None, streams: list[Stream]) -> None:
+    """Do as `check_record` for the streams of a record."""
+    if len(streams) > STREAMS_MAX_COUNT:
+        raise ValueError("it has too many streams")
+    for stream in streams:
+        for space in (stream.space, stream.items):
+            check_space(name, space)
+        if not layout.is_id(stream.id) or f":table/{name}/stream/" not in stream.arn or not stream.label:
+            raise ValueError("invalid stream id")
+        times = (stream.created, stream.epoch, stream.ended or 0, *(stream.ends or ()))
+        if not all(isinstance(one, int | float) for one in times) or not isinstance(stream.view, str):
+            raise TypeError("invalid stream")
+        if stream.ends is not None and (stream.ended is None or len(stream.ends) != stream.shards):
+            raise ValueError("invalid end of a stream")
+        if stream.ended is None and (definition is None or stream.prefix != definition["prefix"]):
+            raise ValueError("a stream of another table is on")
 
 
 def check_space(name: str, space: Space) -> None:

@@ -124,7 +124,7 @@ def _refresh(
         for id, size in {"": item.size, **sizes}.items():
             count, total = counts.get(id, (0, 0))
             counts[id] = [count + 1, total + size]
-    if isinstance(held, Lock) or (item is not None and state.epoch < table.epoch):
+    if isinstance(held, Lock) or storage.is_stale(context, table, state):
         yield from storage.refresh(context, table, address)
     elif item is not None and contradicts(context, table, state):
         current = yield from catalog.find(context, table.name)

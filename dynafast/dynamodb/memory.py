@@ -9,6 +9,7 @@ from dynafast.dynamodb import times
 from dynafast.dynamodb.steps import (
     Address,
     Context,
+    Follow,
     InTurn,
     Operation,
     Pause,
@@ -86,9 +87,18 @@ class Memory:
                 return self._write(step)
             case ReadRange():
                 return self._read_range(step)
+            case Follow():
+                return self._follow(step)
             case Pause(seconds):
                 return self.advance(seconds)
         raise TypeError(f"pass {step} through sequential()")
+
+    def _follow(self, step: Follow) -> tuple[list[tuple[Address, bytes | None]], bytes]:
+        """Return at once, and without deletions. A cursor is a version."""
+        after = self._version if step.cursor is None else int(step.cursor)
+        step.cursor = b"%d" % self._version
+        changed = [one for one in self._sorted if one.key.startswith(step.prefix) and self._items[one].version > after]
+        return [(address, self._items[address].value) for address in changed], step.cursor
 
     def _live(self, address: Address) -> _Held | None:
         held = self._items.get(address)

@@ -58,7 +58,7 @@ class _Reader:
 
     def _add_items(self, key: bytes, rows: Rows) -> Operation[None]:
         for name, value, version in rows:
-            if value.startswith(envelope.STATE):
+            if value.startswith(envelope.STATES):
                 item = envelope.item_in(value)
             else:
                 item = (yield from locks.visible(Address(key, name), value, version)).item

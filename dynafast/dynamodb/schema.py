@@ -126,14 +126,60 @@ class Index:
         return self.key.name_of(attributes) + name
 
 
+class Stream(NamedTuple):
+    """A stream, as the catalog has it. It outlives its table, so it repeats what it needs of the definition.
+
+    Attributes:
+        prefix: that of its table.
+        item_shards: the number of keys with the table's items.
+        key: the table's ``KeySchema``.
+        view: its ``StreamViewType``.
+        created: the cluster's time.
+        epoch: the table's first epoch in which writers make records.
+        ended: when it was disabled, or its table deleted; None: it is on.
+        ends: the number of the last batch of each shard, once it is closed: its last records have been published.
+    """
+
+    id: str
+    arn: str
+    prefix: str
+    shards: int
+    item_shards: int
+    key: list[dict[str, str]]
+    view: str
+    created: float
+    epoch: int
+    ended: float | None = None
+    ends: list[int] | None = None
+
+    @property
+    def label(self) -> str:
+        """The ``StreamLabel``."""
+        return self.arn.rpartition("/")[2]
+
+    @property
+    def space(self) -> Space:
+        """The keys of its shards."""
+        return Space(f"{self.prefix}{self.id}/", self.shards)
+
+    @property
+    def items(self) -> Space:
+        """The keys of its table's items."""
+        return Space(f"{self.prefix}items/", self.item_shards)
+
+
 class Table:
     """A table.
 
     Attributes:
         id: differs between tables that have had the same name.
         types: the type of each key attribute, including those of indexes.
-        epoch: counts the changes that require rewriting every item: new indexes, and switching TTL.
+        epoch: counts the changes that require rewriting every item: new indexes, and switching TTL or a stream.
         changed: when the table was created or last lost an index, by the cluster's time; 0: unknown.
+        stream: the one that is on.
+        open_streams: the ids of those that are not closed.
+        is_enabling: whether the items have yet to be brought to the epoch of *stream*.
+        is_switching: whether that is so, or an ended stream is not closed yet.
     """
 
     def __init__(self, definition: Definition) -> None:
@@ -155,6 +201,11 @@ class Table:
             for kind in ("LocalSecondaryIndexes", "GlobalSecondaryIndexes")
             for index in description.get(kind, ())
         }
+        streams = [Stream(**stream) for stream in definition.get("streams", ())]
+        self.stream = streams[-1] if streams and streams[-1].ended is None else None
+        self.open_streams = frozenset(stream.id for stream in streams if stream.ends is None)
+        self.is_enabling: bool = self.stream is not None and self.stream.epoch > definition["applied"]
+        self.is_switching = self.is_enabling or len(self.open_streams) > (self.stream is not None)
 
     def address(self, key: Item) -> Address:
         """Return where the item with these key attributes is stored."""

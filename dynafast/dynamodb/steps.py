@@ -70,6 +70,22 @@ class ReadRange:
 
 
 @dataclass(slots=True)
+class Follow:
+    """Wait for the next page of the change feed, about a second at most, for the atomic items of keys with *prefix*.
+
+    The result is ``(changes, cursor)``, with changes of ``(address, value or None)``. The same step reads on, unless it
+    has failed. A new one resumes from a cursor. Without one, its first page comes at once, and marks the beginning.
+
+    Attributes:
+        consumer: what the driver keeps between pages.
+    """
+
+    prefix: bytes
+    cursor: bytes | None = None
+    consumer: Any = None
+
+
+@dataclass(slots=True)
 class Pause:
     """Wait for at least so many seconds."""
 
@@ -111,7 +127,7 @@ class Start:
     items: Collection[Address] = ()
 
 
-Step: TypeAlias = Read | Write | ReadRange | Pause | Together | InTurn | Start
+Step: TypeAlias = Read | Write | ReadRange | Follow | Pause | Together | InTurn | Start
 Operation: TypeAlias = Generator[Step, Any, _T]
 
 

@@ -11,6 +11,7 @@ from dynafast.dynamodb.errors import ApiError, ResourceNotFound, Throttling
 from dynafast.dynamodb.receipts import Response
 from dynafast.dynamodb.schema import Sized, Table
 from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Read
+from dynafast.dynamodb.streams import outbox
 from dynafast.dynamodb.values import Item
 from dynafast.errors import AccessDeniedError, DynafastError, WriteUncertainError
 
@@ -29,7 +30,7 @@ def get(context: Context, table: Table, key: Item) -> Operation[Sized | None]:
     """Return the item with these key attributes. The read is linearizable."""
     address = table.address(key)
     value, version = yield Read(address)
-    if value is not None and value.startswith(envelope.STATE):
+    if value is not None and value.startswith(envelope.STATES):
         item = envelope.item_in(value)
     else:
         item = (yield from locks.visible(address, value, version)).item
@@ -61,7 +62,7 @@ def _change(context: Context, table: Table, address: Address, decide: Decide) ->
     backoff = Backoff(context)
     while True:
         old, version = yield from locks.unlocked(context, address, backoff)
-        if old.epoch > table.epoch:
+        if needs_reload(context, table, old):
             table = yield from reloaded(context, table)
         if (receipt := receipts.find(context, old.receipts)) is not None:
             if receipts.is_refusal(receipt):
@@ -94,7 +95,7 @@ def refuse(context: Context, address: Address, old: State, version: int, error: 
     now = context.time()
     kept = stored = replace(old, receipts=receipts.with_refusal(context.request_id, old.receipts, error, now))
     if old.expires is not None and now > max(old.expires, receipts.last_write(old.receipts)) + envelope.GRACE_S:
-        stored = State(receipts=receipts.inherited(kept.receipts, now))  # or refusals would keep an expired item alive
+        stored = lapsed(kept, now)  # or refusals would keep an expired item alive
     try:
         written = yield envelope.store(address, stored, version, now)
     except AccessDeniedError:  # then no copy of the request can write
@@ -102,6 +103,11 @@ def refuse(context: Context, address: Address, old: State, version: int, error: 
     if written is not None:
         yield from correct_expiry(context, address, kept, written, now)
     return written is not None
+
+
+def lapsed(state: State, now: float) -> State:
+    """Return what is left of a state once its item has expired. One with a stream needs a record for that."""
+    return state if state.pinned or state.outbox else State(receipts=receipts.inherited(state.receipts, now))
 
 
 def correct_expiry(context: Context, address: Address, state: State, version: int, used: float) -> Operation[None]:
@@ -117,20 +123,35 @@ def _contended() -> Throttling:
     return Throttling("Too many requests are writing the same item. Nothing was written.")
 
 
+def needs_reload(context: Context, table: Table, old: State) -> bool:
+    """Whether a writer needs the current definition to replace a state that it has just read.
+
+    It would drop the marks and records of a later epoch. And once its lease is over, a stream may have been enabled
+    whose readers have seen the item.
+    """
+    if old.epoch > table.epoch:
+        return True
+    return old.item is not None and (not catalog.is_leased(context, table) or outbox.is_undecided(table, old))
+
+
 def reloaded(context: Context, table: Table) -> Operation[Table]:
-    """Return the current definition. A writer needs it for an item of a later epoch, or it would drop new marks."""
+    """Return the current definition. Raises `ResourceNotFound`."""
     current = yield from catalog.load(context, table.name)
     if current is None or current.space != table.space:
         raise ResourceNotFound
     return current
 
 
-def plan(context: Context, table: Table, address: Address, old: State, item: Sized | None) -> Change:
-    """Return what it takes to replace the state *old* by *item*."""
+def plan(
+    context: Context, table: Table, address: Address, old: State, item: Sized | None, *, expired: bool = False
+) -> Change:
+    """Return what it takes to replace the state *old* by *item*. Raises `Throttling` if its outbox is full."""
     now = context.time()
     new = State(receipts=receipts.inherited(old.receipts, now))
     if item is not None:
         new.item, new.epoch, new.expires = item, table.epoch, table.expiry(item.attributes, now)
+    if table.open_streams:
+        outbox.fill(context, table, old, new, expired=expired)
     return Change(new, *indexes.mark(context, table, address.name, old, new))
 
 
@@ -161,12 +182,23 @@ def confirm(context: Context, table: Table, address: Address, epoch: int) -> Ope
 
 
 def refresh(context: Context, table: Table, address: Address) -> Operation[None]:
-    """Remove a stale lock from an item, and give it the index entries and the expiry of the table's epoch."""
+    """Remove a stale lock from an item, bring it to the table's epoch, and delete it if a gateway must expire it."""
     backoff = Backoff(context)
     while True:
         old, version = yield from locks.unlocked(context, address, backoff)
-        if old.item is None or old.epoch >= table.epoch:
+        if not is_stale(context, table, old):
             return
-        if (yield from _apply(context, address, plan(context, table, address, old, old.item), version)):
+        if needs_reload(context, table, old):
+            table = yield from reloaded(context, table)
+        expired = old.epoch == table.epoch and outbox.has_expired(old, context.time())
+        planned = plan(context, table, address, old, None if expired else old.item, expired=expired)
+        if (yield from _apply(context, address, planned, version)):
             return
         yield from backoff.pause(_contended())
+
+
+def is_stale(context: Context, table: Table, state: State) -> bool:
+    """Whether `refresh` would change a state."""
+    if state.item is not None and state.epoch < table.epoch:
+        return True
+    return outbox.has_leftovers(table, state) or outbox.has_expired(state, context.time())

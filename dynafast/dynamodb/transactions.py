@@ -69,13 +69,15 @@ class _Part:
     def plan(self, context: Context, old: State, version: int) -> Operation[bool]:
         """Decide on a state of the item, and return whether the action may lock it."""
         self.old, self.version = old, version
-        if old.epoch > self.action.table.epoch:
+        if storage.needs_reload(context, self.action.table, old):
             self.action = self.action._replace(table=(yield from storage.reloaded(context, self.action.table)))
         self.receipt = receipts.find(context, old.receipts)
         try:
-            self.change = storage.plan(context, self.action.table, self.address, old, self.action.decide(old.item))
+            item = self.action.decide(old.item)
         except ApiError as error:
             self.reason = error
+        else:
+            self.change = storage.plan(context, self.action.table, self.address, old, item)
         return self.reason is None and self.receipt is None
 
 

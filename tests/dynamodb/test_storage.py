@@ -277,7 +277,7 @@ def test_data_of_the_first_format_stays_readable() -> None:
 
 
 def test_an_unknown_format_is_an_error_and_is_not_overwritten(shop: Shop) -> None:
-    shop.memory.perform(Write(shop.table.address(item("a", 1)), b"DS2 of the future", 0))
+    shop.memory.perform(Write(shop.table.address(item("a", 1)), b"DS9 of the future", 0))
     for use in (shop.get, shop.put):
         with pytest.raises(errors.InternalServerError, match="Upgrade this gateway"):
             use(item("a", 1))

@@ -9,11 +9,14 @@ from dynafast._ext.clock import to_seconds
 from dynafast.client import changes
 from dynafast.client.calls import Call, CallSteps
 from dynafast.client.calls.items import Items
+from dynafast.client.feed import Consumer
 from dynafast.client.results import lww
 from dynafast.dynamodb import envelope, times
+from dynafast.dynamodb.driver import changed_items
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.steps import (
     Context,
+    Follow,
     InTurn,
     Operation,
     Pause,
@@ -34,6 +37,7 @@ from dynafast.sim.world import EPOCH_MS, SECOND
 
 DEATHS, STALLS, LOST_RESPONSES, CLOCK_STEPS = 0.01, 0.02, 0.02, 0.02  # shares of all steps, while faults strike
 STALL_MAX_S = 4.0
+FEED_S = 3  # without progress, after which `Follow` fails
 CLOCK_ERRORS_S = (0, 5, 600, 7200, 2 * 86_400)  # in either direction
 
 
@@ -180,8 +184,12 @@ class Gateway:
             if state.expires is not None and self._unix() + step.ttl < state.expires:
                 raise ViolationError("expires-on-time", f"an item that lives until {state.expires} gets {step.ttl} s")
 
-    def _request(self, step: Read | Write | ReadRange) -> Script:
+    def _request(self, step: Read | Write | ReadRange | Follow) -> Script:
         call = Call(self._library.core, self, lww)
+        if isinstance(step, Follow):
+            step.consumer = step.consumer or Consumer(step.prefix, step.cursor, existing=False, timeout=FEED_S)
+            feed = yield from _waits(step.consumer.page(call))
+            return changed_items(feed.changes), feed.cursor
         if isinstance(step, ReadRange):
             bounds: dict[str, Any] = {"start": step.start, "stop": step.stop, "reverse": step.reverse}
             page = call.range_page(Items(step.key, atomic=True), step.cursor, limit=step.limit, **bounds)
