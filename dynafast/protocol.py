@@ -164,6 +164,7 @@ class Op(IntEnum):
     UPGRADE = 50, "step for_all", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     COMPACT = 52, "start", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REPLACE = 53, "key digest flags round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
+    GET_FOR_UPDATE = 62, "key options", Role.CLIENT | Role.PEER, Level.WRITE, Scope.KEY
     FEED = 54, "prefix position wait", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     STATES = 55, "keys", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     CONFIRM = 56, "round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

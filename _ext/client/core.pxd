@@ -23,6 +23,7 @@ cdef class Core:
     cdef readonly object clock
     cdef readonly object random
     cdef readonly object token
+    cdef readonly str zone
     cdef readonly RingMap ring
     cdef readonly bytes cluster
     cdef readonly bint closed
@@ -44,7 +45,7 @@ cdef class Core:
     cpdef Ticket send(self, str address, Request request, double deadline, owner)
     cpdef Link link(self, str address)
     cpdef str choose(self, bytes key, tried, bint poor)
-    cpdef str first(self, bytes key)
+    cpdef str first(self, bytes key, bint near=*)
     cpdef refresh(self)
     cdef Turn await_link_change(self, owner)
     cdef int link_changed(self) except -1

@@ -57,6 +57,7 @@ class Core:
     clock: Callable[[], float]
     random: Random
     token: str | Callable[[], str] | None
+    zone: str | None
     ring: RingMap | None
     cluster: bytes | None
     closed: bool
@@ -74,6 +75,7 @@ class Core:
         random: Random,
         token: str | Callable[[], str] | None = None,
         probe: bool = False,
+        zone: str | None = None,
     ) -> None: ...
     def twin(self) -> Core: ...
     def hear(self, time: int, address: str) -> int: ...

@@ -21,7 +21,7 @@ from dynafast.errors import (
     RequestError,
 )
 from dynafast.limits import TIMEOUT_MAX_MS
-from dynafast.protocol import Next, Op, is_uint, meaning
+from dynafast.protocol import Next, Op, is_label, is_uint, meaning
 
 from dynafast._ext.client.link cimport CLOSED, GREETING, OPEN
 from dynafast._ext.client.messages cimport CHANGE, Done, Receipted
@@ -108,20 +108,24 @@ cdef class Core:
         token: what gives the client its rights, or a function that returns it, called for each new connection; None: the
             client has none.
         probe: whether to compare the cluster ids of *addresses* before the first request.
+        zone: the zone whose replicas are asked first; None: there is none.
 
     Attributes:
         pending: the effects that `effects` will return.
         down: address → why the node is considered down; a new map for each change.
 
     Raises:
-        ConfigError: there is no address, an address is malformed, or the timeout is out of range.
+        ConfigError: there is no address, an address is malformed, or the timeout or the zone is invalid.
     """
 
-    def __init__(self, addresses, *, timeout_s, clock, random, token=None, bint probe=False):
+    def __init__(self, addresses, *, timeout_s, clock, random, token=None, bint probe=False, zone=None):
         given = [addresses] if isinstance(addresses, str) else addresses
         self.seeds = tuple(dict.fromkeys([str(parse_address(address)) for address in given]))
         if not self.seeds:
             raise ConfigError("addresses must name at least one node, as HOST:PORT")
+        if zone is not None and not is_label(zone):
+            raise ConfigError(f"zone must be 1 to 64 letters, digits, dots, dashes or underscores, got {zone!r}")
+        self.zone = zone
         self.timeout_s = check_timeout(timeout_s)
         self.clock = clock
         self.random = random
@@ -142,7 +146,7 @@ cdef class Core:
     def twin(self):
         """Return a new core with the same arguments, for the same cluster."""
         cdef Core twin = Core(
-            self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token
+            self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token, zone=self.zone
         )
         twin.cluster, twin.agreed, twin.ring, twin.closed = self.cluster, self.agreed, self.ring, self.closed
         return twin
@@ -308,11 +312,16 @@ cdef class Core:
         self.agreed = True
         return self.hear(link.time, link.address)
 
-    cpdef str first(self, bytes key):
-        """Return the address of the first node that serves *key* and is up, even if it is busy; None: there is none."""
+    cpdef str first(self, bytes key, bint near=False):
+        """Return the address of the first node that serves *key* and is up, even if it is busy; None: there is none.
+
+        With *near*, the nodes in the client's zone come first.
+        """
         cdef double now = self.now()
         cdef Health health
-        for address in () if self.ring is None else self.ring.serving(key):
+        if self.ring is None:
+            return None
+        for address in self.ring.nearest(key) if near else self.ring.serving(key):
             health = self._health.get(address)
             if self.is_up(address, now) or (health is not None and not health.failures and not self.closed):
                 return address
@@ -339,7 +348,7 @@ cdef class Core:
             elif self.ring is None:
                 continue
             elif step == 0:
-                addresses = () if key is None else self.ring.serving(key)
+                addresses = () if key is None else self.ring.nearest(key)
             else:
                 addresses = self.ring.addresses
                 start = self.random.randrange(len(addresses)) if addresses else 0
@@ -521,7 +530,7 @@ cdef class Core:
         cdef Health health
         cdef Link link
         try:
-            self.ring = RingMap(result)
+            self.ring = RingMap(result, self.zone)
         except PeerProtocolError:
             return 0  # keep the old map, since any node takes any request, and ask again after a pause
         self.ring_stale = False

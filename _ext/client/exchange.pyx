@@ -283,8 +283,8 @@ cdef class Exchange(Steps):
             self.request.op == CHANGE or (self.request.options and self.request.options.get("only"))
         ):
             # Updates are exact as long as one node decides on them, so only the first that is up is asked, even if it is
-            # busy. Those of atomic keys are exact anywhere, but take least time there.
-            first = self.core.first(self.key)
+            # busy. Those of atomic keys are exact anywhere, but take least time where the last one was made.
+            first = self.core.first(self.key, near=self.request.op == CHANGE)
             if first is not None and first not in self.tried:
                 return first
             if first is not None and self.request.op != CHANGE:

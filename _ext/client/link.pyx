@@ -112,6 +112,7 @@ cdef class Link:
         self.pinged_at = -1.0
         self.reader = FrameReader()
         self.out = Buffer()
+        self.ops = frozenset()
         self.next = 1
         self.queue = {}
         self.handed = {}
@@ -173,6 +174,7 @@ cdef class Link:
         They are empty if there is nothing to send, or no room for more requests. *time* is the present hybrid time.
         """
         cdef Ticket ticket
+        cdef Request request
         cdef Py_ssize_t before
         cdef double left_s
         if self.state == OPEN and self.queue:
@@ -183,7 +185,10 @@ cdef class Link:
                     raise InvariantViolation("a recalled request was still queued")
                 before = self.out.size
                 left_s = ticket.deadline - now
-                ticket.request.encode(self.out, ticket.number, max(1, <int>(left_s * 1000)), time)
+                request = ticket.request
+                if request.preferred is not None and request.preferred.op in self.ops:
+                    request = request.preferred
+                request.encode(self.out, ticket.number, max(1, <int>(left_s * 1000)), time)
                 ticket.size = self.out.size - before
                 ticket.handed = True
                 del self.queue[ticket.number]
@@ -266,14 +271,16 @@ cdef class Link:
         if self.state == GREETING:
             return self.greeted(item, now)
         if len(item) < 3 or type(item[1]) is not int or not 0 <= item[1] < 2**64:
-            raise PeerProtocolError("an answer must be [op, id, ...]")
+            raise PeerProtocolError("a response must be [op, id, ...]")
         ticket = self.handed.get(item[1])
         answer = read_decoded(item, None if ticket is None else ticket.request)
         if item[1] == 0:                # the node answers no request, but gives up the connection
             if isinstance(answer, RequestError) and answer.code == "stopping":
                 for ticket in list(self.handed.values()):
                     self.settle(ticket, answer)     # it has not done what it has not answered
-            raise answer if isinstance(answer, RequestError) else PeerProtocolError("an answer to no request")
+            if isinstance(answer, RequestError):
+                raise answer
+            raise PeerProtocolError("the node sent a response with id 0 that is not an error")
         return 0 if ticket is None else self.settle(ticket, answer)
 
     cdef int greeted(self, list item, double now) except -1:
@@ -285,6 +292,8 @@ cdef class Link:
         self.state = OPEN
         self.since = now
         self.predates_items = "formats" not in item[2]
+        ops = item[2].get("ops")
+        self.ops = frozenset([op for op in ops if type(op) is int] if isinstance(ops, list) else ())
         for ticket in PyDict_Values(self.queue) if self.predates_items else ():
             if _is_for_items(ticket.request):
                 del self.queue[ticket.number]
@@ -317,5 +326,5 @@ cdef bint _is_for_items(Request request) except -1:
 
 cdef object _refusal_of_items(str address):
     return BadRequestError(
-        f"{address} runs a release without items: install this one on all nodes, then run dynafast upgrade"
+        f"{address} runs a release that does not support items: upgrade all nodes, then run dynafast upgrade"
     )

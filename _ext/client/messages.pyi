@@ -17,6 +17,7 @@ class Request:
     timed: bool
     repeat: bool
     first_sent: int
+    preferred: Request | None
     def __init__(
         self,
         op: int,

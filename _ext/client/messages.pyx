@@ -57,6 +57,7 @@ cdef class Request:
     Attributes:
         repeat: an earlier copy of this write had an unknown outcome, so the next ones are marked as repeats.
         first_sent: the hybrid time at which this write was first sent; 0 before that.
+        preferred: a request with the same response, which is sent instead to a node whose HELLO lists its operation.
     """
 
     def __init__(self, int op, tuple fields=(), dict options=None, *, bint timed=False, type result=None, resolver=None):

@@ -20,6 +20,7 @@ cdef class RingMap:
 
     Args:
         result: the result of a RING request without a key.
+        zone: the zone of the client, or None.
 
     Attributes:
         version: another number whenever the table or an address is another.
@@ -31,7 +32,7 @@ cdef class RingMap:
         PeerProtocolError: no correct node sends such a result.
     """
 
-    def __init__(self, result):
+    def __init__(self, result, str zone=None):
         cdef Py_ssize_t i
         self.version, partitions, replicas, table, nodes = _checked(result)
         self.addresses = tuple([str(node["address"]) for node in nodes])
@@ -42,6 +43,8 @@ cdef class RingMap:
         self.replicas = replicas
         self.table = table
         self.rows = [None] * partitions
+        self.near = frozenset([str(node["address"]) for node in nodes if zone and node.get("zone") == zone])
+        self.near_rows = [None] * partitions if self.near else None
         for i in range(partitions * replicas):
             if self.index(i) >= len(nodes) and self.index(i) != _NO_NODE:
                 raise PeerProtocolError("the table of a ring names a node that is not listed")
@@ -60,6 +63,19 @@ cdef class RingMap:
         cdef Py_ssize_t partition = self.partition(key)
         cdef tuple row = self.rows[partition]
         return self.row(partition) if row is None else row
+
+    cpdef tuple nearest(self, bytes key):
+        """Return what `serving` does, but the nodes in the client's zone first."""
+        cdef Py_ssize_t partition
+        cdef list near = [], far = []
+        if self.near_rows is None:
+            return self.serving(key)
+        partition = self.partition(key)
+        if self.near_rows[partition] is None:
+            for address in self.serving(key):
+                (near if address in self.near else far).append(address)
+            self.near_rows[partition] = tuple(near + far)
+        return self.near_rows[partition]
 
     cdef tuple row(self, Py_ssize_t partition):
         cdef int i

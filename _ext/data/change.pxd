@@ -27,11 +27,15 @@ cdef class Change:
     cdef readonly bint bound        # whether the change depends on `version`
     cdef readonly uint64_t fence    # 0: none
     cdef readonly bint repeat       # an earlier copy has an unknown outcome
+    cdef bint for_update            # of READ: a change will follow, so the coordinator obtains the promise for it
     cdef uint64_t timeout_ms        # how long the client waits; 0: as long as usual
     cdef Py_ssize_t size(self) except -1
     cdef void _take_id(self, const uint8_t *id) noexcept
     cdef bint read(self, Cursor *c, const char **problem) except -1
+    cdef bint read_for_update(self, Cursor *c, const char **problem) noexcept
     cdef bint _read_action(self, Cursor *c) noexcept
     cdef bint _read_argument(self, Cursor *c) except -1
+    cdef bint _read_options(self, Cursor *c) noexcept
     cdef bint _read_option(self, Cursor *c) noexcept
     cdef int write(self, Buffer out, uint64_t timeout_ms) except -1
+    cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1

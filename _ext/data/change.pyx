@@ -98,7 +98,6 @@ cdef class Change:
         """Read action, argument, write id and options. If they are no change, return False; *problem* says why."""
         cdef const uint8_t *id
         cdef Py_ssize_t size
-        cdef uint64_t pairs, i
         problem[0] = b"CHANGE must be [7, id, key, action, argument, write id, options]"
         if not self._read_action(c):
             return False
@@ -113,6 +112,16 @@ cdef class Change:
         else:
             return False
         problem[0] = b"an option of CHANGE is unknown or has a wrong value"
+        return self._read_options(c)
+
+    cdef bint read_for_update(self, Cursor *c, const char **problem) noexcept:
+        """Do as `read` for a GET_FOR_UPDATE, which has only the options."""
+        self.action, self.for_update = READ, True
+        problem[0] = b"an option of GET_FOR_UPDATE is unknown or has a wrong value"
+        return self._read_options(c)
+
+    cdef bint _read_options(self, Cursor *c) noexcept:
+        cdef uint64_t pairs, i
         if not read_expect(c, MAP, &pairs):
             return False
         for i in range(pairs):
@@ -177,13 +186,16 @@ cdef class Change:
 
     cdef int write(self, Buffer out, uint64_t timeout_ms) except -1:
         """Append what `read` reads, with *timeout_ms* as the time that is left."""
-        cdef bint collection = self.argument is True
         put_text(out, _ACTIONS[self.action], strlen(_ACTIONS[self.action]))
-        encode_item(out, None if collection else self.argument, 0)
+        encode_item(out, None if self.argument is True else self.argument, 0)
         if self.name:
             put_bytes(out, self.id, sizeof(self.id))
         else:
             put_byte(out, CBOR_NULL)
+        return self.write_options(out, timeout_ms)
+
+    cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1:
+        cdef bint collection = self.argument is True
         put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.repeat + self.bound + collection)
         if collection:
             put_text(out, b"collection", 10)

@@ -1,5 +1,9 @@
 """See ``_ext/request/agreement.pyx``."""
 
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.data.atomic cimport Register
+from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.table cimport RequestTable
 
@@ -8,4 +12,8 @@ cdef class Proposer:
     cdef RequestTable table
     cdef dict agreements            # object key -> `Agreement`, for atomic keys
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
+    cdef bint leads(self, bytes object_key, Record own) except -1
     cdef int _forget_agreements(self) except -1
+
+
+cdef Register readable(Record record, uint64_t now)

@@ -21,6 +21,7 @@ from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
 cdef enum:
     AGREE_MS = 5000                 # how long an agreement waits for the seats before it starts again
+    TRIP_MAX_NS = 500_000_000       # a longer latency comes from a stall, not from distance
     BATCH_MAX = 64                  # changes of a key that one agreement takes
     AGREEMENTS_MAX = 16384          # atomic keys whose last state and promise the node remembers
 
@@ -31,6 +32,21 @@ cdef enum Phase:                    # of an `Agreement`
     ACCEPTING = 2
     ANSWERING = 3
     PAUSING = 4
+
+
+cdef Register readable(Record record, uint64_t now):
+    """Return the state in the record of a majority; None if it is only half agreed on, or its value has expired."""
+    cdef Register register
+    cdef bint in_flight = record is not None and promised(record) != promise_of(accepted(record))
+    if injected("read-below-promise"): in_flight = False
+    if in_flight:
+        return None
+    try:
+        register = Register() if record is None else register_of(record)
+    except StoreError:
+        return None
+    if injected("end-alone") and register.is_over(now): register = Register(version=register.version)
+    return None if register.is_over(now) else register
 
 
 cdef class Proposer:
@@ -51,6 +67,14 @@ cdef class Proposer:
             agreement.line, agreement.batch = [], []
         agreement.line.append(request)
         return agreement.advance() if agreement.phase == RESTING else 0
+
+    cdef bint leads(self, bytes object_key, Record own) except -1:
+        """Whether this node's record *own* is from its last agreement, whose promise will serve the next change."""
+        cdef Agreement agreement = self.agreements.get(object_key)
+        return (
+            agreement is not None and agreement.phase == RESTING and (agreement.shed or agreement.register is not None)
+            and accepted(own) == agreement.ballot and agreement.may_step() and agreement.is_current(own)
+        )
 
     cdef int _forget_agreements(self) except -1:
         """Forget the promises for atomic keys that nobody changes at the moment. It costs the next change one trip."""
@@ -77,6 +101,8 @@ cdef class Agreement(Ballot):
 
     If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So
     it proposes at once, with one write and one sync.
+
+    Reads for update need only the first step, if the responses to it show a state that a read in one trip may return.
     """
 
     cdef int phase
@@ -85,10 +111,13 @@ cdef class Agreement(Ballot):
     cdef uint64_t ballot
     cdef uint64_t high              # the highest ballot heard of
     cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
-    cdef Register register          # the state that is being accepted, or was; None: there is no promise
+    cdef Register register          # the state that is being accepted, or the last one; None: there is no promise
+    cdef uint64_t state_ballot      # the ballot of `register`: `ballot`, or an earlier one after a read for update
     cdef bint shed                  # `register` was the last state agreed on, and is in the record of this node alone
     cdef list unsent                # if the promise is only implied: the changes of `batch` that no other node has seen
+    cdef Py_ssize_t early           # how many requests of `line` had arrived when PREPARE was sent
     cdef int tries
+    cdef int prepares               # how often PREPARE was sent since the last success
     cdef int64_t stale_ns           # since when other nodes have a higher round number; 0: they have not
 
     cdef int advance(self) except -1:
@@ -104,14 +133,22 @@ cdef class Agreement(Ballot):
             return self.rest()
         if self.shed:
             self.recall()
-        if self.register is not None and self.round == self.table.replica.round and (self.ballot + 1) % STEPS:
+        if self.register is not None and self.may_step():
             return self.propose(self.register, self.ballot + 1)
         return self.prepare()
+
+    cdef bint may_step(self) noexcept:
+        """Whether the promise allows another proposal: no GC has begun since, and its ballots are not used up."""
+        return self.round == self.table.replica.round and (self.ballot + 1) % STEPS != 0
+
+    cdef bint is_current(self, Record own) noexcept:
+        """Whether a record has the last state, and no promise to another node."""
+        return accepted(own) == self.state_ballot and promised(own) == promise_of(self.ballot)
 
     cdef int rest(self) except -1:
         """Wait for the next change, without large values in memory."""
         self.phase = RESTING
-        self.tries = 0
+        self.tries = self.prepares = 0
         self.proposal = None
         self.records = None
         if self.register is not None and self.register.value is not None and len(self.register.value) >= LARGE:
@@ -125,7 +162,7 @@ cdef class Agreement(Ballot):
         self.shed = False
         with suppress(StoreError):
             own = self.table.peek(self.object_key, &local)
-            if own is not None and accepted(own) == self.ballot and promised(own) == promise_of(self.ballot):
+            if own is not None and self.is_current(own):
                 self.register = register_of(own)
         return 0
 
@@ -159,7 +196,52 @@ cdef class Agreement(Ballot):
         if alone and own is not None:
             self.unsent = [request for request in self.line if not (<ChangeRequest>request).tried]
             return self.propose_over(own)
+        self.early = len(self.line)
+        self.prepares += 1
         return self.ask_all(None)
+
+    cdef Register read_for_update(self, Record newest, uint64_t digest, uint64_t now):
+        """Return the state for the requests that wait, if the responses to PREPARE are enough for them; else None.
+
+        The responses have the records from before the promise. *newest* is the newest one, and has *digest*.
+        """
+        cdef bint late = len(self.line) > self.early    # a change may have ended between a response and that request
+        cdef bint same = self.majority(pending=False, same=True, digest=digest)
+        cdef ChangeRequest request
+        if injected("for-update-joins-late"): late = False
+        if injected("for-update-of-a-minority"): same = True
+        if late or not same:
+            return None
+        for request in self.line:
+            if not request.change.for_update:
+                return None
+        if injected("for-update-below-promise") and newest is not None: return register_of(newest)
+        return readable(newest, now)
+
+    cdef int prepared(self) except -1:
+        """Continue with the promise of a majority."""
+        cdef Record newest = None
+        cdef Record record
+        cdef ChangeRequest request
+        cdef Register register
+        cdef uint64_t digest = 0, now
+        cdef list readers
+        cdef int i
+        for i in range(self.count):
+            record = self.records[i]
+            if record is not None and (newest is None or accepted(record) > accepted(newest)):
+                newest, digest = record, self.slots[i].digest
+        now = self.table.clock.now()
+        register = self.read_for_update(newest, digest, now)
+        if register is None:
+            return self.propose_over(newest)
+        self.register, self.state_ballot = register, 0 if newest is None else accepted(newest)
+        readers, self.line = self.line, []
+        self.phase = ANSWERING
+        for request in readers:
+            request.outcome = register.apply(request.change, now, floor=0, tried=False)
+            request.answer(register)
+        return self.advance()
 
     cdef int propose_over(self, Record newest) except -1:
         """Propose the first state under a new promise. *newest* is the newest record of a majority, or None."""
@@ -202,7 +284,7 @@ cdef class Agreement(Ballot):
             request.tried = request.change.name != 0
             register = request.outcome.register
         self.register = register
-        self.ballot = ballot
+        self.ballot = self.state_ballot = ballot
         self.phase = ACCEPTING
         try:
             self.open(AGREE_MS)
@@ -234,6 +316,9 @@ cdef class Agreement(Ballot):
                 self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))
                 if injected("drop-own-epoch"): error.details.pop("round", None)
                 self.told_round = max(self.told_round, error.details.get("round", 0))
+        if proposal is not None and self.told_ballot and self.count > 1:
+            self.high = max(self.high, self.told_ballot)
+            return self.again()             # another node leads: the other seats would refuse too, a round trip later
         self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
         return self.fail(self.place(table.me))
 
@@ -260,8 +345,6 @@ cdef class Agreement(Ballot):
         return out.drop(out.size)           # frees the memory of a large message
 
     cdef int check_quorum(self) except -1:
-        cdef Record best = None
-        cdef Record record
         cdef ChangeRequest request
         cdef list batch
         if self.majority(pending=False, same=False, digest=0):
@@ -269,6 +352,7 @@ cdef class Agreement(Ballot):
             self.stale_ns = 0
             if self.phase == ACCEPTING:
                 batch, self.batch = self.batch, []
+                self.prepares = 0
                 self.phase = ANSWERING
                 for request in batch:
                     request.answer(request.outcome.register)
@@ -277,10 +361,7 @@ cdef class Agreement(Ballot):
             if injected("drop-own-epoch"): outdated = False
             if outdated:
                 return self.again()         # GC has begun since the promise: the seats would refuse the state
-            for record in self.records:
-                if record is not None and (best is None or accepted(record) > accepted(best)):
-                    best = record
-            return self.propose_over(best)
+            return self.prepared()
         if self.majority(pending=True, same=False, digest=0):
             return 0
         for request in self.unsent or ():   # the store has refused the only vote, so the outcome is known
@@ -295,6 +376,9 @@ cdef class Agreement(Ballot):
         cdef RequestTable table = self.table
         cdef int64_t pause_ns = (table.random64() % (BUCKET_NS << min(self.tries, 4))) if self.tries else 0
         cdef uint64_t round = self.told_round
+        cdef int64_t rival_ns = self.rival_ns()
+        if rival_ns >= BUCKET_NS:
+            pause_ns = max(pause_ns, rival_ns // 2 + <int64_t>(table.random64() % <uint64_t>rival_ns))
         if round > table.replica.round:     # this node may yet be asked to agree to that round
             self.stale_ns = self.stale_ns or table.now_ns
             if table.now_ns - self.stale_ns >= STALE_WAIT_NS:
@@ -308,6 +392,18 @@ cdef class Agreement(Ballot):
             return self.advance()
         self.phase = PAUSING
         return table.enlist(self, pause_ns // 1_000_000)
+
+    cdef int64_t rival_ns(self) noexcept:
+        """Return how long a node that has outbid this one's PREPARE needs to finish: about a round trip per try."""
+        cdef double trip_ns = TRIP_MAX_NS
+        cdef Peer peer
+        cdef int i
+        cdef bint known = False
+        for i in range(self.count):
+            peer = <Peer>self.slots[i].peer
+            if not peer.me and peer.latency_ns:
+                trip_ns, known = min(trip_ns, peer.latency_ns), True
+        return <int64_t>trip_ns * min(self.prepares, 3) if known and self.told_ballot else 0
 
     cdef int refuse_all(self, object error) except -1:
         """Answer all who wait that this node cannot lead: its store, which may be full, does not take a new time."""

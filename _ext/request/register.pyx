@@ -9,10 +9,10 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
-from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
+from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Local, Record
-from dynafast._ext.request.agreement cimport Proposer
+from dynafast._ext.request.agreement cimport Proposer, readable
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot, count_bits
@@ -29,7 +29,16 @@ from dynafast._ext.request.table cimport (
     timeout_of,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport CHANGE, DEFAULT_TIMEOUT_MS, ERROR, LARGE, PEER, Connection, Held
+from dynafast._ext.wire.connection cimport (
+    CHANGE,
+    DEFAULT_TIMEOUT_MS,
+    ERROR,
+    GET_FOR_UPDATE,
+    LARGE,
+    PEER,
+    Connection,
+    Held,
+)
 
 cdef enum:
     READ_HEDGE_MS = 10              # a read in one trip waits so long for the fastest seats before it asks the others,
@@ -100,27 +109,12 @@ cdef bint _read_alone(RequestTable table, ChangeRequest request, bytes object_ke
     if own is None or own.value_bytes() >= LARGE or (table.replica.unsynced and object_key in table.replica.unsynced):
         return False
     now = table.clock.now()
-    register = _readable(own, now)
+    register = readable(own, now)
     if register is None:
         return False
     request.outcome = register.apply(request.change, now, floor=0, tried=False)
     request.answer(register)
     return True
-
-
-cdef Register _readable(Record record, uint64_t now):
-    """Return the state in the record of a majority; None if it is only half agreed on, or its value has expired."""
-    cdef Register register
-    cdef bint in_flight = record is not None and promised(record) != promise_of(accepted(record))
-    if injected("read-below-promise"): in_flight = False
-    if in_flight:
-        return None
-    try:
-        register = Register() if record is None else register_of(record)
-    except StoreError:
-        return None
-    if injected("end-alone") and register.is_over(now): register = Register(version=register.version)
-    return None if register.is_over(now) else register
 
 
 cdef int _relay_change(
@@ -170,6 +164,8 @@ cdef class AtomicRead(Ballot):
     Otherwise a change is in flight, or only half done. Then the read joins the next agreement about the key.
 
     It asks no more nodes than a majority needs, the fastest first, and the others only if those are late or differ.
+
+    A read for update joins an agreement at once, unless the change that follows needs no new promise.
     """
 
     cdef Proposer proposer
@@ -205,6 +201,8 @@ cdef class AtomicRead(Ballot):
                 self.request.deadline_ns,
             )
             return 0
+        if self.request.change.for_update and self.count > 1 and not self.proposer.leads(self.object_key, self.own):
+            return self.join()
         self.ask_others()
         me = self.place(table.me)
         self.records[me] = self.own
@@ -266,7 +264,7 @@ cdef class AtomicRead(Ballot):
     cdef int settled(self, Record record) except -1:
         """Answer with the record that a majority has, unless it is only half agreed on, or its value has ended."""
         cdef uint64_t now = self.table.clock.now()
-        cdef Register register = _readable(record, now)
+        cdef Register register = readable(record, now)
         if register is None:
             return self.join()
         self.finish()
@@ -310,15 +308,21 @@ cdef class ChangeRelay(Forward):
     cdef int next(self) except -1:
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
         cdef Buffer out = self.table.scratch
+        cdef bint for_update
         self.asked = self.next_reachable() if left_ms > 0 else None
         if self.asked is None:
             return self.fail("unavailable", "no replica of the key can be reached", None)
+        for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
+        if injected("for-update-to-earlier-release"): for_update = self.change.for_update
         out.size = 0
-        put_head(out, ARRAY, 7)
-        put_uint(out, CHANGE)
+        put_head(out, ARRAY, 4 if for_update else 7)
+        put_uint(out, GET_FOR_UPDATE if for_update else CHANGE)
         put_uint(out, self.rid)
         put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-        self.change.write(out, <uint64_t>left_ms)
+        if for_update:
+            self.change.write_options(out, <uint64_t>left_ms)
+        else:
+            self.change.write(out, <uint64_t>left_ms)
         self.asked.link.send_message(self.rid, out.data, out.size)
         return out.drop(out.size)
 

@@ -62,6 +62,7 @@ cdef class Wires:
         pieces: probability that bytes sent together arrive in two pieces.
         blocked: (from place, to place) -> number of faults that let no bytes flow that way.
         lag_ns: place -> delay of everything that it sends and receives (a slow machine).
+        distance_ns: returns the delay between two places that comes from their regions; None: there is one region.
         ends: the ends of all wires that are not cut, by number.
         watch: called with the end and the bytes of each arrival; None: it is not.
     """
@@ -71,6 +72,7 @@ cdef class Wires:
     cdef public double pieces
     cdef readonly dict blocked
     cdef public dict lag_ns
+    cdef public object distance_ns
     cdef readonly dict ends
     cdef public object watch
     cdef readonly object rng
@@ -119,13 +121,14 @@ cdef class Wires:
         return self.latency_ns + <int64_t>(<double>self.draw() * <double>self.jitter_ns)
 
     cdef int64_t lag(self, place, far) except? -1:
-        return <int64_t>self.lag_ns.get(place, 0) + <int64_t>self.lag_ns.get(far, 0)
+        cdef int64_t distance = 0 if self.distance_ns is None else self.distance_ns(place, far)
+        return distance + <int64_t>self.lag_ns.get(place, 0) + <int64_t>self.lag_ns.get(far, 0)
 
     cpdef carry(self, End end, bytes data):
         """Send bytes, or the end of the stream (None), from *end* on their way, even if a fault holds up others."""
         cdef int64_t due = self.world.now + self.latency() + end.extra_ns
         cdef _Delivery delivery = _Delivery.__new__(_Delivery)
-        if self.lag_ns:
+        if self.lag_ns or self.distance_ns is not None:
             due += self.lag(end.owner.place, end.far.owner.place)
         end.due_ns = max(due, end.due_ns + 1)  # bytes arrive in order
         delivery.wires, delivery.end, delivery.data = self, end.far, data

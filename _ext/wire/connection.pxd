@@ -30,6 +30,7 @@ cdef enum Op:                       # the rows of `dynafast.protocol.Op` that co
     PREPARE = 40
     ACCEPT = 41
     REPLACE = 53
+    GET_FOR_UPDATE = 62
 
 
 cdef enum Role:

@@ -337,8 +337,8 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
         return _parse_store(conn, &c, id[0], why)
     if op == REPLACE:
         return _parse_replace(conn, &c, id[0], why)
-    if op == CHANGE:
-        return _parse_change(conn, &c, id[0], why)
+    if op in (CHANGE, GET_FOR_UPDATE):
+        return _parse_change(conn, &c, <int>op, id[0], why)
     if op in (PREPARE, ACCEPT):
         return _parse_ballot(conn, &c, <int>op, id[0], why)
     return conn._pass_to_node(body, <int>op, id[0])

@@ -122,14 +122,14 @@ cdef bint _parse_replace(Connection conn, Cursor *c, uint64_t id, Problem *why) 
     return True
 
 
-cdef bint _parse_change(Connection conn, Cursor *c, uint64_t id, Problem *why) except -1:
+cdef bint _parse_change(Connection conn, Cursor *c, int op, uint64_t id, Problem *why) except -1:
     cdef const uint8_t *key
     cdef Py_ssize_t size
     cdef Change change = Change.__new__(Change)
     if not _read_key(c, &key, &size, why):
         return False
     why.code = b"bad-request"
-    if not change.read(c, &why.text):
+    if not (change.read(c, &why.text) if op == CHANGE else change.read_for_update(c, &why.text)):
         return False
     if _admit(conn, id):
         conn.handler.change(conn, id, _copy(key, size), change)

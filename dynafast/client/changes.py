@@ -17,9 +17,14 @@ from dynafast.errors import BadRequestError, RefusedError
 LOCK_PAUSE_S = 0.05  # the longest pause between two tries to take a lock
 
 
-def read(call: Call, key: bytes | str, timeout: float | timedelta | None = None) -> Generator[Step, Any, AtomicValue]:
+def read(
+    call: Call, key: bytes | str, timeout: float | timedelta | None = None, *, for_update: bool = False
+) -> Generator[Step, Any, AtomicValue]:
     """Read a key."""
-    value, version, end, _ = yield from call.change(key, "get", None, {}, timeout=timeout)
+    steps = (
+        call.get_for_update(key, timeout=timeout) if for_update else call.change(key, "get", None, {}, timeout=timeout)
+    )
+    value, version, end, _ = yield from steps
     return atomic_value(value, version, end)
 
 
@@ -91,7 +96,7 @@ def update(
     timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, bytes]:
     """Replace the value of a key by what *function* makes of it, and return that."""
-    found = yield from read(call, key, timeout)
+    found = yield from read(call, key, timeout, for_update=True)
     while True:
         new = as_value((yield from asked(function, found.value)))
         try:
@@ -99,7 +104,7 @@ def update(
         except RefusedError as error:
             if error.code != "conflict":
                 raise
-            found = yield from read(call, key, None)
+            found = yield from read(call, key, None, for_update=True)
         else:
             return new
 

@@ -13,6 +13,7 @@ from dynafast._ext.keys import item_key, position_of
 from dynafast.errors import RequestError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.host import Host
+from dynafast.sim.operators import OperatorRequest
 from dynafast.sim.stage import Stage
 from dynafast.sim.world import EPOCH_MS, MS, SECOND
 from dynafast.storage.interface import object_key
@@ -113,14 +114,18 @@ def range_before_a_flush(stage: Stage) -> None:
 
 def range_of_a_half_done_change(stage: Stage) -> None:
     """One node has accepted a state. A range read may show it only once a majority has."""
+    _half_done(stage, _range)
+
+
+def _half_done(stage: Stage, read: Read) -> None:
     one, two, three = stage.holders(KEY)
     stage.part([three], [one, two])
     _accept(stage, one, _ballot(stage, 1), b"value")
-    shown = _range(stage, one)
+    shown = read(stage, one)
     stage.part([one], [two])
     stage.unite([three], [two])
     stage.until(lambda: two.node.cluster.peers[three.id].usable, "the other two are linked")
-    stage.expect(_get(stage, two) == shown == b"value", "the other two show what the range has shown")
+    stage.expect(_get(stage, two) == shown == b"value", "the other two show what was read")
     stage.unite([one], [two, three])
 
 
@@ -213,6 +218,10 @@ def gone_from_every_disk(stage: Stage) -> None:
     stage.ask(host, Op.CHANGE, NAME, "set", b"value", bytes(16), {})
     stage.ask(host, Op.CHANGE, NAME, "delete", None, b"the deletion....", {})
     stage.ask(host, Op.CHANGE, b"brief", "set", b"value", bytes(16), {"ttl": 1000})
+    _expect_empty_disks(stage)
+
+
+def _expect_empty_disks(stage: Stage) -> None:
     for _ in range(20):
         stage.wait(10)
         if not any(host.disk.object_keys() for host in stage.hosts):
@@ -220,7 +229,69 @@ def gone_from_every_disk(stage: Stage) -> None:
     stage.expect(False, "nothing is left")
 
 
+def read_for_update_of_a_half_done_change(stage: Stage) -> None:
+    """One node has accepted a state. A read for update may show it only once a majority has."""
+    _half_done(stage, _get_for_update)
+
+
+def read_for_update_below_a_promise(stage: Stage) -> None:
+    """Two nodes have a state by repair, and the third a newer one. Their promise does not yet make the first final."""
+    one, two, three = stage.holders(KEY)
+    first, second = _ballot(stage, 1), _ballot(stage, 2)
+    for host in (one, three):
+        _prepare(stage, host, first)
+    for host in (one, two):
+        _prepare(stage, host, second)
+    stage.part([two], [one, three])
+    _accept(stage, three, first, b"first")
+    _accept(stage, two, second, b"second")
+    _repair(three, one)
+    _repair(one, three)
+    shown = _get_for_update(stage, one)
+    stage.part([one], [three])
+    stage.unite([two], [three])
+    stage.expect(_get(stage, three) == shown == b"first", "the other two show what was read")
+    stage.unite([one], [two, three])
+
+
+def read_for_update_after_a_prepare(stage: Stage) -> None:
+    """The responses to a PREPARE are delayed, and a change ends meanwhile. They do not do for a read that follows."""
+    one, two, three = stage.holders(KEY)
+    shown: list[Any] = []
+    for host in (two, three):
+        stage.sim.network.block(host.name, one.name)
+    OperatorRequest(stage.sim, one, Op.GET_FOR_UPDATE, [NAME, {}], lambda _answer: None)
+    stage.wait(0.02)
+    _add(stage, two, 1, {})
+    OperatorRequest(stage.sim, one, Op.GET_FOR_UPDATE, [NAME, {}], shown.append)
+    stage.wait(0.02)
+    for host in (two, three):
+        stage.sim.network.unblock(host.name, one.name)
+    stage.until(lambda: shown, "the read gets a response")
+    stage.expect(shown[0][0] == Op.OK and shown[0][2][0] == b"1", f"the read shows the change: {shown[0]}")
+
+
+def read_for_update_beside_an_earlier_release(stage: Stage) -> None:
+    """A replica does not list GET_FOR_UPDATE in its HELLO. A node relays a plain read to it, which stores nothing."""
+    earlier, relay = stage.holders(KEY)[0], stage.others(KEY)[0]
+    relay.node.cluster.peer_ops[earlier.id] -= {Op.GET_FOR_UPDATE}
+    _get_for_update(stage, relay)
+    stage.expect(earlier.node.cluster.replica.read(OBJECT_KEY) is None, "an earlier release is sent only what it knows")
+
+
+def promise_without_a_change(stage: Stage) -> None:
+    """No change follows a relayed read for update of an absent key. Its promise is collected."""
+    _get_for_update(stage, stage.others(KEY)[0])
+    stage.expect(stage.holders(KEY)[0].node.cluster.replica.read(OBJECT_KEY) is not None, "the promise is stored")
+    _expect_empty_disks(stage)
+
+
 STORIES = (
+    read_for_update_of_a_half_done_change,
+    read_for_update_below_a_promise,
+    read_for_update_after_a_prepare,
+    read_for_update_beside_an_earlier_release,
+    promise_without_a_change,
     gone_from_every_disk,
     change_that_arrives_twice,
     refused_copy_that_arrives_late,
@@ -293,6 +364,12 @@ def _add(stage: Stage, host: Host, number: int, options: Mapping[str, object]) -
 def _get(stage: Stage, host: Host) -> object:
     answer = stage.ask(host, Op.CHANGE, NAME, "get", None, None, {})
     stage.expect(answer is not None and answer[0] == Op.OK, f"a get is answered {answer}")
+    return None if answer is None else answer[2][0]
+
+
+def _get_for_update(stage: Stage, host: Host) -> object:
+    answer = stage.ask(host, Op.GET_FOR_UPDATE, NAME, {})
+    stage.expect(answer is not None and answer[0] == Op.OK, f"a read for update gets {answer}")
     return None if answer is None else answer[2][0]
 
 

@@ -27,7 +27,7 @@ VALUE_SHOWN = 40
 
 # What messages are about. Others, such as heartbeats and gossip, are not shown.
 KINDS = {
-    Op.GET: "ask", Op.PUT: "ask", Op.CHANGE: "ask",
+    Op.GET: "ask", Op.PUT: "ask", Op.CHANGE: "ask", Op.GET_FOR_UPDATE: "ask",
     Op.STORE: "write", Op.REPLACE: "write", Op.MERGE: "write",
     Op.FETCH: "read", Op.KEYS: "read", Op.READ: "read",
     Op.PREPARE: "vote", Op.ACCEPT: "vote",
@@ -88,7 +88,7 @@ class Film:
             op, id = message[0], message[1]
             if op in KINDS:
                 key = message[2] if isinstance(message[2], bytes) else b""
-                self._asked[end.far, id] = ATOMIC_PREFIX + key if op == Op.CHANGE else key
+                self._asked[end.far, id] = ATOMIC_PREFIX + key if op in (Op.CHANGE, Op.GET_FOR_UPDATE) else key
                 kind = KINDS[op]
             elif op in ANSWERS and (end, id) in self._asked:
                 key = self._asked.pop((end, id))

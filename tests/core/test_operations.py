@@ -16,7 +16,7 @@ from tests.core.test_access import Issued, made
 ROOT = Path(__file__).parents[2]
 PREFIX, INSIDE, OUTSIDE = b"shop:", b"shop:1", b"ledger:1"
 REFUSALS = ("unauthenticated", "unknown-op", "forbidden")
-COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.REPLACE, Op.PREPARE, Op.ACCEPT}
+COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.REPLACE, Op.PREPARE, Op.ACCEPT, Op.GET_FOR_UPDATE}
 # For each operation with `Scope.HANDLER`: fields that ask for OUTSIDE.
 ASKS_FOR_OUTSIDE = {
     Op.SCAN: [{"prefix": OUTSIDE}],
@@ -106,7 +106,7 @@ def test_only_these_operations_need_no_admin() -> None:
     """A second look at the table, since the matrix believes it: opening an operation to tokens shows up here."""
     reading = {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE", "FEED", "STATES"}
     assert {op.name for op in Op if op.right < Level.WRITE} == reading
-    assert {op.name for op in Op if op.right is Level.WRITE} == {"PUT", "CHANGE"}
+    assert {op.name for op in Op if op.right is Level.WRITE} == {"PUT", "CHANGE", "GET_FOR_UPDATE"}
 
 
 def test_no_row_with_a_key_claims_to_reach_none() -> None:

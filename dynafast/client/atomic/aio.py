@@ -44,9 +44,15 @@ class AsyncAtomic:
         self._transport = transport
         self._run = transport.run
 
-    async def get(self, key: bytes | str, *, timeout: float | timedelta | None = None) -> AtomicValue:
-        """Read a key."""
-        return await self._run(lambda call: read(call, key, timeout))
+    async def get(
+        self, key: bytes | str, *, for_update: bool = False, timeout: float | timedelta | None = None
+    ) -> AtomicValue:
+        """Read a key.
+
+        Pass *for_update* if a write of the key will follow, which then takes one round trip between the nodes instead
+        of two. It locks nothing, and needs the right to write.
+        """
+        return await self._run(lambda call: read(call, key, timeout, for_update=for_update))
 
     async def put(
         self,

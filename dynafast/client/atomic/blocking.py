@@ -45,9 +45,15 @@ class Atomic:
         self._transport = transport
         self._run = transport.run
 
-    def get(self, key: bytes | str, *, timeout: float | timedelta | None = None) -> AtomicValue:
-        """Read a key."""
-        return self._run(lambda call: read(call, key, timeout))
+    def get(
+        self, key: bytes | str, *, for_update: bool = False, timeout: float | timedelta | None = None
+    ) -> AtomicValue:
+        """Read a key.
+
+        Pass *for_update* if a write of the key will follow, which then takes one round trip between the nodes instead
+        of two. It locks nothing, and needs the right to write.
+        """
+        return self._run(lambda call: read(call, key, timeout, for_update=for_update))
 
     def put(
         self,

@@ -44,6 +44,15 @@ class AtomicCalls(BaseCalls):
         self._limit(timeout)
         return self._changed_to((yield from self._changing(key, action, argument, options)))
 
+    def get_for_update(self, key: bytes | str, *, timeout: float | timedelta | None) -> Generator[Step, Any, list[Any]]:
+        """Read as `change` does, and have the node prepare the change that follows, if its release can."""
+        self._limit(timeout)
+        key = as_key(key)
+        request = Request(Op.CHANGE, (key, "get", None, None), {}, timed=True)
+        request.preferred = Request(Op.GET_FOR_UPDATE, (key,), {}, timed=True)
+        exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, key=ATOMIC_PREFIX + key)
+        return self._changed_to((yield from exchange))
+
     def _read_atomic(
         self, keys: Sequence[bytes], timeout: float | timedelta | None, *, collections: bool = False
     ) -> Generator[Step, Any, list[list[Any] | None]]:

@@ -179,10 +179,10 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     def __init__(self, key: bytes | str, run: Runs) -> None:
         super().__init__(Items(key, atomic=True), run)
 
-    def get(self, item: bytes | str, **options: Unpack[Timeout]) -> AtomicValue:
+    def get(self, item: bytes | str, *, for_update: bool = False, **options: Unpack[Timeout]) -> AtomicValue:
         """Read an item, as `Client.atomic.get` reads a key."""
         key = self._items.wire_key(item)
-        return self._run(lambda call: changes.read(call, key, **options))
+        return self._run(lambda call: changes.read(call, key, for_update=for_update, **options))
 
     def put(self, item: bytes | str, value: bytes | str, **options: Unpack[AtomicPutOptions]) -> int:
         """Write an item and return its new version. The options are those of `Client.atomic.put`."""

@@ -202,7 +202,7 @@ class Links:
             "name": own.name,
             **own.start.to_wire(),
             **self._upgrade.told(),
-            **({"ops": [op.value for op in Op]} if fields["role"] == "peer" else {}),
+            "ops": [op.value for op in Op],
             **self._runner.task(Timekeeper).report(to_peer=fields["role"] == "peer"),
         }
 
