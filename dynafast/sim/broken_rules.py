@@ -27,7 +27,7 @@ class BrokenRule:
 
     Attributes:
         signs: the violations that can follow: names of invariants, some as ``invariant: part of the detail``.
-        first: what to try first: a seed that has caught the rule, or a story that does, if seeds seldom catch it.
+        first: what to try first: a scenario that catches the bug, or a seed, which may stop doing so at any change.
     """
 
     signs: tuple[str, ...]
@@ -43,16 +43,28 @@ class BrokenRule:
 
 
 BROKEN_RULES = {
-    "trim-early": BrokenRule(BACK, 25),
-    "counter-from-context": BrokenRule(SAME_DOT, 5),
-    "blind-hint-ack": BrokenRule((*LOST, "receipts-true"), 4),
-    "confirm-before-flush": BrokenRule((*LOST, *BACK, "receipts-true"), 148),
+    "trim-early": BrokenRule(BACK, "replica-away-while-coordinators-change"),
+    "counter-from-context": BrokenRule(SAME_DOT, "lost-clock"),
+    "blind-hint-ack": BrokenRule(
+        (*LOST, "receipts-true", "story: the hint of the second"), "write-while-a-hint-is-delivered"
+    ),
+    "confirm-before-flush": BrokenRule((*LOST, *BACK, "receipts-true"), "power-cut-after-hints-were-delivered"),
     "reap-targets-only": BrokenRule(BACK, "hint-delivered-long-after-a-deletion"),
     "late-frame": BrokenRule(BACK, "frame-delayed-past-a-reaping"),
-    "count-nodes": BrokenRule((*LOST, *BACK, "quorum-met", "receipts-true"), 2),
+    "count-nodes": BrokenRule(
+        (*LOST, *BACK, "quorum-met", "receipts-true", "story: one seat is no quorum"),
+        "write-at-a-node-that-gave-its-seat",
+    ),
     # A drop writes hinted records back as they were when its round began: delivered ones return, newer ones are lost.
     "stale-drop": BrokenRule(
-        (*LOST, "receipts-true", "comes-to-rest: does not own", "comes-to-rest: keeps hints"), 2479
+        (
+            *LOST,
+            "receipts-true",
+            "comes-to-rest: does not own",
+            "comes-to-rest: keeps hints",
+            "story: the hint survives",
+        ),
+        "hint-arrives-while-its-partition-is-dropped",
     ),
     "half-built-tree": BrokenRule((*LOST, "merkle-tells", "trees-true"), "all-restarted-at-once"),
     # The next rules concern the journal, from which trees and expiry index are recovered.
@@ -78,21 +90,25 @@ BROKEN_RULES = {
     "digest-outlives-partition": BrokenRule(("digests-true",), "digests-of-a-dropped-partition"),
     "replace-to-earlier-release": BrokenRule(("story: an earlier release",), "overwrite-beside-an-earlier-release"),
     # The next rules concern dots, contexts and copies of a data directory.
-    "new-version-only": BrokenRule((*LOST, "context-true"), 1),
-    "put-context": BrokenRule((*LOST, "context-true"), 1),
+    "new-version-only": BrokenRule((*LOST, "context-true"), "siblings-from-one-coordinator"),
+    "put-context": BrokenRule((*LOST, "context-true"), "writer-continues-beside-a-sibling"),
     "clean-copy": BrokenRule(SAME_DOT, "put-back-after-a-start-unheard-of"),
     # A node does not notice that it runs on an old copy of its folder. The simulator waits in vain for it to end.
-    "count-starts": BrokenRule((*LOST, *BACK, "comes-to-rest: a change is in progress"), 30),
+    "count-starts": BrokenRule(
+        (*LOST, *BACK, "comes-to-rest: a change is in progress", "story: finds it out"), "restored-after-one-start"
+    ),
     "send-before-write": BrokenRule((*SAME_DOT, "story: no replica has"), "put-after-one-that-the-disk-refused"),
     # The next rules concern writes that a client sends again (docs/internals/architecture.md, "Retries").
-    "unmarked-repeat": BrokenRule((*BACK, *SAME_DOT), 235),
+    "unmarked-repeat": BrokenRule((*BACK, *SAME_DOT), "library-retries-where-nothing-is-known"),
     "ask-nobody": BrokenRule((*BACK, "story: the last value"), "repeated-where-nothing-is-known"),
     "new-dot": BrokenRule((*BACK, "story: the last value"), "retried-on-both-sides-and-replaced-often"),
     "merge-by-dots": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-version": BrokenRule((*BACK, "story: the last value"), "repeated-beyond-a-partition"),
     "nameless-context": BrokenRule((*BACK, "story: the last value"), "repeated-where-it-was-replaced"),
     "forget-nothing": BrokenRule((*BACK, "story: the last value"), "repeated-where-nothing-is-known"),
-    "found-is-done": BrokenRule((*LOST, "quorum-met", "receipts-true"), 4),
+    "found-is-done": BrokenRule(
+        (*LOST, "quorum-met", "receipts-true", "story: the retry finds no quorum"), "retry-at-the-only-copy"
+    ),
     "old-put": BrokenRule(("story: the delayed put",), "put-that-arrives-after-a-minute"),
     "ignore-only": BrokenRule(("story: the second update",), "two-updates-of-one-value"),
     "late-put": BrokenRule((*BACK, "story: the repeat is refused"), "repeated-after-a-reaping"),
@@ -102,10 +118,13 @@ BROKEN_RULES = {
     "end-of-newest": BrokenRule((*BACK, "story: the replaced value"), "ended-while-the-replaced-value-was-away"),
     "endless-context": BrokenRule((*BACK, "story: the replaced value"), "replaced-where-it-never-was"),
     # A node that is away, or gone for good, seems to answer: nobody keeps hints for it, nor can it be removed.
-    "wrong-id": BrokenRule((*LOST, *BACK, "receipts-true", "comes-to-rest: lists the members"), 22),
+    "wrong-id": BrokenRule(
+        (*LOST, *BACK, "receipts-true", "comes-to-rest: lists the members", "story: nobody mistakes"),
+        "address-taken-by-another",
+    ),
     "list-one-replica": BrokenRule(("listed-once", "story: the missed key"), "scan-at-a-stale-replica"),
-    "overlap-segments": BrokenRule(("listed-once",), 47),
-    "forget-origin": BrokenRule(("import-is-safe", "values-written"), 80),
+    "overlap-segments": BrokenRule(("listed-once",), "scans-in-segments"),
+    "forget-origin": BrokenRule(("import-is-safe", "values-written"), "export-imported-after-a-delete"),
     "same-is-now": BrokenRule(("read-your-writes", "newest-wins", "story: the newest"), "read-with-two-stale-replicas"),
     # A removed node lives on, and counts towards a quorum that readers do not meet.
     "give-to-unaware": BrokenRule(LOST, "seat-beside-a-removed-node"),
@@ -158,13 +177,16 @@ BROKEN_RULES = {
     "epoch-as-time": BrokenRule(("story: a put is on time",), "whole-cluster-reset"),
     "drop-own-epoch": BrokenRule(("story: the change is done",), "epoch-rises-at-one-of-two"),
     # A record whose hint was forgotten is neither delivered nor deleted.
-    "drop-hint": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own"), 3),
-    "skip-repair": BrokenRule(("comes-to-rest: differ", *LOST), 9),
-    "ack-before-w": BrokenRule(("quorum-met", "receipts-true", *LOST), 1),
-    "ack-before-flush": BrokenRule(("receipts-true", *LOST), 1),
-    "lww-merge": BrokenRule((*LOST, "context-true"), 1),
+    "drop-hint": BrokenRule((*LOST, "receipts-true", "comes-to-rest: does not own"), "hints-wait-for-their-replicas"),
+    "skip-repair": BrokenRule(("comes-to-rest: differ", *LOST), "write-missed-without-a-hint"),
+    "ack-before-w": BrokenRule(("quorum-met", "receipts-true", *LOST), "lost-clock"),
+    "ack-before-flush": BrokenRule(("receipts-true", *LOST), "lost-clock"),
+    "lww-merge": BrokenRule((*LOST, "context-true"), "siblings-from-one-coordinator"),
     # A node that has given its seats away keeps their records for ever.
-    "serve-after-give": BrokenRule((*LOST, *BACK, "context-true", "comes-to-rest: does not own"), 10),
+    "serve-after-give": BrokenRule(
+        (*LOST, *BACK, "context-true", "comes-to-rest: does not own", "story: one seat is no quorum"),
+        "write-at-a-node-that-gave-its-seat",
+    ),
 }
 
 

@@ -9,11 +9,13 @@ from itertools import pairwise
 from dynafast.protocol import Op
 from dynafast.sim import (
     ballots,
+    client_scenarios,
     clock_scenarios,
     copies,
     corrupt_files,
     digests,
     folders,
+    handoff_scenarios,
     large_leaves,
     range_scenarios,
     recovery,
@@ -72,6 +74,8 @@ for told in (
     *large_leaves.SCENARIOS,
     *digests.SCENARIOS,
     *single_voter.SCENARIOS,
+    *handoff_scenarios.SCENARIOS,
+    *client_scenarios.SCENARIOS,
 ):
     story(told)
 
@@ -374,6 +378,7 @@ def address_taken_by_another(stage: Stage) -> None:
     away.swap_addresses(other)
     other.start()
     stage.wait(5)
+    stage.expect(not stage.hosts[0].node.cluster.peers[away.id].usable, "nobody mistakes one node for the other")
     for key in keys:
         stage.put(stage.hosts[0], key, None, stage.get(stage.hosts[0], key))
     stage.wait(REAPED_S)

@@ -1,6 +1,5 @@
 """Scenarios about atomic keys on one or two hosts. A node whose own vote is a majority skips the first phase."""
 
-from collections.abc import Callable
 from itertools import count
 
 from dynafast.protocol import ATOMIC_PREFIX, Op
@@ -29,10 +28,10 @@ def workers_share_the_seats(stage: Stage) -> None:
     worker.label = first.label
     _join(stage, worker, first)
     seats = first.node.cluster.seats
-    _as_soon_as(stage, lambda: bool(worker.node.cluster.own_seats()), "the worker takes a seat")
+    stage.as_soon_as(lambda: bool(worker.node.cluster.own_seats()), "the worker takes a seat")
     partition = worker.node.cluster.own_seats()[0].partition
     key = next(name for n in count() if stage.partition(ATOMIC_PREFIX + (name := b"key-%d" % n)) == partition)
-    _as_soon_as(stage, lambda: seats.serves(worker.id, partition), "the first node hears of that")
+    stage.as_soon_as(lambda: seats.serves(worker.id, partition), "the first node hears of that")
     stage.part([worker], [first, second, third])
     stage.expect(len(seats.seats_of(worker.id, partition)) == 1, "the worker has one seat")
     for host in (second, third):
@@ -69,19 +68,10 @@ def _found(stage: Stage) -> Host:
     return host
 
 
-def _as_soon_as(stage: Stage, condition: Callable[[], bool], what: str) -> None:
-    """Do as `Stage.until`, but to the millisecond."""
-    for _ in range(30_000):
-        if condition():
-            break
-        stage.wait(0.001)
-    stage.expect(condition(), what)
-
-
 def _join(stage: Stage, host: Host, seed: Host) -> None:
     codes: list[str | None] = []
     host.join([seed.address], codes.append)
-    _as_soon_as(stage, lambda: bool(codes), "the seed responds")
+    stage.as_soon_as(lambda: bool(codes), "the seed responds")
     stage.expect(codes == [None], f"{host.name} is admitted: {codes}")
     stage.sim.welcome(host)
 

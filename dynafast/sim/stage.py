@@ -3,6 +3,7 @@
 Reads and writes go into the same histories as in a run drawn from a seed, and a story ends with the same checks.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import count, product
 from typing import Any
@@ -18,6 +19,7 @@ from dynafast.sim.host import Host
 from dynafast.sim.operators import ask, enter, told
 from dynafast.sim.run import LIVENESS_NS, SETUP_NS, Simulation
 from dynafast.sim.world import MS, SECOND, World
+from dynafast.storage.interface import object_key
 
 
 class Stage:
@@ -94,6 +96,10 @@ class Stage:
     def partition(self, key: bytes) -> int:
         """Return the partition of a key."""
         return partition_at(position_of(key), self.sim.options.partitions)
+
+    def stores(self, host: Host, key: bytes) -> bool:
+        """Whether a machine's disk has a record of *key*."""
+        return host.disk.present(object_key(position_of(key), key)) is not None
 
     def key_in(self, partition: int) -> bytes:
         """Return a key that lies in *partition*."""
@@ -233,6 +239,14 @@ class Stage:
     def until(self, condition: Any, what: str, limit_ns: int = SETUP_NS) -> None:
         """Wait until *condition()* is true. Raises ViolationError, which says *what*, after *limit_ns*."""
         self.sim.wait(lambda: None if condition() else what, limit_ns, "story")
+
+    def as_soon_as(self, condition: Callable[[], object], what: str) -> None:
+        """Do as `until`, but to the millisecond."""
+        for _ in range(30_000):
+            if condition():
+                return
+            self.wait(0.001)
+        self.expect(condition(), what)
 
     def expect(self, truth: object, what: str) -> None:
         """Raise ViolationError, which says *what*, unless *truth* is true."""

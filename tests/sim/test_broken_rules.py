@@ -2,6 +2,7 @@
 
 import pickle
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
@@ -12,8 +13,9 @@ from dynafast.sim.history import ViolationError
 from dynafast.sim.run import Result
 
 
-@pytest.mark.parametrize("name", ["ack-before-w", "counter-from-context", "lww-merge", "new-version-only", "wrong-id"])
-def test_broken_rule_is_caught(name: str) -> None:
+@pytest.mark.parametrize("name", ["ack-before-w", "counter-from-context", "lww-merge", "new-version-only"])
+def test_random_runs_catch_a_bug_without_its_scenario(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(BROKEN_RULES, name, replace(BROKEN_RULES[name], first=1))
     catch = hunt(name, lambda jobs: map(run_broken, jobs), width=1)
     assert catch.by is not None, f"dynafast sim --broken-rules --break {name}"
     assert isinstance(catch.by, int)
@@ -57,11 +59,12 @@ def test_a_seed_that_fails_without_the_broken_rule_is_no_catch(monkeypatch: pyte
         tried.extend(seed for _, seed in jobs)
         return iter([broken] if len(tried) <= 2 else [])
 
+    monkeypatch.setitem(BROKEN_RULES, "ack-before-w", replace(BROKEN_RULES["ack-before-w"], first=7))
     monkeypatch.setattr("dynafast.sim.broken_rules.simulate", lambda _seed: broken)
     catch = hunt("ack-before-w", results, width=2)
     assert (catch.by is None) or broken.violation is None
     assert sorted(tried) == list(range(1, 201))
-    assert tried[0] == BROKEN_RULES["ack-before-w"].first, "one that has caught it is tried first"
+    assert tried[0] == 7, "one that has caught it is tried first"
 
 
 def test_no_broken_rule_is_lost() -> None:
