@@ -142,6 +142,15 @@ BROKEN_RULES = {
     "late-ballot": BrokenRule(("linearizable", "story"), "ballot-from-an-earlier-round"),
     "heal-in-round": BrokenRule(("linearizable", "story"), "healed-voter"),
     "alone-by-need": BrokenRule(("story: the counter has all",), "workers-share-the-seats"),
+    # The next rules concern reads for update, ranges, and changes that arrive twice.
+    "for-update-of-a-minority": BrokenRule(
+        ("linearizable", "story: the other two"), "read-for-update-of-a-half-done-change"
+    ),
+    "for-update-below-promise": BrokenRule(("linearizable", "story: the other two"), "read-for-update-below-a-promise"),
+    "for-update-joins-late": BrokenRule(("linearizable", "story: the read shows"), "read-for-update-after-a-prepare"),
+    "for-update-to-earlier-release": BrokenRule(
+        ("story: an earlier release",), "read-for-update-beside-an-earlier-release"
+    ),
     "range-past-shortest": BrokenRule((*LOST, *BACK, "story"), "range-at-a-stale-replica"),
     "range-repeats-cursor": BrokenRule(("range-in-order", "story"), "range-at-a-stale-replica"),
     "range-without-tombstones": BrokenRule((*BACK, "story"), "range-over-a-missed-delete"),
