@@ -286,6 +286,7 @@ class Gateway(_Server):
 
     def _hear(self, words: list[str]) -> None:
         self.endpoint = self.boto3_options["endpoint_url"] = self.environment["AWS_ENDPOINT_URL_DYNAMODB"] = words[1]
+        self.environment["AWS_ENDPOINT_URL_DYNAMODB_STREAMS"] = self.endpoint
         self.address = self.endpoint.partition("://")[2]
 
 
@@ -422,7 +423,7 @@ class Cluster:
         """Start a gateway for DynamoDB's API, which ends with the cluster. It needs the extra ``dynamodb``.
 
         *options* are more arguments of ``dynafast dynamodb``. If the nodes use TLS, so does the gateway, and its
-        `Gateway.boto3_options` have a token with all rights.
+        `Gateway.boto3_options` have a token with all rights. For streams, the cluster needs the option ``--feed``.
 
         Raises:
             ClusterError: the gateway was not ready in time.
@@ -596,7 +597,7 @@ if pytest is not None:
     @pytest.fixture
     def dynafast_dynamodb(monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
         """An empty DynamoDB endpoint on one node, for one test. The environment points boto3 at it."""
-        with Cluster(1, durability="interval") as cluster:
+        with Cluster(1, durability="interval", options=["--feed", "1h"]) as cluster:
             gateway = cluster.dynamodb()
             for name, value in gateway.environment.items():
                 monkeypatch.setenv(name, value)

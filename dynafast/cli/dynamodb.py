@@ -25,8 +25,8 @@ LISTEN = "127.0.0.1:8000"
     "--token",
     metavar="TOKEN|@FILE",
     envvar="DYNAFAST_TOKEN",
-    help="With TLS: a write token without a prefix, for cleaning up in the background. Requests never get its rights. "
-    "DYNAFAST_TOKEN also sets it.",
+    help="With TLS: a write token without a prefix, for cleaning up and for publishing streams. Requests never get "
+    "its rights. DYNAFAST_TOKEN also sets it.",
 )
 @click.option(
     "--operator-backups",

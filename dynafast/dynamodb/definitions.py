@@ -11,6 +11,7 @@ from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.errors import ResourceNotFound, ValidationError, invalid
 from dynafast.dynamodb.schema import Definition, Table
 from dynafast.dynamodb.steps import Context
+from dynafast.dynamodb.streams import lifecycle
 from dynafast.dynamodb.table_rules import GLOBAL, LOCAL, ON_DEMAND, UNITS, Json
 
 ACCOUNT = "000000000000"
@@ -119,14 +120,14 @@ def update(context: Context, record: Record, definition: Definition, request: Js
     was_on_demand = _is_on_demand(description)
     on_demand = request["BillingMode"] == ON_DEMAND if "BillingMode" in request else was_on_demand
     rules.check_capacity(request, on_demand=on_demand)
-    if "StreamSpecification" in request:
-        raise ValidationError(f"Table already has no stream: TableName: {description['TableName']}")
     if was_on_demand and not on_demand and "ProvisionedThroughput" not in request:
         raise invalid("ProvisionedThroughput must be specified when BillingMode is PROVISIONED")
     if on_demand != was_on_demand:
         _set_billing(context, description, request["BillingMode"])
     _change_capacity(context, description, request, "table")
     _set_options(context, description, request)
+    if "StreamSpecification" in request:
+        lifecycle.switch(context, record, definition, request["StreamSpecification"])
     deleted = []
     for one in updates:
         if "Update" in one:
@@ -142,7 +143,7 @@ def update(context: Context, record: Record, definition: Definition, request: Js
         if not on_demand and not index["ProvisionedThroughput"]["ReadCapacityUnits"]:
             raise invalid(f"ProvisionedThroughput must be specified for index: {index['IndexName']}")
     busy = on_demand != was_on_demand or "ProvisionedThroughput" in request or any("Update" not in u for u in updates)
-    described = describe(definition, "UPDATING" if busy else "ACTIVE")
+    described = describe(definition, "UPDATING" if busy or "StreamSpecification" in request else "ACTIVE")
     if deleted:
         described.setdefault(GLOBAL, []).extend({**index, "IndexStatus": "DELETING"} for index in deleted)
     return described
@@ -216,6 +217,7 @@ def describe(definition: Definition, status: str = "ACTIVE") -> Json:
     description, counts, table = definition["description"], definition["counts"], Table(definition)
     count, size = counts.get("", (0, 0))
     described = {**_warm(description), "TableStatus": status, "ItemCount": count, "TableSizeBytes": size}
+    described |= lifecycle.describe(definition)
     if status == "DELETING":
         return {member: value for member, value in described.items() if member not in _NOT_WHILE_DELETING}
     for kind in description.keys() & {LOCAL, GLOBAL}:

@@ -1,8 +1,9 @@
-"""The gateway without HTTP: a session for each token, the janitor, and the cluster's errors in Amazon's terms."""
+"""The gateway without HTTP: a session for each token, background work, and the cluster's errors in Amazon's terms."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,12 +14,14 @@ from dynafast.dynamodb import errors, janitor
 from dynafast.dynamodb.driver import Driver
 from dynafast.dynamodb.operations import is_write, perform
 from dynafast.dynamodb.steps import Context
+from dynafast.dynamodb.streams import publisher
 from dynafast.errors import (
     AccessDeniedError,
     BadRequestError,
     DynafastError,
     NotReachedError,
     OverloadedError,
+    RefusedError,
     TooLargeError,
     UnavailableError,
 )
@@ -27,6 +30,7 @@ from dynafast.tokens import check_may_write
 
 REQUEST_S = 30.0  # for a whole operation; boto3 waits for 60 s
 DISCOVERY_S = 10.0  # between two reads of the cluster's members
+FINISH_S = 1.0  # a gateway that stops waits so long for what requests have left to do
 RECHECK_S = 1.0  # a health check waits so long for a cluster that was unreachable
 
 log = structlog.get_logger("dynafast")
@@ -37,7 +41,7 @@ def translate(error: DynafastError) -> errors.ApiError:
     match error:
         case AccessDeniedError(code="unauthenticated"):
             return errors.UnrecognizedClient(f"The security token included in the request is invalid: {error}")
-        case AccessDeniedError():
+        case AccessDeniedError() | RefusedError(code="standby"):
             return errors.AccessDenied(str(error))
         case OverloadedError():
             return errors.Throttling(str(error))
@@ -57,9 +61,9 @@ class Session:
         verified: whether a node has accepted the token.
     """
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, background: set[asyncio.Task[None]] | None = None) -> None:
         self.client = client
-        self.driver = Driver(client)
+        self.driver = Driver(client, background)
         self.verified = False
         self.context = self.driver.context
 
@@ -70,7 +74,7 @@ class Gateway:
     Args:
         addresses: nodes of the cluster, as for `AsyncClient`.
         ca: the certificate of the cluster's CA; None: the cluster has no TLS, and requests need no token.
-        token: with *ca*: the janitor's token; None: other gateways must clean up.
+        token: with *ca*: the token of the janitor and the publisher; None: other gateways must do their work.
         provided: the flags for what the operator provides; see `dynafast.dynamodb.provided`.
 
     Raises:
@@ -81,8 +85,9 @@ class Gateway:
         self, addresses: Sequence[str], ca: Path | None, token: str | None, provided: Collection[str] = ()
     ) -> None:
         self._provided = provided
-        self._own = Session(AsyncClient(addresses, timeout=TIMEOUT_S, ca=ca, token=token))
-        self._sessions = Clients(addresses, ca, Session)
+        self._background: set[asyncio.Task[None]] = set()  # what requests have left to do, and the publishers
+        self._own = Session(AsyncClient(addresses, timeout=TIMEOUT_S, ca=ca, token=token), self._background)
+        self._sessions = Clients(addresses, ca, partial(Session, background=self._background))
         self._secure = ca is not None
         self._has_rights = ca is None or token is not None
         self._reached = True  # by the last probe
@@ -96,11 +101,18 @@ class Gateway:
             tasks = []
             if self._has_rights:
                 cleaning = self._own.driver.run(janitor.run(self._own.context()))
-                tasks = [group.create_task(self._discover()), group.create_task(cleaning)]
+                publishing = self._own.driver.run(publisher.run(self._own.context()))
+                tasks = [group.create_task(work) for work in (self._discover(), cleaning, publishing)]
             else:
-                log.warning("gateway.no-janitor", remedy="pass --token, or deleted tables keep their space")
+                log.warning(
+                    "gateway.no-janitor", remedy="pass --token, or deleted tables keep their space and streams stall"
+                )
             yield
             for task in filter(None, (*tasks, self._probing)):
+                task.cancel()
+            if self._background:
+                await asyncio.wait(self._background, timeout=FINISH_S)
+            for task in self._background:
                 task.cancel()
 
     async def reaches_cluster(self) -> bool:

@@ -1,8 +1,8 @@
 """The janitor: background work that one gateway at a time does for all.
 
-Chores follow a change in the catalog within a second: freeing deleted tables and indexes, and rewriting a table for a
-new index or TTL setting. Sweeps are slow passes over everything, which clean up after gateways that died, and count
-items. Every step is safe to repeat or to do twice at once, so the lease only saves work.
+Chores follow a change in the catalog within a second: freeing deleted tables and indexes, closing streams, and
+rewriting a table for a new epoch. Sweeps are slow passes over everything, which clean up after gateways that died, and
+count items. Every step is safe to repeat or to do twice at once, so the lease only saves work.
 
 The janitor has more rights than the authors of what it reads. It follows only checked records, and whatever goes wrong
 in one table does not keep it from the others.
@@ -15,16 +15,16 @@ from typing import Any
 
 import structlog
 
-from dynafast.dynamodb import catalog, envelope, indexes, layout, locks, passes, storage
+from dynafast.dynamodb import catalog, duties, envelope, indexes, layout, locks, passes, storage
 from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.envelope import Lock, State
-from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.integrity import Malformed
 from dynafast.dynamodb.passes import Bookmark, Rows, each_row
 from dynafast.dynamodb.schema import Index, Space, Table
-from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, Together, Write, perform, together
-from dynafast.errors import DynafastError
+from dynafast.dynamodb.steps import Address, Context, Operation, Read, Together, Write, perform, together
+from dynafast.dynamodb.streams import lifecycle
 
+WHO = "janitor"
 LEASE = Address(layout.JANITOR_KEY, b"lease")
 SWEEP = Address(layout.JANITOR_KEY, b"sweep")  # a bookmark, or `SWEPT` until the next sweep is due
 SWEPT = b"swept"
@@ -40,39 +40,14 @@ log = structlog.get_logger()
 
 def run(context: Context) -> Operation[None]:
     """Do the janitor's work whenever this gateway has the lease. Never returns."""
-    held = 0  # the version of the lease while it is ours
-
-    def renew() -> Operation[None]:
-        nonlocal held
-        _, version = yield Read(LEASE)
-        held = (version in (0, held) and (yield Write(LEASE, b"held", version, LEASE_S))) or 0
+    lease = duties.Lease(context, LEASE, LEASE_S)
 
     def if_held(work: Callable[[Context], Operation[None]]) -> Operation[None]:
-        if held:
+        if lease.held:
             yield from work(context)
 
-    duties = (_repeat(partial(if_held, work), CHORES_S) for work in (rewrite, purge, sweep_if_due))
-    yield Together([_repeat(renew, LEASE_S / 4), *duties])
-
-
-def _repeat(work: Callable[[], Operation[None]], pause_s: float) -> Operation[None]:
-    failing = False  # a lasting failure is logged once, not every second
-    while True:
-        try:
-            yield from work()
-            failing = False
-        except Exception as error:  # noqa: BLE001 - the janitor continues, whatever happens
-            if not failing:
-                _report(error)
-            failing = True
-        yield Pause(pause_s)
-
-
-def _report(error: Exception) -> None:
-    if isinstance(error, DynafastError | ApiError):
-        log.warning("janitor.retrying", error=str(error))
-    else:
-        log.error("janitor.failed", exc_info=error)
+    loops = (duties.repeat(WHO, partial(if_held, work), CHORES_S) for work in (rewrite, close, purge, sweep_if_due))
+    yield Together([lease.keep(WHO), *loops])
 
 
 def _each(chores: list[Operation[None]]) -> Operation[None]:
@@ -90,7 +65,7 @@ def _each(chores: list[Operation[None]]) -> Operation[None]:
 
 
 def rewrite(context: Context) -> Operation[None]:
-    """Bring the items of tables that have a new index or TTL setting to their epoch."""
+    """Bring the items of tables that have a new index, TTL setting or stream to their epoch."""
 
     def resume(table: Table) -> Operation[None]:
         address = Address(layout.JANITOR_KEY, b"rewrite " + table.name.encode())
@@ -143,10 +118,18 @@ def contradicts(context: Context, table: Table, state: State) -> bool:
     return any(index.id not in state.marks and index.covers(attributes) for index in table.indexes.values())
 
 
+def close(context: Context) -> Operation[None]:
+    """Publish the last records of streams that have ended, and delete those that have ended a day ago."""
+    records = yield from catalog.records()
+    yield from _each([chore for name, record in records.items() for chore in lifecycle.chores(context, name, record)])
+
+
 def purge(context: Context) -> Operation[None]:
     """Free the space of deleted tables and indexes."""
 
-    def is_due(dropped: dict[str, Any]) -> bool:
+    def is_due(record: Record, dropped: dict[str, Any]) -> bool:
+        if lifecycle.holds_up(record, dropped["spaces"]):
+            return False
         return dropped["purged"] is None or abs(context.time() - dropped["purged"]) > STRAGGLERS_S
 
     def take_turn(name: str, due: list[dict[str, Any]]) -> Operation[None]:
@@ -156,7 +139,7 @@ def purge(context: Context) -> Operation[None]:
                 yield from _purge(context, name, dropped)
 
     records = yield from catalog.records()
-    due = {name: list(filter(is_due, record.dropped)) for name, record in records.items()}
+    due = {name: list(filter(partial(is_due, record), record.dropped)) for name, record in records.items()}
     if any(due.values()):
         yield from catalog.outlast_readers()
     yield from _each([take_turn(name, listed) for name, listed in due.items() if listed])
@@ -224,7 +207,7 @@ def sweep_if_due(context: Context) -> Operation[None]:
                 yield from _sweep_table(context, table, bookmark)
         except Exception as error:  # noqa: BLE001 - malformed data can cause any
             yield Read(SWEEP)  # in an outage this fails too, and the sweep continues later from its bookmark
-            _report(error)
+            duties.report(WHO, error)
     yield Write(SWEEP, SWEPT, None, SWEEPS_S)
 
 

@@ -8,6 +8,7 @@ from dynafast.dynamodb.errors import UnknownOperation
 from dynafast.dynamodb.partiql import requests as partiql
 from dynafast.dynamodb.requests import batches, items, pages, transact
 from dynafast.dynamodb.steps import Context, Operation
+from dynafast.dynamodb.streams import requests as streams
 
 _ITEM_OPERATIONS: dict[str, Callable[[Context, dict[str, Any]], Operation[dict[str, Any]]]] = {
     "GetItem": items.get_item,
@@ -30,9 +31,6 @@ _READING = ("Get", "BatchGet", "TransactGet", "Query", "Scan", "Describe", "List
 # A part of an operation's name -> the missing feature to which it belongs.
 _MISSING = {
     "Kinesis": "Kinesis streaming",
-    "Stream": "DynamoDB Streams",
-    "GetRecords": "DynamoDB Streams",
-    "GetShardIterator": "DynamoDB Streams",
     "Backup": "backups",
     "Restore": "backups",
     "Export": "exports to S3",
@@ -47,7 +45,7 @@ _MISSING = {
 
 def names() -> list[str]:
     """Return the names of all supported operations."""
-    return [*_ITEM_OPERATIONS, *_STATEMENT_OPERATIONS, *tables.OPERATIONS]
+    return [*_ITEM_OPERATIONS, *_STATEMENT_OPERATIONS, *tables.OPERATIONS, *streams.OPERATIONS]
 
 
 def is_write(operation: str, request: Any = None) -> bool:
@@ -68,6 +66,9 @@ def perform(context: Context, operation: str, request: Any) -> Operation[dict[st
     if operation in tables.OPERATIONS:
         shapes.validate_table_request(operation, request)
         return tables.OPERATIONS[operation](context, request)
+    if operation in streams.OPERATIONS:
+        shapes.validate_stream_request(operation, request)
+        return streams.OPERATIONS[operation](context, request)
     for part, feature in _MISSING.items():
         if part in operation:
             raise UnknownOperation(f"{operation} is not supported: dynafast does not implement {feature}")

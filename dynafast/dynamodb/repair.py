@@ -3,6 +3,7 @@
 Each key of such a copy has a state that it once had, but not all from one moment. A lock may lack its register, an item
 may name an index entry that was never copied, and an item may be older or newer than its table's definition. The items
 are the truth, and all else is made to match them. Entries that no item names are harmless, and left to the janitor.
+A stream is replaced by a new one, and the outboxes lose the records of the old one.
 
 `dynafast.dynamodb.restore` needs none of this, since it writes only items.
 """
@@ -19,6 +20,7 @@ from dynafast.dynamodb.passes import Rows
 from dynafast.dynamodb.restore import retried
 from dynafast.dynamodb.schema import Table
 from dynafast.dynamodb.steps import Address, Context, Operation, Read, perform, together
+from dynafast.dynamodb.streams import lifecycle, outbox
 
 Row = tuple[Address, bytes | None, int]  # with its version
 
@@ -43,7 +45,9 @@ def repair_tables(context: Context, show: Callable[[int], None] = lambda _: None
         count += len(rows)
         show(count)
 
-    for name in (yield from catalog.records()):
+    for name, record in (yield from catalog.records()).items():
+        if record.streams():
+            yield from catalog.update(context, name, partial(lifecycle.restart, context))
         if (table := (yield from catalog.load(context, name))) is not None:
             yield from passes.run(context, table.space, partial(each, table, _repair_item))
             yield from passes.run(context, table.registers, partial(each, table, _finish_transaction))
@@ -57,10 +61,11 @@ def _repair_item(context: Context, table: Table, row: Row) -> Operation[None]:
     state, version = (
         (yield from locks.unlocked(context, address, backoff)) if isinstance(held, Lock) else (held, version)
     )
-    while state.item is not None:
+    while state.item is not None or state.pinned or state.outbox:
         if state.epoch > table.epoch:
             table = yield from storage.reloaded(context, table)
-        if state.epoch == table.epoch and not janitor.contradicts(context, table, state):
+        fits_stream = state.outbox == outbox.carried(table, state) and state.pinned == outbox.is_pinned(table, state)
+        if state.epoch == table.epoch and fits_stream and not janitor.contradicts(context, table, state):
             break
         planned = storage.plan(context, table, address, state, state.item)
         write = envelope.store(address, planned.state, version, context.time())

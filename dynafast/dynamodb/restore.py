@@ -14,10 +14,18 @@ from typing import Any, TypeVar
 from dynafast.dynamodb import catalog, definitions, envelope, indexes, janitor, queries, storage
 from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.envelope import State
-from dynafast.dynamodb.errors import ApiError, ConditionalCheckFailed, ResourceNotFound, Throttling, TransactionConflict
+from dynafast.dynamodb.errors import (
+    ApiError,
+    ConditionalCheckFailed,
+    ResourceNotFound,
+    Throttling,
+    TransactionConflict,
+    ValidationError,
+)
 from dynafast.dynamodb.passes import Bookmark
 from dynafast.dynamodb.schema import Definition, Index, KeySchema, Sized, Table
 from dynafast.dynamodb.steps import Context, Operation, Pause, together
+from dynafast.dynamodb.streams import lifecycle
 from dynafast.dynamodb.table_rules import GLOBAL, LOCAL, ON_DEMAND, UNITS, Json
 from dynafast.errors import OverloadedError, RequestTimeoutError, UnavailableError, WriteUncertainError
 
@@ -58,12 +66,14 @@ class Blueprint:
         ttl: its TTL attribute.
         region: that of its ARN.
         shards: the number of keys over which it is spread.
+        view: the view type of its stream; None: it has none.
     """
 
     request: Json
     ttl: str | None = None
     region: str = "us-east-1"
     shards: int = definitions.SHARDS
+    view: str | None = None
 
     @classmethod
     def described(cls, description: Json) -> "Blueprint":
@@ -96,7 +106,7 @@ class Blueprint:
         """Return the blueprint for a definition from a catalog."""
         request = cls.described(definition["description"]).request
         request["Tags"] = [{"Key": key, "Value": value} for key, value in definition["tags"].items()]
-        return cls(request, definition["ttl"], _region(definition), definition["shards"])
+        return cls(request, definition["ttl"], _region(definition), definition["shards"], lifecycle.view_of(definition))
 
     def define(self, context: Context, name: str) -> Definition:
         """Return the definition of a new table."""
@@ -160,6 +170,7 @@ class Restore:
     warnings: list[str] = field(default_factory=list)
     created: bool = False
     table: Table = field(init=False)
+    _view: str | None = None  # of the stream that the table gets once it has its items
     _present: int = 0  # items of this batch that the table had
     _expect_absent: bool = True
 
@@ -182,6 +193,24 @@ class Restore:
         else:
             definition = yield from catalog.update(self.context, self.name, lambda one: self.define(one, blueprint))
         self.table = Table(definition)
+        if blueprint is not None and blueprint.view and self.table.stream is None and self.mode is not Mode.COMPARE:
+            yield from self._plan_stream(blueprint.view)
+
+    def _plan_stream(self, view: str) -> Operation[None]:
+        if not self.created and self.mode is not Mode.RESET:
+            self.warnings.append("the live table lacks the saved stream: --as-new gives it a new one")
+            return
+        try:
+            yield from lifecycle.check_feed(self.name)
+        except ValidationError as error:
+            self.warnings.append(f"it gets no stream. {error.message}")
+        else:
+            self._view = view
+
+    def _start_stream(self, record: Record) -> None:
+        live = record.table
+        if live is not None and live["description"]["TableId"] == self.table.id and not lifecycle.view_of(live):
+            lifecycle.switch(self.context, record, live, {"StreamEnabled": True, "StreamViewType": self._view})
 
     def define(self, record: Record, blueprint: Blueprint | None) -> Definition:
         """Give a catalog record the definition under which the items are written, and return that."""
@@ -259,7 +288,9 @@ class Restore:
         return "written"
 
     def finish(self) -> Operation[None]:
-        """Fill the indexes that other items of the table are missing from, and check that it is still there."""
+        """Start a new stream, fill the indexes that other items are missing from, and check that the table is there."""
+        if self._view is not None:
+            yield from catalog.update(self.context, self.name, self._start_stream)
         live = yield from self.still_there()
         if self.mode is Mode.COMPARE:
             if self.counts["deleted"] and live["prefix"] != self.origin:

@@ -22,6 +22,7 @@ from dynafast.dynamodb.bodies import BODY_MAX, VALUES_MAX, Body, Inflater, too_l
 from dynafast.dynamodb.connections import ARRIVED, IDLE_S, Connection
 from dynafast.dynamodb.gateway import Gateway
 from dynafast.dynamodb.sized import forget_parsed
+from dynafast.dynamodb.streams.requests import OPERATIONS as STREAM_OPERATIONS
 from dynafast.http.origins import is_foreign, is_local
 from dynafast.http.server import Listener
 
@@ -31,7 +32,7 @@ SMALL_VALUES_MAX = 256  # a request with so few is served beyond that bound
 INVOCATION_ID_MAX = 64
 GC_COUNT = 20_000  # new objects between collections; parsed items have many, and no cycles
 
-_SERVICE = b"DynamoDB_20120810"
+_SERVICE, _STREAMS_SERVICE = b"DynamoDB_20120810", b"DynamoDBStreams_20120810"
 _CONTENT_TYPE = (b"content-type", b"application/x-amz-json-1.0")
 _CREDENTIAL = re.compile(rb"Credential=([^/\s,]*)/[0-9]{8}/([\w-]{1,32})/")
 
@@ -46,11 +47,10 @@ log = structlog.get_logger("dynafast")
 def _operation(headers: _Headers) -> str:
     """Return the name of the operation that a request asks for."""
     service, _, operation = headers.get(b"x-amz-target", b"").partition(b".")
-    if service == _SERVICE:
-        return operation.decode("latin-1")
-    if service.startswith(b"DynamoDBStreams"):
-        raise errors.unsupported("DynamoDB Streams")
-    raise errors.UnknownOperation(f"The header X-Amz-Target must be {_SERVICE.decode()}.OPERATION")
+    name = operation.decode("latin-1")
+    if service != (wanted := _STREAMS_SERVICE if name in STREAM_OPERATIONS else _SERVICE):
+        raise errors.UnknownOperation(f"The header X-Amz-Target must be {wanted.decode()}.OPERATION")
+    return name
 
 
 def _credentials(headers: _Headers) -> tuple[str, str]:

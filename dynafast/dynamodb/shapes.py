@@ -89,12 +89,12 @@ def _shown_element(value: Any) -> str:
     return str(value)
 
 
-def _load_model() -> dict[str, Any]:
+def _load_model(service: str) -> dict[str, Any]:
     """Read the model from botocore's files: importing botocore would cost 30 MB."""
     spec = find_spec("botocore")
     if spec is None or spec.origin is None:
         raise ModuleNotFoundError("No module named 'botocore'", name="botocore")
-    path = min(Path(spec.origin).with_name("data").glob("dynamodb/2012-08-10/service-2.json*"))
+    path = min(Path(spec.origin).with_name("data").glob(f"{service}/2012-08-10/service-2.json*"))
     model: dict[str, Any] = orjson.loads(
         gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
     )
@@ -179,12 +179,19 @@ def _structure(members: dict[str, _Check], required: list[str]) -> _Check:
     return check
 
 
-_MODEL = _load_model()
+_MODEL, _STREAMS_MODEL = _load_model("dynamodb"), _load_model("dynamodbstreams")
 
 
 @cache
 def _check_of(operation: str) -> _Check:
-    return _compile(_MODEL["shapes"], _MODEL["operations"][operation]["input"]["shape"])
+    model = _STREAMS_MODEL if operation in _STREAMS_MODEL["operations"] else _MODEL
+    return _compile(model["shapes"], model["operations"][operation]["input"]["shape"])
+
+
+def validate_stream_request(operation: str, request: Any) -> None:
+    """Refuse a request that does not fit the model of DynamoDB Streams. Null members are removed."""
+    if faults := _check_of(operation)(request):
+        raise detected(*map(str, faults[:FAULTS_MAX]))
 
 
 def validate_table_request(operation: str, request: Any) -> None:

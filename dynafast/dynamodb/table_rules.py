@@ -222,9 +222,9 @@ def check_index_limits(table: Json) -> None:
 
 def _refuse_features(request: Json) -> None:
     stream = request.get("StreamSpecification", {})
-    if stream.get("StreamEnabled"):
-        raise unsupported("StreamSpecification (DynamoDB Streams)")
-    if "StreamViewType" in stream:
+    if stream.get("StreamEnabled") and "StreamViewType" not in stream:
+        raise invalid("StreamViewType must be specified when StreamEnabled is true")
+    if "StreamViewType" in stream and not stream.get("StreamEnabled") and "KeySchema" in request:
         raise invalid("Table is being created with a stream disabled, UpdateViewType should not be specified")
     for member in _UNSUPPORTED:
         if member in request:

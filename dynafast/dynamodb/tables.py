@@ -1,8 +1,8 @@
 """The operations on tables, their tags and their TTL setting. They get requests whose shapes have been checked.
 
 A table is usable as soon as CreateTable responds, and gone as soon as DeleteTable does. Only these responses themselves
-say ``CREATING`` and ``DELETING``, as Amazon's do. A change of indexes or TTL holds at every gateway once its response
-is sent.
+say ``CREATING`` and ``DELETING``, as Amazon's do. A change of indexes, TTL or stream holds at every gateway once its
+response is sent.
 """
 
 import re
@@ -13,6 +13,7 @@ from dynafast.dynamodb.catalog import Record
 from dynafast.dynamodb.errors import ApiError, ResourceInUse, ResourceNotFound, ValidationError
 from dynafast.dynamodb.schema import Definition, Table
 from dynafast.dynamodb.steps import Context, Operation
+from dynafast.dynamodb.streams import lifecycle
 from dynafast.dynamodb.table_rules import Json
 
 LISTED_MAX_COUNT = 100
@@ -52,19 +53,30 @@ def _edit(context: Context, name: str, edit: Callable[[Record, Definition], Json
     return catalog.answer(context, name, lambda record: edit(record, _existing(record, name)))
 
 
+def _check_stream(name: str, request: Json) -> Operation[str | None]:
+    """Return the view type of the stream that a request enables, if the cluster can have one."""
+    if not request.get("StreamSpecification", {}).get("StreamEnabled"):
+        return None
+    yield from lifecycle.check_feed(name)
+    return str(request["StreamSpecification"]["StreamViewType"])
+
+
 def create_table(context: Context, request: Json) -> Operation[Json]:
     """CreateTable."""
     name = _name(request)
     table_rules.check_create(request)
+    view = yield from _check_stream(name, request)
 
     def create(record: Record) -> Json:
         if record.table is None:
             record.table = definitions.create(context, name, request)
+            if view is not None:
+                lifecycle.enable(context, record, record.table, view)
         elif context.request_id is None or record.table["request"] != context.request_id:  # or it is a resend
             raise ResourceInUse(f"Table already exists: {name}")
         return {"TableDescription": definitions.describe(record.table, "CREATING")}
 
-    return catalog.answer(context, name, create)
+    return (yield from catalog.answer(context, name, create))
 
 
 def describe_table(context: Context, request: Json) -> Operation[Json]:
@@ -86,12 +98,15 @@ def list_tables(context: Context, request: Json) -> Operation[Json]:
 def update_table(context: Context, request: Json) -> Operation[Json]:
     """UpdateTable. The janitor fills a new index, and frees a deleted one."""
     table_rules.check_update(request)
+    yield from _check_stream(_name(request), request)
     response = yield from _edit(
         context,
         _name(request),
         lambda record, definition: {"TableDescription": definitions.update(context, record, definition, request)},
     )
-    if any("Create" in one for one in request.get("GlobalSecondaryIndexUpdates", ())):
+    if "StreamSpecification" in request or any(
+        "Create" in one for one in request.get("GlobalSecondaryIndexUpdates", ())
+    ):
         yield from catalog.outlast_leases()
     return response
 
@@ -107,8 +122,10 @@ def delete_table(context: Context, request: Json) -> Operation[Json]:
             )
         table = Table(definition)
         record.drop([table.space, *(index.space for index in table.indexes.values())], table.registers)
+        described = definitions.describe(definition, "DELETING")
+        lifecycle.retire(context, record, definition)
         record.table = None
-        return {"TableDescription": definitions.describe(definition, "DELETING")}
+        return {"TableDescription": described}
 
     return _edit(context, _name(request), delete)
 

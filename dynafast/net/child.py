@@ -14,6 +14,8 @@ from dynafast.errors import ConfigError, DynafastError, WorkerFailedError
 from dynafast.net.roster import refuse_workers_folder
 from dynafast.net.workers import COMMAND, FAILED, USAGE
 
+FEED = "1h"  # for DynamoDB Streams. Their publisher needs little history, and can do without
+
 
 @contextmanager
 def child_node(data: Path) -> Iterator[str]:
@@ -24,7 +26,7 @@ def child_node(data: Path) -> Iterator[str]:
     Raises:
         DynafastError: the node did not start, or ended by itself.
     """
-    settings = load({"data": str(data), "listen": "127.0.0.1:0"}, environ={})
+    settings = load({"data": str(data), "listen": "127.0.0.1:0", "feed": FEED}, environ={})
     refuse_workers_folder(data)
     with subprocess.Popen(  # noqa: S603 - the command of dynafast
         [*COMMAND, "node"],

@@ -29,14 +29,16 @@ from tests.cluster.load import eventually
 
 ONCE = Config(retries={"total_max_attempts": 1})
 KEY = {"id": {"S": "a"}}
+STREAM = {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}
 
 
-def create(client: Any, name: str) -> None:
+def create(client: Any, name: str, **more: Any) -> None:
     client.create_table(
         TableName=name,
         KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
         AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
         BillingMode="PAY_PER_REQUEST",
+        **more,
     )
 
 
@@ -89,7 +91,7 @@ def test_responses_and_errors_have_a_checksum_and_an_id_of_their_own(http: httpx
         pytest.param({}, b"[" * 100_000, "SerializationException", id="nested"),
         ({"X-Amz-Target": "DynamoDB_20111205.ListTables"}, b"{}", "UnknownOperationException"),
         ({"X-Amz-Target": "DynamoDB_20120810.Sing"}, b"{}", "UnknownOperationException"),
-        ({"X-Amz-Target": "DynamoDBStreams_20120810.ListStreams"}, b"{}", "ValidationException"),
+        ({"X-Amz-Target": "DynamoDBStreams_20120810.ListTables"}, b"{}", "UnknownOperationException"),
         ({"Host": "rebound.example:8000"}, b"{}", "AccessDeniedException"),
         ({"Origin": "http://other.example"}, b"{}", "AccessDeniedException"),
         ({"Sec-Fetch-Site": "cross-site"}, b"{}", "AccessDeniedException"),
@@ -207,9 +209,17 @@ def has_ended(pid: int) -> bool:
     return True
 
 
+def test_a_stream_is_refused_with_the_setting_that_the_cluster_lacks(gateway: Gateway) -> None:
+    with closing(boto3.client("dynamodb", **gateway.boto3_options, config=ONCE)) as client:
+        create(client, "unstreamed")
+        with pytest.raises(ClientError, match=r"ValidationException.*--feed"):
+            client.update_table(TableName="unstreamed", StreamSpecification=STREAM)
+        client.delete_table(TableName="unstreamed")
+
+
 def test_a_gateway_and_its_own_node_end_together_and_keep_the_data(tmp_path: Path) -> None:
     with with_node(tmp_path) as (process, client, node):
-        create(client, "kept")
+        create(client, "kept", StreamSpecification=STREAM)
         client.put_item(TableName="kept", Item=KEY)
         process.kill()
         eventually(lambda: has_ended(node), "the node has ended")

@@ -71,7 +71,7 @@ def test_items_at_the_limits_are_stored(service: Service) -> None:
         assert service.call("GetItem", Key=KEY) == {"Item": stored}
 
 
-@pytest.mark.parametrize(("operation", "feature"), [("CreateBackup", "backups"), ("ListStreams", "Streams")])
+@pytest.mark.parametrize(("operation", "feature"), [("CreateBackup", "backups"), ("ListExports", "exports")])
 def test_missing_features_are_refused_by_name(service: Service, operation: str, feature: str) -> None:
     body = service.send(operation, {})
     assert body["__type"].endswith("#UnknownOperationException")

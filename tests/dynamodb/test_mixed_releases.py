@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from dynafast.dynamodb import receipts
+from dynafast.dynamodb import janitor, receipts
+from dynafast.dynamodb.streams import batches
 from tests.dynamodb.service import item
 from tests.dynamodb.test_resends import ADA, ADD, COPIES, NAMED, Bank, code
+from tests.dynamodb.test_streams import OFF, on
 
 COMMIT = "a9cafe9"
 ROOT = Path(__file__).resolve().parents[2]
@@ -91,3 +93,22 @@ def test_both_gateways_write_a_hot_item_and_recognise_each_others_resends(first)
         assert gateways[writer].send("UpdateItem", ADD, str(number)) == {}
         assert gateways[not writer].send("UpdateItem", ADD, str(number)) == {}
     assert bank.send("GetItem", ADA)["Item"] == item(id="ada", n=900)
+
+
+def test_the_first_gateway_cannot_write_past_a_stream_and_gets_its_table_back_whole(first):
+    bank = Bank()
+    earlier, name = Earlier(first, bank), NAMED["TableName"]
+    earlier.send("UpdateItem", ADD)
+    cached = earlier.run(first("catalog").load, name)
+    assert code(bank.send("UpdateTable", NAMED | on())) == "ok"
+    bank.run(janitor.rewrite(bank.context()))
+    assert code(earlier.send("UpdateItem", ADD)) == code(earlier.send("DeleteTable", NAMED)) == "InternalServerError"
+    with pytest.raises(first("errors").InternalServerError):  # a request that has stalled with the old definition
+        earlier.run(first("storage").change, cached, ADA["Key"], lambda _: (None, {}))
+    earlier.clean_up()
+    bank.send("UpdateItem", ADD)
+    assert code(bank.send("UpdateTable", NAMED | OFF)) == "ok"
+    for duty in (janitor.close, janitor.rewrite, janitor.close):
+        bank.run(duty(bank.context()))
+        bank.advance(batches.KEPT_S)
+    assert earlier.send("GetItem", ADA)["Item"] == item(id="ada", n=2)

@@ -84,7 +84,7 @@ def test_tables_are_listed_in_pages(api: Api) -> None:
         ({"GlobalSecondaryIndexes": [index("b", Projection={})]}, "Unknown ProjectionType: null"),
         ({"GlobalSecondaryIndexes": [index("b", IndexName=f"i-{n}") for n in range(21)]}, "limit of 20"),
         ({"GlobalSecondaryIndexes": [index("b")], "AttributeDefinitions": defined("a", "b", "c")}, "are not used"),
-        ({"StreamSpecification": {"StreamEnabled": True}}, "Streams.* is not supported"),
+        ({"StreamSpecification": {"StreamEnabled": True}}, "StreamViewType must be specified"),
         ({"SSESpecification": {"Enabled": True}}, "SSESpecification.* is not supported"),
         ({"ResourcePolicy": "{}"}, "ResourcePolicy is not supported"),
     ],

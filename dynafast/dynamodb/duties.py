@@ -1,0 +1,72 @@
+"""What the janitor and the publisher share: a lease, and loops that outlast failures."""
+
+from collections.abc import Callable
+
+import structlog
+
+from dynafast.dynamodb.errors import ApiError
+from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, Write
+from dynafast.errors import DynafastError
+
+log = structlog.get_logger()
+
+
+class Lease:
+    """Lets one gateway at a time do some work. It only saves work: a stalled gateway may still think that it has it.
+
+    Attributes:
+        held: whether this gateway had it when it last looked.
+    """
+
+    def __init__(self, context: Context, address: Address, seconds: float) -> None:
+        self.held = False
+        self._address, self._seconds = address, seconds
+        self._holder = context.random.randbytes(8)
+
+    def keep(self, who: str) -> Operation[None]:
+        """Take the lease whenever it is free, and renew it. Never returns."""
+        return repeat(who, self._renew, self._seconds / 4)
+
+    def _renew(self) -> Operation[None]:
+        holder, version = yield Read(self._address)
+        available = holder in (None, self._holder)
+        self.held = available and (yield Write(self._address, self._holder, version, self._seconds)) is not None
+
+
+def repeat(
+    who: str, work: Callable[[], Operation[None]], pause_s: float, is_wanted: Callable[[], bool] = lambda: True
+) -> Operation[None]:
+    """Do some work again and again while it is wanted, whatever it raises. *who* begins the names of log events."""
+    failing = False  # a lasting failure is logged once, not every second
+    while is_wanted():
+        try:
+            yield from work()
+            failing = False
+        except Exception as error:  # noqa: BLE001 - the work continues, whatever happens
+            if not failing:
+                report(who, error)
+            failing = True
+        if is_wanted():
+            yield Pause(pause_s)
+
+
+def persist(
+    who: str, work: Callable[[], Operation[None]], pause_s: float, is_wanted: Callable[[], bool]
+) -> Operation[None]:
+    """Do as `repeat`, until the work has succeeded once."""
+    done = False
+
+    def once() -> Operation[None]:
+        nonlocal done
+        yield from work()
+        done = True
+
+    return repeat(who, once, pause_s, lambda: not done and is_wanted())
+
+
+def report(who: str, error: Exception) -> None:
+    """Log an error after which the work continues."""
+    if isinstance(error, DynafastError | ApiError):
+        log.warning(f"{who}.retrying", error=str(error))
+    else:
+        log.error(f"{who}.failed", exc_info=error)

@@ -1,0 +1,368 @@
+"""DynamoDB Streams through the API, on a store in memory."""
+
+from random import Random
+
+import pytest
+
+from dynafast.dynamodb import catalog, envelope, integrity, janitor, keys, layout
+from dynafast.dynamodb.repair import repair_tables
+from dynafast.dynamodb.restore import Mode, Restore
+from dynafast.dynamodb.saved import SavedTables
+from dynafast.dynamodb.steps import Address, Write
+from dynafast.dynamodb.streams import appender, batches, outbox
+from dynafast.dynamodb.streams.publisher import Publisher
+from dynafast.dynamodb.streams.requests import ITERATOR_S
+from dynafast.limits import VALUE_MAX
+from dynafast.sim.dynamodb.workload import few_shards
+from tests.dynamodb.service import TABLE, Service, item, placeholders
+
+BOTH = "NEW_AND_OLD_IMAGES"
+A = item(pk="p", sk=1)
+OFF = {"StreamSpecification": {"StreamEnabled": False}}
+
+
+def on(view=BOTH):
+    return {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": view}}
+
+
+def code(body):
+    return body.get("__type", "#ok").partition("#")[2]
+
+
+class Streamed(Service):
+    """The table `things` with a stream."""
+
+    def __init__(self, view=BOTH):
+        with few_shards():
+            super().__init__()
+            self.call("DeleteTable")
+            self.arn = self.call("CreateTable", **TABLE, **on(view))["TableDescription"]["LatestStreamArn"]
+
+    def run(self, operation, *arguments):
+        return self.memory.run(operation(self.memory.context(), *arguments))
+
+    def streams(self, table="things"):
+        return self.memory.run(catalog.read(table)).streams()
+
+    def publish(self, table="things"):
+        self.run(appender.drain, self.streams(table)[-1])
+
+    def clean_up(self):
+        for duty in (janitor.rewrite, janitor.close, janitor.purge, janitor.sweep):
+            self.run(duty)
+
+    def describe(self, **request):
+        return self.send("DescribeStream", {"StreamArn": self.arn, **request})["StreamDescription"]
+
+    def iterator(self, kind="TRIM_HORIZON", shard=None, **request):
+        """By default for the shard of the partition key "p"."""
+        shard = shard or self.describe()["Shards"][self.shard_of(A)]["ShardId"]
+        return self.send("GetShardIterator", dict(StreamArn=self.arn, ShardId=shard, ShardIteratorType=kind, **request))
+
+    def shard_of(self, key):
+        return keys.part_of(keys.name_of(key["pk"], None), len(self.describe()["Shards"]))
+
+    def pages(self, start, **request):
+        iterator = start["ShardIterator"]
+        while iterator and (page := self.send("GetRecords", {"ShardIterator": iterator, **request}))["Records"]:
+            yield page["Records"]
+            iterator = page.get("NextShardIterator")
+
+    def records(self, start=None):
+        starts = [start] if start else [self.iterator(shard=one["ShardId"]) for one in self.describe()["Shards"]]
+        return [record for one in starts for page in self.pages(one) for record in page]
+
+    def numbers(self, start=None):
+        return [int(record["dynamodb"]["NewImage"]["n"]["N"]) for record in self.records(start)]
+
+    def put(self, *numbers):
+        """Write one item several times, and publish that as one batch."""
+        for number in numbers:
+            self.call("PutItem", Item=A | item(n=number))
+            self.memory.advance(1)
+        self.publish()
+
+    def formats(self):
+        return {value[:3] for value in self.memory.contents().values()}
+
+
+@pytest.fixture
+def service():
+    return Streamed()
+
+
+@pytest.mark.parametrize("view", ["KEYS_ONLY", "NEW_IMAGE", "OLD_IMAGE", BOTH])
+def test_records_have_the_images_of_their_view_type(view):
+    service, first, second = Streamed(view), A | item(n=1), A | item(n=2)
+    service.call("PutItem", Item=first)
+    service.call("UpdateItem", Key=A, UpdateExpression="ADD n :one", **placeholders(one=1))
+    service.call("DeleteItem", Key=A)
+    service.publish()
+    records = service.records()
+    assert [record["eventName"] for record in records] == ["INSERT", "MODIFY", "REMOVE"]
+    assert len({record["eventID"] for record in records}) == 3
+    for record, old, new in zip(records, (None, first, second), (first, second, None), strict=True):
+        change = record["dynamodb"]
+        assert (change["Keys"], change["StreamViewType"], record["eventSource"]) == (A, view, "aws:dynamodb")
+        assert change.get("OldImage") == (old if "OLD" in view else None)
+        assert change.get("NewImage") == (new if "NEW" in view else None)
+        assert change["SizeBytes"] == 7 + 10 * (len(change.keys() & {"OldImage", "NewImage"}))
+        assert "userIdentity" not in record
+
+
+def test_every_kind_of_write_makes_one_record_and_what_changes_nothing_makes_none(service):
+    def put(number):
+        return {"TableName": "things", "Item": A | item(n=number, tags={"a", "b"})}
+
+    def update(number):
+        return {"Statement": f"UPDATE things SET n = {number} WHERE pk = 'p' AND sk = 1"}
+
+    other = {"TableName": "things", "Key": item(pk="p", sk=2)}
+    absent = {"ConditionExpression": "attribute_not_exists(pk)"}
+    requests = [
+        ("PutItem", put(1)),
+        ("BatchWriteItem", {"RequestItems": {"things": [{"PutRequest": put(2)}, {"DeleteRequest": other}]}}),
+        ("TransactWriteItems", {"TransactItems": [{"Put": put(3)}, {"ConditionCheck": other | absent}]}),
+        ("ExecuteStatement", update(4)),
+        ("BatchExecuteStatement", {"Statements": [update(5)]}),
+        ("ExecuteTransaction", {"TransactStatements": [update(6)]}),
+    ]
+    for number, request in enumerate(requests):
+        for id in (str(number), str(number), None):  # a resend, and the same values again
+            assert code(service.send(*request, id)) == "ok"
+    assert code(service.send("PutItem", put(7) | absent, "refused")) == "ConditionalCheckFailedException"
+    canceled = {"TransactItems": [{"Put": put(8) | absent}, {"Put": {"TableName": "things", "Item": other["Key"]}}]}
+    assert code(service.send("TransactWriteItems", canceled, "canceled")) == "TransactionCanceledException"
+    service.publish()
+    assert service.numbers() == [1, 2, 3, 4, 5, 6]
+
+
+def test_iterators_of_every_type(service):
+    began, early = service.memory.now, service.iterator()
+    for numbers in ((0, 1, 2), (3,), (4, 5), (6,)):
+        service.put(*numbers)
+    assert service.numbers(early) == list(range(7))
+    sequences = [record["dynamodb"]["SequenceNumber"] for record in service.records()]
+    bounds = service.describe()["Shards"][service.shard_of(A)]["SequenceNumberRange"]
+    assert sorted([bounds["StartingSequenceNumber"], *sequences], key=int)[1:] == sequences
+    assert bounds.keys() == {"StartingSequenceNumber"}
+    start = service.iterator("AT_SEQUENCE_NUMBER", SequenceNumber=bounds["StartingSequenceNumber"])
+    assert service.numbers(start) == list(range(7))
+    for number, sequence in enumerate(sequences):
+        assert service.numbers(service.iterator("AT_SEQUENCE_NUMBER", SequenceNumber=sequence)) == [*range(number, 7)]
+        after = service.iterator("AFTER_SEQUENCE_NUMBER", SequenceNumber=sequence)
+        assert service.numbers(after) == list(range(number + 1, 7))
+    for number in range(-1, 8):
+        start = service.iterator("AT_TIMESTAMP", Timestamp=began + number - 0.5)
+        assert service.numbers(start) == list(range(max(number, 0), 7))
+    for limit in (1, 2, 3):
+        assert [len(page) for page in service.pages(early, Limit=limit)] == [limit] * (7 // limit) + [1] * (limit > 1)
+    latest = service.iterator("LATEST")
+    service.put(7)
+    assert service.numbers(latest) == [7]
+
+
+def test_records_are_kept_for_a_day_and_iterators_for_a_quarter_of_an_hour(service):
+    service.put(0)
+    service.put(1)
+    first = {"SequenceNumber": service.records()[0]["dynamodb"]["SequenceNumber"]}
+    stale = service.iterator()
+    service.memory.advance(ITERATOR_S + 2)
+    assert code(service.send("GetRecords", stale)) == "ExpiredIteratorException"
+    service.memory.advance(batches.KEPT_S - ITERATOR_S - 60)
+    passed, oldest = service.iterator("AT_SEQUENCE_NUMBER", **first), service.iterator()
+    assert service.numbers(passed) == [0, 1]
+    service.memory.advance(120)
+    assert code(service.send("GetRecords", passed)) == "TrimmedDataAccessException"
+    assert code(service.iterator("AT_SEQUENCE_NUMBER", **first)) == "TrimmedDataAccessException"
+    assert service.numbers(oldest) == service.numbers(service.iterator("AT_TIMESTAMP", Timestamp=0)) == [1]
+
+
+def test_bad_requests_are_refused(service):
+    service.put(0)
+    iterator, shards = service.iterator()["ShardIterator"], service.describe()["Shards"]
+    sequence = service.records()[0]["dynamodb"]["SequenceNumber"]
+    foreign = shards[service.shard_of(A) - 1]["ShardId"]
+    invalid = [
+        service.send("GetRecords", {"ShardIterator": "nonsense"}),
+        service.send("GetRecords", {"ShardIterator": iterator.replace("|", "|0", 1)}),
+        service.send("GetRecords", {"ShardIterator": iterator, "Limit": 1001}),
+        service.send("GetRecords", {"ShardIterator": iterator, "Limit": 0}),
+        service.send("GetRecords", {}),
+        service.send("DescribeStream", {"StreamArn": "x" * 40}),
+        service.send("DescribeStream", {"StreamArn": service.arn, "ShardFilter": {"Type": "CHILD_SHARDS"}}),
+        service.send("ListStreams", {"Limit": 101}),
+        service.iterator("SOMEWHERE"),
+        service.iterator("AT_SEQUENCE_NUMBER"),
+        service.iterator("LATEST", SequenceNumber=sequence),
+        service.iterator("AT_SEQUENCE_NUMBER", foreign, SequenceNumber=sequence),
+        service.iterator("AT_SEQUENCE_NUMBER", SequenceNumber="19" + sequence[2:]),
+        service.iterator("AT_SEQUENCE_NUMBER", SequenceNumber="x" * 23),
+        service.iterator("AT_TIMESTAMP", Timestamp=service.memory.now + 60),
+        service.send("UpdateTable", {"TableName": "things", **on()}),
+        service.send("CreateTable", TABLE | {"TableName": "other", "StreamSpecification": {"StreamEnabled": True}}),
+    ]
+    assert [code(body) for body in invalid] == ["ValidationException"] * len(invalid)
+    missing = [
+        service.send("DescribeStream", {"StreamArn": service.arn + "0"}),
+        service.send("DescribeStream", {"StreamArn": service.arn.replace("things", "other")}),
+        service.send("ListStreams", {"TableName": "other"}),
+        service.iterator(shard="shardId-" + "0" * 29),
+    ]
+    assert [code(body) for body in missing] == ["ResourceNotFoundException"] * len(missing)
+
+
+def test_a_stream_is_switched_off_and_another_one_on(service):
+    first = service.arn
+    service.call("PutItem", Item=A | item(n=0))
+    assert "StreamSpecification" not in service.call("UpdateTable", **OFF)["TableDescription"]
+    assert "no stream" in service.refusal("UpdateTable", **OFF)
+    service.call("PutItem", Item=A | item(n=1))
+    assert service.describe()["StreamStatus"] == "DISABLING"
+    described = service.call("UpdateTable", **on("NEW_IMAGE"))["TableDescription"]
+    assert described["StreamSpecification"] == on("NEW_IMAGE")["StreamSpecification"]
+    service.arn = second = described["LatestStreamArn"]
+    service.put(2)
+    assert (service.describe()["StreamStatus"], service.numbers()) == ("ENABLING", [2])
+    service.clean_up()
+    assert (service.describe()["StreamStatus"], service.numbers()) == ("ENABLED", [2])
+    service.arn = first
+    assert (service.describe()["StreamStatus"], service.numbers()) == ("DISABLED", [0])
+    assert "NextShardIterator" not in service.send("GetRecords", service.iterator())
+    assert service.send("GetRecords", service.iterator("LATEST")) == {"Records": []}
+    assert all("EndingSequenceNumber" in shard["SequenceNumberRange"] for shard in service.describe()["Shards"])
+    page = service.send("ListStreams", {"Limit": 1})
+    assert [page["Streams"][0]["StreamArn"], page["LastEvaluatedStreamArn"]] == [first, first]
+    rest = service.send("ListStreams", {"TableName": "things", "ExclusiveStartStreamArn": first})
+    assert rest == {"Streams": [{"StreamArn": second, "TableName": "things", "StreamLabel": second[-23:]}]}
+
+
+def test_shards_are_listed_in_pages(service):
+    ids, page = [shard["ShardId"] for shard in service.describe()["Shards"]], service.describe(Limit=3)
+    assert (len(ids), len(page["Shards"]), page["LastEvaluatedShardId"]) == (4, 3, ids[2])
+    assert [shard["ShardId"] for shard in service.describe(ExclusiveStartShardId=ids[2])["Shards"]] == ids[3:]
+    assert service.describe(ShardFilter={"Type": "CHILD_SHARDS", "ShardId": ids[0]})["Shards"] == []
+
+
+@pytest.mark.parametrize(("operation", "members"), [("DeleteTable", {}), ("UpdateTable", OFF)])
+def test_an_ended_stream_is_complete_for_a_day_and_then_leaves_nothing(service, operation, members):
+    service.call("PutItem", Item=A | item(n=0))
+    service.call(operation, **members)
+    service.run(janitor.purge)
+    service.clean_up()
+    service.memory.advance(batches.KEPT_S - 60)
+    service.clean_up()
+    assert service.numbers() == [0]
+    for _ in range(3):
+        service.memory.advance(120)
+        service.clean_up()
+    assert service.send("ListStreams", {}) == {"Streams": []}
+    assert service.formats() == (set() if operation == "DeleteTable" else {b"DT1", b"DS1"})
+
+
+def test_the_oldest_closed_stream_makes_room(service):
+    for _ in range(integrity.STREAMS_MAX_COUNT - 1):
+        service.call("UpdateTable", **OFF)
+        service.call("UpdateTable", **on())
+    service.call("UpdateTable", **OFF)
+    assert code(service.send("UpdateTable", {"TableName": "things", **on()})) == "LimitExceededException"
+    service.run(janitor.close)
+    service.call("UpdateTable", **on())
+    assert service.arn not in {stream.arn for stream in service.streams()}
+
+
+@pytest.mark.parametrize("by_sweep", [False, True])
+def test_an_expired_item_is_removed_with_amazons_mark(service, by_sweep):
+    service.call("UpdateTimeToLive", TimeToLiveSpecification={"Enabled": True, "AttributeName": "until"})
+    mortal = A | item(until=int(service.memory.now) + 100, gk="indexed")
+    service.call("PutItem", Item=mortal)
+    publisher = Publisher(service.memory.context(), service.streams()[-1])
+    service.memory.run(publisher.follow())
+    for seconds, left in ((100, 1), (envelope.GRACE_S, 0)):
+        service.memory.advance(seconds)
+        service.memory.run(janitor.sweep(service.memory.context()) if by_sweep else publisher.do_chores())
+        assert service.call("Scan")["Count"] == left
+    service.memory.run(publisher.follow())
+    _, removal = service.records()
+    assert (removal["eventName"], removal["dynamodb"]["OldImage"]) == ("REMOVE", mortal)
+    assert removal["userIdentity"] == {"PrincipalId": "dynamodb.amazonaws.com", "Type": "Service"}
+    assert service.formats() == {b"DT3", b"DQ1"}
+
+
+def test_a_full_outbox_throttles_writes_until_it_is_published(service, monkeypatch):
+    monkeypatch.setattr(outbox, "RECORDS_MAX_COUNT", 2)
+    for number in range(2):
+        service.call("PutItem", Item=A | item(n=number))
+    put = {"TableName": "things", "Item": A | item(n=2)}
+    requests = [("PutItem", put, "put"), ("TransactWriteItems", {"TransactItems": [{"Put": put}]}, "transaction")]
+    assert [code(service.send(*request)) for request in requests] == ["ThrottlingException"] * 2
+    service.publish()
+    assert [code(service.send(*request)) for request in requests] == ["ok"] * 2
+    service.publish()
+    assert service.numbers() == [0, 1, 2]
+
+
+def test_the_largest_items_fit_into_locks_and_pages(service):
+    random = Random(1)
+    items = [
+        A | item(n=number) | {"v": {"S": "".join(map(chr, random.choices(range(8), k=409_000)))}} for number in range(3)
+    ]
+    sizes, perform = [], service.memory.perform
+    service.memory.perform = lambda step: sizes.append(len(getattr(step, "value", b"") or b"")) or perform(step)
+    for one in items:
+        service.call("TransactWriteItems", TransactItems=[{"Put": {"TableName": "things", "Item": one}}])
+    service.publish()
+    assert max(sizes) < VALUE_MAX
+    assert [[record["dynamodb"]["NewImage"]] for (record,) in service.pages(service.iterator())] == [
+        [one] for one in items
+    ]
+
+
+def restore(service, rows, name, mode):
+    saved = SavedTables(lambda: rows)
+    task = Restore(service.memory.context(), name, mode, saved.tables["things"].prefix)
+    service.memory.run(task.begin(saved.tables["things"].blueprint))
+    service.memory.run(task.add(filter(None, (saved.item(one, task.table) for one in saved.items(["things"])))))
+    service.memory.run(task.finish())
+
+
+def test_an_import_makes_records_and_a_restored_table_gets_a_new_empty_stream(service):
+    service.put(0)
+    service.call("PutItem", Item=A | item(n=1))
+    rows = list(service.memory.contents().items())
+    assert all(layout.is_stored_by_gateways(address.key, value) for address, value in rows)
+    service.call("DeleteItem", Key=A)
+    restore(service, rows, "things", Mode.FILL)
+    service.publish()
+    assert [record["eventName"] for record in service.records()] == ["INSERT", "MODIFY", "REMOVE", "INSERT"]
+    service.call("DeleteTable")
+    restore(service, rows, "things", Mode.FILL)
+    service.arn = service.call("DescribeTable")["Table"]["LatestStreamArn"]
+    service.put(2)
+    assert (service.describe()["StreamStatus"], service.numbers()) == ("ENABLED", [2])
+
+
+def test_a_repaired_copy_gets_a_new_stream_and_loses_its_outboxes(service):
+    service.put(0)
+    service.call("PutItem", Item=item(pk="p", sk=2))
+    service.call("DeleteItem", Key=A)
+    assert service.run(repair_tables) == {}
+    held = [envelope.decode(value) for value in service.memory.contents().values() if value.startswith(b"DS")]
+    assert [state.outbox for state in held] == [(), ()]
+    service.clean_up()
+    assert code(service.send("DescribeStream", {"StreamArn": service.arn})) == "ResourceNotFoundException"
+    service.arn = service.call("DescribeTable")["Table"]["LatestStreamArn"]
+    service.put(1)
+    assert (service.describe()["StreamStatus"], service.numbers()) == ("ENABLED", [1])
+
+
+def test_malformed_data_stops_no_other_item_and_leads_to_no_other_table(service):
+    stream = service.streams()[-1]
+    for name, value in ((b"\0" * 16, b"DS2 broken"), (b"\xff" * 16, b"DL1 broken")):
+        service.memory.perform(Write(stream.items.address(name), value, None))
+    service.put(0)
+    assert service.numbers() == [0]
+    address = Address(catalog.KEY, b"things")
+    forged = service.memory.contents()[address].replace(b'"prefix":"things/', b'"prefix":"others/')
+    service.memory.perform(Write(address, forged.replace(b"others/", b"things/", 1), None))
+    assert "outside its table" in service.send("DescribeStream", {"StreamArn": service.arn})["message"]
