@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from dynafast import _python  # noqa: F401 - refuses an unsupported Python before anything else fails
 from dynafast.client.blocking import Client
+from dynafast.client.calls.apply import State
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncAtomicSortedMap, AsyncSortedMap
 from dynafast.client.maps.blocking import AtomicSortedMap, SortedMap
@@ -74,6 +75,7 @@ __all__ = [
     "RequestError",
     "RequestTimeoutError",
     "SortedMap",
+    "State",
     "TooLargeError",
     "TypedAtomic",
     "TypedAtomicMap",

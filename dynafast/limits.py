@@ -10,6 +10,7 @@ PART_SIZE = 4 * 1024 * 1024  # a message too large for one frame is sent in part
 MESSAGE_MAX = 1024 * 1024 * 1024  # all parts that one connection has received and not joined yet
 RECORD_MAX = 64 * 1024 * 1024  # all live values of one key together; checked for client writes only
 VERSIONS_MAX_COUNT = 128  # live versions of one key; checked for client writes only
+APPLY_MAX_COUNT = 128  # states in one APPLY
 REPLICAS_MAX_COUNT = 8  # N; the seats of a partition are stored as a bit set
 COLLECTION_MAX = 128 * 1024  # a hash, set, sorted set or list, as it is encoded
 MEMBERS_MAX_COUNT = 1024  # of a collection

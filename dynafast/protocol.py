@@ -17,6 +17,7 @@ COLLECTION_PREFIX = ATOMIC_PREFIX + RESERVED_PREFIX + b"c"  # in exports, in the
 DATABASES_COUNT = 16
 LOG_START = bytes(16)  # the position at which the change feed's log of a new node begins
 FEED_KEYS_MAX = 128  # in one STATES
+IS_COLLECTION, APPENDS = 1, 2  # the flags of a state in APPLY
 NO_NODE = 0xFFFF  # in the table of RING: no node serves this place
 LABEL_MAX = 64  # characters of the name of a node, a zone or a host
 ADDRESS_MAX = 300
@@ -169,6 +170,9 @@ class Op(IntEnum):
     STATES = 55, "keys", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     CONFIRM = 56, "round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SETTLE = 57, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    APPLY = 58, "writer states", Role.CLIENT | Role.PEER, Level.WRITE, Scope.HANDLER
+    LOAD = 59, "step writer round rows", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    STANDBY = 60, "step role", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
 class Status(StrEnum):
@@ -225,6 +229,8 @@ ERRORS: dict[str, Meaning] = {
     "clock-ahead": Meaning(Next.WAIT),
     "no-feed": Meaning(),
     "feed-gap": Meaning(),
+    "standby": Meaning(Next.ASK_ANOTHER, word="READONLY"),  # this node may have missed a promotion
+    "superseded": Meaning(),
     "unauthenticated": Meaning(Next.ASK_ANOTHER, word="NOAUTH"),  # its keys may be old
     "forbidden": Meaning(word="NOPERM"),
     "unknown-op": Meaning(Next.ASK_ANOTHER),  # while a cluster is upgraded, another node may know the operation

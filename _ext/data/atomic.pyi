@@ -1,3 +1,4 @@
+from collections.abc import Iterable
 from typing import Any, final
 
 from dynafast._ext.data.change import Change
@@ -44,7 +45,17 @@ class Register:
     def end_ms(self) -> int: ...
     @property
     def changes(self) -> tuple[tuple[int, int, int], ...]: ...
-    def __init__(self, value: bytes | None = None, *, end: int = 0, version: int = 0) -> None: ...
+    def __init__(
+        self,
+        value: bytes | None = None,
+        *,
+        end: int = 0,
+        version: int = 0,
+        collection: bool = False,
+        fence: int = 0,
+        forgotten: int = 0,
+        changes: Iterable[tuple[int, int, int]] = (),
+    ) -> None: ...
     def is_over(self, now: int) -> bool: ...
     def after(self, change: Change, now: int, floor: int, *, tried: bool = False) -> Outcome: ...
     def encode(self) -> bytes: ...

@@ -103,11 +103,17 @@ cdef class Register:
             2^63, and the result is a number in `_REFUSALS`. `listed` has them as the record does.
     """
 
-    def __init__(self, bytes value=None, *, uint64_t end=0, uint64_t version=0):
+    def __init__(
+        self, bytes value=None, *, uint64_t end=0, uint64_t version=0, bint collection=False, uint64_t fence=0,
+        uint64_t forgotten=0, changes=(),
+    ):
         self.value = value
         self.end = end
         self.version = version
-        self.listed = b""
+        self.collection = collection
+        self.fence = fence
+        self.forgotten = forgotten
+        self.listed = b"".join([number.to_bytes(8, "big") for change in changes for number in change])
 
     @property
     def end_ms(self):
@@ -226,6 +232,8 @@ cdef class Register:
 
     cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
         cdef Register after
+        if change.argument is None:         # no commands: a background task gives the whole next state
+            return _outcome(<Register?>change.function(held, stamp), None, None)
         changed, replies = change.function(held, time_to_ms(now), change.argument)
         if change.name == 0:
             return _outcome(held, replies, None)

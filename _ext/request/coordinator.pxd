@@ -20,6 +20,7 @@ cdef class Coordinator(RequestTable):
     cdef object commands            # see `Coordinator`
     cdef public bint reserves_prefix    # whether keys with `RESERVED_PREFIX` are refused
     cdef public bint has_items      # whether all members have format 3, so that clients may use items
+    cdef public object write_guard  # on a standby, ``write_guard(conn, id)`` may refuse a write; else None
     cdef list pieces                # the next pieces of long work: callables of `after_gap`
     cdef bint _takes(self, Connection conn, uint64_t id) except -1
     cdef int dismissed(self, Peer peer, Cursor *body, Cursor *rest) except -1

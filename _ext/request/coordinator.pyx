@@ -143,6 +143,8 @@ cdef class Coordinator(RequestTable):
         self.clock.observe(options.time)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
             return 0
+        if self.write_guard is not None and self.write_guard(conn, id):
+            return 0
         if self.clock.is_future(options.sent) and (options.ttl_ms or options.retry):    # the record would store it
             if injected("ttl-from-future"): return self.begin_put(conn, id, key, value, context, write_id, options)
             conn.fail(id, "future-time", "the put's timestamp is too far in the future", {"time": self.clock.now()})
@@ -167,6 +169,8 @@ cdef class Coordinator(RequestTable):
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         if not self._takes(conn, id):
+            return 0
+        if self.write_guard is not None and change.name and self.write_guard(conn, id):
             return 0
         if key.startswith(_RESERVED) and not (self.new_format and key.startswith(_DATABASES)):
             if not _takes_reserved(self, conn, id, key, change.action != READ and change.action != DELETE):

@@ -6,5 +6,9 @@ from dynafast._ext.request.coordinator import Coordinator
 __all__ = ["settle"]
 
 def settle(
-    coordinator: Coordinator, object_key: bytes, timeout_ms: int, done: Callable[[Register | None], None]
+    coordinator: Coordinator,
+    object_key: bytes,
+    timeout_ms: int,
+    done: Callable[[Register | None], None],
+    change: Callable[[Register, int], Register] | None = None,
 ) -> None: ...

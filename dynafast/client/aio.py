@@ -12,6 +12,7 @@ from dynafast._ext.client.core import Core
 from dynafast._ext.clock import to_seconds
 from dynafast.client.atomic.aio import AsyncAtomic
 from dynafast.client.calls import Call, batches
+from dynafast.client.calls.apply import HasState
 from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
@@ -344,6 +345,20 @@ class AsyncClient(AsyncLifecycle):
             begin = partial(Call.restore_many, items=batch, origin=origin, replace=replace)
             for item in await self._run(begin, size=size):
                 yield item
+
+    async def apply_states(self, states: Iterable[HasState], *, timeout: float | timedelta | None = None) -> None:
+        """Give keys the states that they have in a backup or in another cluster: each a `State` or a `Change`.
+
+        A state replaces all versions of its key, as a new write that a majority of the replicas syncs. One without
+        versions, or whose versions have all expired, deletes the key. An atomic key gets the state's version and fence,
+        unless its own are higher. If a key comes twice, the later state counts. After an error, call it again.
+
+        Args:
+            states: any number of states; they are sent in batches.
+            timeout: seconds without progress after which `WriteUncertainError` is raised; None: 30.
+        """
+        for batch, size in batches(states, lambda state: [version.value for version in state.versions]):
+            await self._run(partial(Call.apply_states, states=batch, timeout=timeout), size=size)
 
     async def scan(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

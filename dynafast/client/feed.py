@@ -131,15 +131,23 @@ class Consumer:
 
     Args:
         prefix, cursor, existing, timeout: see `Client.changes`.
+        slowness: by how much to multiply *timeout*, and the patience with a silent node, for a slow link.
     """
 
     def __init__(
-        self, prefix: bytes | str, cursor: bytes | None, *, existing: bool, timeout: float | timedelta | None
+        self,
+        prefix: bytes | str,
+        cursor: bytes | None,
+        *,
+        existing: bool,
+        timeout: float | timedelta | None,
+        slowness: float = 1.0,
     ) -> None:
         if cursor is not None and not isinstance(cursor, bytes):
             raise TypeError(f"a cursor must be bytes, not {type(cursor).__name__}")
         self._prefix = as_bytes(prefix, "a prefix")
-        self._timeout_s = TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout))
+        self._timeout_s = slowness * (TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout)))
+        self._patience_s = slowness * PATIENCE_S
         self._existing = existing
         self._saved = None if cursor is None else Place.decode(cursor)
         if self._saved and self._saved.scan and self._saved.scan[0] != self._prefix:
@@ -239,8 +247,8 @@ class Consumer:
             self._caught_up_turn = self._turn
         before, self._cursor = self._cursor, place.encode()
         states, self._states, self._moved = self._states, [], False
-        changes = [_change(key, state, before) for key, state in states[:-1]]
-        changes += [_change(key, state, self._cursor) for key, state in states[-1:]]
+        changes = [change_of(key, state, before) for key, state in states[:-1]]
+        changes += [change_of(key, state, self._cursor) for key, state in states[-1:]]
         return ChangePage(changes, self._cursor, caught_up)
 
     def _is_quick(self, id: bytes) -> bool:
@@ -280,7 +288,7 @@ class Consumer:
                 request = Request(Op.FEED, (self._prefix, log.position, wait_ms))
             self._turn += 1
             reader.turn = self._turn
-            reader.due = now + wait_ms / 1000 + PATIENCE_S
+            reader.due = now + wait_ms / 1000 + self._patience_s
             reader.deadline = reader.due + max(core.timeout_s, self._timeout_s / 2)
             reader.ticket = core.send(address, request, reader.deadline, self._owner)
 
@@ -296,8 +304,8 @@ class Consumer:
         for id, reader in list(self._readers.items()):
             ticket, keys = reader.ticket, reader.keys
             if ticket is not None and not ticket.settled and now >= reader.due:
-                core.examine(ticket, PATIENCE_S)
-                reader.due = now + PATIENCE_S
+                core.examine(ticket, self._patience_s)
+                reader.due = now + self._patience_s
             if ticket is None or not (ticket.settled or now >= reader.deadline):
                 continue
             self._end_request(reader)
@@ -419,7 +427,8 @@ def _is_member(row: object) -> bool:
     return False
 
 
-def _change(stored: bytes, state: list[Any], cursor: bytes) -> Change:
+def change_of(stored: bytes, state: list[Any], cursor: bytes) -> Change:
+    """Return the change for a state in a response to STATES."""
     atomic = stored.startswith(ATOMIC_PREFIX)
     key, item, database = stored.removeprefix(ATOMIC_PREFIX), None, 0
     if names := split_item(stored):

@@ -8,6 +8,7 @@ from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.join_server import JoinServer
 from dynafast.core.members.leave import Leave
 from dynafast.core.members.plan import Plan
+from dynafast.core.members.standby import Standby
 from dynafast.core.members.starts import Starts
 from dynafast.core.members.status import StatusAnswers
 from dynafast.core.members.storage import StorageAnswers
@@ -23,6 +24,7 @@ from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.repair.trees import Checkpoints, LeafCutting, Scrub, TreeBuilding
+from dynafast.core.requests.apply import Applying
 from dynafast.core.requests.feed_polls import FeedPolls
 from dynafast.core.requests.feed_reads import FeedReads
 from dynafast.core.requests.ranges import Ranges
@@ -53,6 +55,8 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Ranges,
     FeedPolls,
     FeedReads,
+    Standby,
+    Applying,
     CorruptionRepair,
     FileRepair,
     HintedHandoff,

@@ -23,6 +23,7 @@ ASKS_FOR_OUTSIDE = {
     Op.RANGE: [OUTSIDE, None],
     Op.FEED: [OUTSIDE, None, 0],
     Op.STATES: [[OUTSIDE]],
+    Op.APPLY: [[None, 2, 2, 0], [[OUTSIDE, [], 0, 0, 0]]],
 }
 
 
@@ -106,7 +107,7 @@ def test_only_these_operations_need_no_admin() -> None:
     """A second look at the table, since the matrix believes it: opening an operation to tokens shows up here."""
     reading = {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE", "FEED", "STATES"}
     assert {op.name for op in Op if op.right < Level.WRITE} == reading
-    assert {op.name for op in Op if op.right is Level.WRITE} == {"PUT", "CHANGE", "GET_FOR_UPDATE"}
+    assert {op.name for op in Op if op.right is Level.WRITE} == {"APPLY", "PUT", "CHANGE", "GET_FOR_UPDATE"}
 
 
 def test_no_row_with_a_key_claims_to_reach_none() -> None:

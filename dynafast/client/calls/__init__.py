@@ -10,18 +10,20 @@ May not: touch a socket, a clock or a random source; wait.
 
 from typing import Self
 
-from dynafast.client.calls.admin import CHECK_S, AdminCalls
+from dynafast.client.calls.admin import CHECK_S
+from dynafast.client.calls.apply import ApplyCalls
 from dynafast.client.calls.base import CallSteps, Run, Step, asked
 from dynafast.client.calls.bulk import batches
 from dynafast.client.calls.items import ItemCalls
 from dynafast.client.calls.keys import KeyCalls
 from dynafast.client.calls.restore import RestoreCalls
+from dynafast.client.calls.standby import StandbyCalls
 from dynafast.client.results import Resolver
 
 __all__ = ["CHECK_S", "Call", "CallSteps", "Run", "Step", "asked", "batches"]
 
 
-class Call(KeyCalls, ItemCalls, RestoreCalls, AdminCalls):
+class Call(KeyCalls, ItemCalls, RestoreCalls, ApplyCalls, StandbyCalls):
     """One call of a client. Each public method begins one kind of call, and returns its steps.
 
     `Caller` describes the arguments.

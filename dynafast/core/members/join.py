@@ -36,6 +36,7 @@ def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, o
         "to": to,
         "name": own.name,
         "formats": NEW_FORMAT,
+        "ops": [op.value for op in Op],
         **own.start.to_wire(),
     }
 

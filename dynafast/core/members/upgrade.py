@@ -66,6 +66,10 @@ class Upgrade(BackgroundTask):
                 " install the current release there",
                 code="version-mismatch",
             )
+        ops = hello.get("ops")
+        if self.runner.requests.write_guard is not None and not (isinstance(ops, list) and Op.STANDBY in ops):
+            message = "this cluster is a standby, and the release of the other node would take writes: upgrade it"
+            raise RefusedError(message, code="version-mismatch")
         if hello.get("stage") == Stage.ENABLED:
             self._follow()
 

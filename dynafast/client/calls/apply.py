@@ -1,0 +1,185 @@
+"""The call that gives keys the states that they have in a backup or in another cluster."""
+
+from collections.abc import Generator, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, NamedTuple, Protocol
+
+from dynafast._ext.client.arguments import as_seconds
+from dynafast._ext.client.core import check_timeout
+from dynafast._ext.client.exchange import Exchange, Wait
+from dynafast._ext.client.messages import Done, Request
+from dynafast.client.calls.base import BaseCalls, Step
+from dynafast.client.results import Version
+from dynafast.errors import DynafastError, PeerProtocolError, RequestError, WriteUncertainError
+from dynafast.limits import APPLY_MAX_COUNT
+from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IS_COLLECTION, Next, Op, is_uint, meaning
+
+TIMEOUT_S = 30.0  # without progress, by default
+REQUEST_S = 10.0  # for one request, at least
+REQUEST_SIZE = 1024 * 1024  # bytes of values in one request, unless it has only one
+PART_SIZE = 8 * 1024 * 1024  # bytes of a key's values in one request, likewise; a frame holds twice that
+TOGETHER_COUNT = 4  # requests in flight
+PAUSE_MIN_S, PAUSE_MAX_S = 0.01, 0.5  # before a retry; it doubles
+
+
+class State(NamedTuple):
+    """The state of a key or an item, for `Client.apply_states`. The attributes are those of a `Change`."""
+
+    stored_key: bytes
+    versions: Sequence[Version]
+    version: int = 0
+    fence: int = 0
+    collection: bool = False
+
+
+class HasState(Protocol):
+    """A `State` or a `Change`."""
+
+    @property
+    def stored_key(self) -> bytes: ...  # noqa: D102
+    @property
+    def versions(self) -> Sequence[Version]: ...  # noqa: D102
+    @property
+    def version(self) -> int: ...  # noqa: D102
+    @property
+    def fence(self) -> int: ...  # noqa: D102
+    @property
+    def collection(self) -> bool: ...  # noqa: D102
+
+
+@dataclass(slots=True)
+class Writer:
+    """Orders the requests of one client: a later one wins over an earlier one, whichever arrives first.
+
+    Attributes:
+        actor: that of the versions which it writes.
+        counter, time: the least ones that the next request may have.
+        mirror: ``[term, generation]`` of a mirror; None for any other client.
+    """
+
+    actor: int
+    counter: int = 2  # 1 marks the retry of a put
+    time: int = 0
+    mirror: list[int] | None = None
+
+    def take(self, count: int, now: int) -> list[object]:
+        """Return the field ``writer`` of the next request, in which a key has up to *count* versions."""
+        counter, time = self.counter, max(self.time, now)
+        self.counter, self.time = counter + count, time + count
+        return [self.mirror, self.actor, counter, time]
+
+
+Row = list[Any]  # a state, as APPLY has it
+
+
+class ApplyCalls(BaseCalls):
+    """APPLY, with its retries."""
+
+    __slots__ = ()
+
+    def apply_states(
+        self, states: Sequence[HasState], *, timeout: float | timedelta | None = None, writer: Writer | None = None
+    ) -> Generator[Step, Any, None]:
+        """Give keys their states; see `Client.apply_states`. A mirror passes its *writer*."""
+        timeout_s = TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout))
+        core = self._core
+        if not core.time:
+            yield from self._done(None, Request(Op.PING))  # no node has told the time yet
+        writer = writer or Writer(core.random.getrandbits(62) | 1 << 62)
+        rows = [_row(state, core.time) for state in {state.stored_key: state for state in states}.values()]
+        pause_s, deadline = 0.0, self.after(timeout_s)
+        while rows:
+            failed, problem = yield from self._apply(writer, rows, min(timeout_s, max(core.timeout_s, REQUEST_S)))
+            if len(failed) < len(rows):
+                pause_s, deadline = 0.0, self.after(timeout_s)
+            rows = failed
+            if rows and (core.closed or self.after(pause_s) >= deadline):
+                raise WriteUncertainError(f"{rows[0][0]!r} could not be written within {timeout_s:g} s: {problem}")
+            if rows and pause_s:
+                yield Wait(self.after(pause_s), None)
+            pause_s = min(PAUSE_MAX_S, max(PAUSE_MIN_S, 2 * pause_s))
+
+    def _apply(
+        self, writer: Writer, rows: list[Row], timeout_s: float
+    ) -> Generator[Step, Any, tuple[list[Row], object]]:
+        """Try each row once, until a whole wave fails. Return those that are not applied, and why."""
+        failed: list[Row] = []
+        problem: object = None
+        batches = list(_batches(rows))
+        while batches:
+            wave, batches = batches[:TOGETHER_COUNT], batches[TOGETHER_COUNT:]
+            before = len(failed)
+            sending = [(batch, list(_parts(batch))) for batch in wave]
+            while sending:
+                self._limit(timeout_s)
+                responses = yield from self._together(self._applying, [(writer, parts.pop(0)) for _, parts in sending])
+                for (batch, parts), response in zip(sending, responses, strict=True):
+                    applied, cause = _outcome(response, len(batch), writer)
+                    if not all(applied):
+                        failed += [row for row, is_done in zip(batch, applied, strict=True) if not is_done]
+                        problem = cause
+                        parts.clear()
+                sending = [(batch, parts) for batch, parts in sending if parts]
+            if len(failed) - before == sum(map(len, wave)):
+                return failed + [row for batch in batches for row in batch], problem
+        return failed, problem
+
+    def _applying(self, writer: Writer, rows: list[Row]) -> Exchange[Done]:
+        fields = writer.take(max(1, *(len(row[1]) for row in rows)), self._core.time)
+        request = Request(Op.APPLY, (fields, rows))
+        return Exchange(self._core, request, self._deadline, self._owner, key=rows[0][0])
+
+
+def _row(state: HasState, now: int) -> Row:
+    values = [[version.value, version.end] for version in state.versions]
+    if all(0 < end <= now for _, end in values):
+        values = []
+    is_collection = state.collection and state.stored_key.startswith(ATOMIC_PREFIX)
+    return [state.stored_key, values, state.version, state.fence, IS_COLLECTION if is_collection else 0]
+
+
+def _size(row: Row) -> int:
+    return sum(len(value) for value, _ in row[1])
+
+
+def _batches(rows: list[Row]) -> Iterator[list[Row]]:
+    """Divide rows among requests. A large one is alone in its request."""
+    batch: list[Row] = []
+    size = 0
+    for row in rows:
+        if batch and (len(batch) == APPLY_MAX_COUNT or size + _size(row) > REQUEST_SIZE):
+            yield batch
+            batch, size = [], 0
+        batch.append(row)
+        size += _size(row)
+    yield batch
+
+
+def _parts(batch: list[Row]) -> Iterator[list[Row]]:
+    """Yield a batch as it is, or if the siblings of its only key exceed a frame, one request for each of them."""
+    key, values = batch[0][:2]
+    if len(values) < 2 or _size(batch[0]) <= PART_SIZE:
+        yield batch
+    else:
+        yield from ([[key, [pair], 0, 0, APPENDS if number else 0]] for number, pair in enumerate(values))
+
+
+def _outcome(response: Done | DynafastError, count: int, writer: Writer) -> tuple[list[bool], object]:
+    """Return whether each state of a request was applied, and why not. Raise an error that a retry would not mend."""
+    if isinstance(response, DynafastError):
+        if isinstance(response, PeerProtocolError) or is_final(response):
+            raise response
+        return [False] * count, response
+    match response.result:
+        case {"applied": [*applied], "time": time} if len(applied) == count and is_uint(time):
+            writer.time = max(writer.time, time)
+            return [one is True for one in applied], response.result.get("problem")
+    raise PeerProtocolError("a response to APPLY is malformed")
+
+
+def is_final(error: DynafastError) -> bool:
+    """Whether all nodes have refused a request for a reason that only an operator can remove."""
+    if not isinstance(error, RequestError):
+        return False
+    return meaning(error.code).then is Next.GIVE_UP or error.code in ("standby", "unknown-op", "unauthenticated")

@@ -1,0 +1,340 @@
+"""The mirror: copies one cluster into a standby, and follows its change feed. All its state is in the standby's role.
+
+`Mirror.run` is a generator. It yields a `Leg` for each call that it needs of either cluster, and is resumed with the
+result, or has the error thrown into it. The command line and the simulator drive it.
+
+May not: touch a socket, a clock or a random source; wait.
+"""
+
+from collections import deque
+from collections.abc import Callable, Generator
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from dynafast._ext.client.exchange import Exchange, Wait
+from dynafast._ext.client.messages import Done, Request
+from dynafast._ext.clock import MAX_OFFSET_MS, from_ms
+from dynafast._ext.keys import position_of
+from dynafast.client.calls import Call, Step
+from dynafast.client.calls.apply import Writer, is_final
+from dynafast.client.feed import Change, ChangePage, Consumer, change_of
+from dynafast.errors import (
+    BadCursorError,
+    DynafastError,
+    FeedGapError,
+    PeerProtocolError,
+    RefusedError,
+    UnavailableError,
+)
+from dynafast.protocol import FEED_KEYS_MAX, Op
+from dynafast.standby import ClusterRole, Phase
+
+ACTOR = 0x3D17_0000_0000_0000  # plus the term: the actor of all that mirrors write
+COUNTER_BITS = 40  # of one generation, which fills the bits above them
+CHECKPOINT_S = 1.0
+SWEEP_AGAIN_S = 10.0  # between two looks whether all replicas can be swept
+SLOWNESS_MAX = 32
+PAUSE_MIN_S, PAUSE_MAX_S = 0.1, 2.0  # after a failure; it doubles
+
+_T = TypeVar("_T")
+Begin = Callable[[Call], Generator[Step, Any, _T]]
+
+
+class Leg(NamedTuple):
+    """One call, of the source's client or of the standby's."""
+
+    of_source: bool
+    begin: Begin[Any]
+
+
+Legs = Generator[Leg, Any, _T]
+
+
+class Mirror:
+    """One run of a mirror.
+
+    Args:
+        clock: returns monotonic seconds.
+        notify: is given a sentence about each event that an operator should know of.
+        checkpointed: is given the standby's role after each checkpoint, and the lag in seconds.
+        timeout_s: how long a step may make no progress. At the start, and with *once*, the mirror gives up then.
+        once: end when the standby has every write that was acknowledged before the start.
+
+    Attributes:
+        count: how many states it has applied.
+    """
+
+    def __init__(
+        self,
+        *,
+        clock: Callable[[], float],
+        notify: Callable[[str], None],
+        checkpointed: Callable[[ClusterRole, float], None] = lambda _role, _lag: None,
+        timeout_s: float = 30.0,
+        once: bool = False,
+    ) -> None:
+        self._clock, self._notify, self._checkpointed = clock, notify, checkpointed
+        self._timeout_s, self._once = timeout_s, once
+        self.count = 0
+        self._role = ClusterRole()  # as the next checkpoint will have it
+        self._writer: Writer | None = None
+        self._saved_at = self._swept_at = -SWEEP_AGAIN_S
+        self._saved_time = 0  # the standby's time at `_saved_at`
+        self._horizon = 0  # of the last checkpoint
+        self._consumer: Consumer | None = None
+        self._slowness = 1  # see `Consumer`
+        self._marked_at = 0.0  # the next page that has caught up vouches for all writes before this moment
+
+    def run(self) -> Legs[None]:
+        """Mirror until an error that only an operator can mend, such as a promotion; with *once*, until caught up."""
+        yield from self._attach()
+        while True:
+            try:
+                page, source_time = yield from self._of_source(self._next_page)
+            except (FeedGapError, BadCursorError) as error:
+                yield from self._start_over(error)
+                continue
+            read_at = self._clock()
+            yield from self._apply(page.changes, source_time)
+            self._role = self._role._replace(cursor=page.cursor)
+            was_complete = self._role.complete
+            if page.caught_up:
+                yield from self._caught_up(read_at)
+            is_done = self._once and page.caught_up
+            if is_done or self._role.complete != was_complete or self._clock() >= self._saved_at + CHECKPOINT_S:
+                yield from self._checkpoint()
+            if is_done:
+                return
+
+    # ---- the start
+
+    def _attach(self) -> Legs[None]:
+        """Check both clusters, and become the standby's only writer."""
+        source = yield from self._of_source(_source_id)
+        role, target = yield from self._of_target(_role_and_id)
+        if source == target:
+            raise RefusedError("--at and --to name the same cluster", code="conflict")
+        if role.phase != Phase.STANDBY:
+            if role.term or not (yield from self._of_target(_is_empty)):
+                raise RefusedError(_NO_STANDBY[role.phase] if role.term else _NOT_EMPTY, code="conflict")
+            role = yield from self._of_target(Call.demote)
+        if role.source not in (b"", source):
+            message = (
+                f"the target is a standby of cluster {role.source.hex()}: dynafast demote frees it for a new source"
+            )
+            raise RefusedError(message, code="conflict")
+        if not role.source:  # a write from its time as a primary must not come to light after the copy
+            yield from self._of_target(_converge)
+            role = role._replace(source=source, complete=False, swept=(yield from self._of_target(_is_empty)))
+        nonce = yield from self._of_target(_nonce)
+        self._role = role = role._replace(generation=role.generation + 1, nonce=nonce, sequence=0)
+        if role.generation >> 62 - COUNTER_BITS:
+            raise RefusedError("mirrors have started too often: run dynafast demote on the standby", code="conflict")
+        yield from self._checkpoint()
+        yield from self._of_source(_source_id)  # a mirror in the other direction may have started meanwhile
+        self._writer = Writer(ACTOR + role.term, role.generation << COUNTER_BITS, mirror=[role.term, role.generation])
+        self._notify("resuming from the standby's checkpoint" if role.cursor else "copying all keys")
+
+    def _start_over(self, error: DynafastError) -> Legs[None]:
+        cause = "the source's feed has a gap" if isinstance(error, FeedGapError) else "the checkpoint is invalid"
+        self._notify(f"{cause}: copying all keys again, then deleting those that the source lacks")
+        self._role = self._role._replace(cursor=b"", complete=False, swept=False)
+        yield from self._checkpoint()
+
+    # ---- following
+
+    def _next_page(self, call: Call) -> Generator[Step, Any, tuple[ChangePage, int]]:
+        """Return the next page and the source's time. After an error, the next call resumes from the cursor."""
+        consumer, self._consumer = self._consumer, None
+        if consumer is None:
+            cursor = self._role.cursor or None
+            consumer = Consumer(b"", cursor, existing=True, timeout=self._timeout_s, slowness=self._slowness)
+            self._marked_at = self._clock()
+        try:
+            page = yield from consumer.page(call)
+        except UnavailableError:  # the link may be too slow for a large value
+            self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
+            raise
+        if page.caught_up and self._slowness > 1 and not page.changes:
+            self._slowness, consumer = self._slowness // 2, None
+        self._consumer = consumer
+        return page, call._core.time
+
+    def _apply(self, changes: list[Change], source_time: int) -> Legs[None]:
+        """Apply states, once the standby has stored a horizon above their timestamps."""
+        times = [time for change in changes if change.atomic for time in (change.version, change.fence)]
+        if max(times, default=0) > (limit := source_time + from_ms(MAX_OFFSET_MS)):
+            limit = (yield from self._of_source(_time)) + from_ms(MAX_OFFSET_MS)  # its clock may have stepped
+        highest = max((time for time in times if time <= limit), default=0)  # the others are no times of that clock
+        self._role = self._role._replace(horizon=max(self._role.horizon, source_time, highest))
+        if highest > self._horizon:
+            yield from self._checkpoint()
+        if changes:
+            apply = partial(Call.apply_states, states=changes, timeout=self._timeout_s, writer=self._writer)
+            yield from self._of_target(apply)
+            self.count += len(changes)
+
+    def _caught_up(self, read_at: float) -> Legs[None]:
+        """Finish a full copy, and note up to when the standby has all writes."""
+        marked_at, self._marked_at = self._marked_at, read_at
+        if not self._role.swept and (not self._role.complete or self._clock() >= self._swept_at + SWEEP_AGAIN_S):
+            yield from self._sweep()
+        if not self._role.complete:
+            self._notify("the full copy is complete")
+        synced = self._saved_time + from_ms(int((marked_at - self._saved_at) * 1000))
+        self._role = self._role._replace(complete=True, synced=max(self._role.synced, synced))
+
+    def _checkpoint(self) -> Legs[None]:
+        self._role = role = self._role._replace(sequence=self._role.sequence + 1)
+        _, self._saved_time = yield from self._of_target(lambda call: call.exchange_role(role))
+        self._saved_at, self._horizon = self._clock(), role.horizon
+        self._checkpointed(role, max(0, self._saved_time - role.synced) / from_ms(1000))
+
+    # ---- after a full copy
+
+    def _sweep(self) -> Legs[None]:
+        """Delete the keys that only the standby has. Both clusters list their keys in the order of the ring.
+
+        A replica that is away may hold a key that no other has. So the sweep is repeated once all have converged.
+        """
+        is_thorough = yield from self._of_target(_has_converged)
+        if is_thorough or not self._role.complete:
+            self._consumer = None  # what it has read meanwhile may be older than what the sweep reads
+            ours, theirs = _Listing(self._of_target), _Listing(self._of_source)
+            strays: list[bytes] = []
+            other = yield from theirs.next()
+            while (entry := (yield from ours.next())) is not None or strays:
+                while entry is not None and other is not None and other < entry:
+                    other = yield from theirs.next()
+                if entry is not None and entry != other:
+                    strays.append(entry[1])
+                while strays and (entry is None or len(strays) == FEED_KEYS_MAX):
+                    changes, source_time = yield from self._of_source(partial(_states, keys=strays))
+                    yield from self._apply(changes, source_time)
+                    read = {change.stored_key for change in changes}
+                    strays = [key for key in strays if key not in read]
+        self._role, self._swept_at = self._role._replace(swept=is_thorough), self._clock()
+
+    # ---- calls
+
+    def _of_source(self, begin: Begin[_T]) -> Legs[_T]:
+        return self._retried(Leg(of_source=True, begin=begin))
+
+    def _of_target(self, begin: Begin[_T]) -> Legs[_T]:
+        return self._retried(Leg(of_source=False, begin=begin))
+
+    def _retried(self, leg: Leg) -> Legs[Any]:
+        """Repeat a call while its error may pass."""
+        side, began_at, pause_s, told = "source" if leg.of_source else "standby", self._clock(), PAUSE_MIN_S, ""
+        while True:
+            try:
+                result = yield leg
+            except DynafastError as error:
+                is_patient = self._writer is not None and not self._once
+                is_overdue = not is_patient and self._clock() + pause_s >= began_at + self._timeout_s
+                if isinstance(error, PeerProtocolError) or is_final(error) or is_overdue:
+                    if not isinstance(error, FeedGapError | BadCursorError | RefusedError):
+                        error.args = (f"the {side}: {error}",)
+                    raise
+                if told != (told := str(error)):
+                    self._notify(f"waiting for the {side}: {error}")
+            else:
+                if told:
+                    self._notify(f"the {side} responds again")
+                return result
+            yield Leg(leg.of_source, partial(_pause, seconds=pause_s))
+            pause_s = min(PAUSE_MAX_S, 2 * pause_s)
+
+
+_NOT_EMPTY = "the target has data, which a mirror would replace. If that is what you want, run dynafast demote on it"
+_NO_STANDBY: dict[int, str] = {
+    Phase.PROMOTING: "the target is being promoted",
+    Phase.PRIMARY: "the target has been promoted. To make it a standby again, run dynafast demote on it",
+}
+
+
+class _Listing:
+    """The stored keys of one cluster, each behind its position."""
+
+    def __init__(self, ask: Callable[[Begin[Any]], Legs[Any]]) -> None:
+        self._ask = ask
+        self._page: deque[tuple[int, bytes]] = deque()
+        self._cursor: bytes | None = None
+        self._has_more = True
+
+    def next(self) -> Legs[tuple[int, bytes] | None]:
+        while self._has_more and not self._page:
+            keys, self._cursor = yield from self._ask(partial(Call.stored_keys, prefix=b"", cursor=self._cursor))
+            self._page = deque(sorted((position_of(key), key) for key in keys))
+            self._has_more = self._cursor is not None
+        return self._page.popleft() if self._page else None
+
+
+def _pause(call: Call, seconds: float) -> Generator[Step, Any, None]:
+    yield Wait(call.after(seconds), None)
+
+
+def _nonce(call: Call) -> Generator[Step, Any, bytes]:
+    yield from ()
+    return call._core.random.randbytes(8)
+
+
+def _time(call: Call) -> Generator[Step, Any, int]:
+    """Return a node's present time. This is a read of any key, so it fails for a token with a prefix."""
+    request = Request(Op.CHANGE, (b"\xff\xff", "get", None, None), {}, timed=True)
+    try:
+        exchange: Exchange[Done] = Exchange(call._core, request, call._deadline, call._owner)
+        return int((yield from exchange).result[3])
+    except RefusedError as error:
+        if error.code != "wrong-type":
+            raise
+        return int(str(error.details["time"]))
+
+
+def _source_id(call: Call) -> Generator[Step, Any, bytes]:
+    """Return the id of a cluster that may be mirrored. A standby may not, which rules out every cycle."""
+    status = yield from call.status(at=None, config=False)
+    if upstream := (status.get("standby") or {}).get("source"):
+        message = f"the source is itself a standby of cluster {upstream.hex()}: mirror that one, or promote the source"
+        raise RefusedError(message, code="conflict")
+    if "feed" not in status:
+        raise RefusedError("the source keeps no change log: start all its nodes with --feed 24h", code="no-feed")
+    yield from _time(call)
+    return bytes.fromhex(status["cluster"]["id"])
+
+
+def _role_and_id(call: Call) -> Generator[Step, Any, tuple[ClusterRole, bytes | None]]:
+    return (yield from call.exchange_role())[0], call._core.cluster
+
+
+def _is_empty(call: Call) -> Generator[Step, Any, bool]:
+    cursor = None
+    while True:
+        call._limit_anew(None)
+        keys, cursor = yield from call.stored_keys(b"", cursor)
+        if keys or cursor is None:
+            return not keys
+
+
+def _has_converged(call: Call) -> Generator[Step, Any, bool]:
+    """Whether all members are up, all replicas are equal, and no hint waits."""
+    if not all(node["alive"] for node in (yield from call.ring(None, at=None))["nodes"]):
+        return False
+    found = yield from call.check(at=None, timeout=None)
+    return not (found["divergent"] or found["unreachable"] or found["hints"])
+
+
+def _converge(call: Call) -> Generator[Step, Any, None]:
+    if not (yield from _has_converged(call)):
+        raise UnavailableError("a first copy needs all nodes up and their replicas equal: see dynafast check")
+
+
+def _states(call: Call, keys: list[bytes]) -> Generator[Step, Any, tuple[list[Change], int]]:
+    """Return the states of some of *keys*, by the feed's read, and the time."""
+    call._limit(60)
+    states = (yield from call._done(None, Request(Op.STATES, (keys,)))).get("states")
+    if not isinstance(states, list) or len(states) != len(keys):
+        raise PeerProtocolError("a response to STATES must have a state or null for each key")
+    if not any(states):
+        raise UnavailableError(f"a majority of the replicas of {keys[0]!r} did not respond")
+    return [change_of(key, state, b"") for key, state in zip(keys, states, strict=True) if state], call._core.time
