@@ -17,3 +17,5 @@ cdef class Proposer:
 
 
 cdef Register readable(Record record, uint64_t now)
+cdef Register apply_change(ChangeRequest request, Register register, uint64_t now, uint64_t epoch)
+cdef bint release(Proposer proposer, bytes object_key) except -1

@@ -49,6 +49,35 @@ cdef Register readable(Record record, uint64_t now):
     return None if register.is_over(now) else register
 
 
+cdef Register apply_change(ChangeRequest request, Register register, uint64_t now, uint64_t epoch):
+    """Give a request its outcome, and return the state after it. *epoch*: the GC epoch of the promise."""
+    if injected("nameless-change"): request.change.name = request.table.random64()
+    if injected("old-change"): request.change.sent = now
+    if injected("forget-refusal") and request.change.repeat: request.tried, request.change.repeat = True, False
+    if request.only_copy and not request.tried:
+        request.change.sent = max(now, epoch, register.newest())
+    request.outcome = register.apply(request.change, now, _floor(request.change, now, epoch), request.tried)
+    request.tried = request.change.name != 0
+    return request.outcome.register
+
+
+cdef uint64_t _floor(Change change, uint64_t now, uint64_t epoch) noexcept:
+    """Return the time before which a change is late: GC may have taken its traces, or its TTL is used up."""
+    cdef uint64_t age = max_age(change.ttl_ms)
+    if injected("ttl-from-past"): return epoch
+    return epoch if now < age else max(epoch, now - age)
+
+
+cdef bint release(Proposer proposer, bytes object_key) except -1:
+    """Forget the promise for a key, so that its record can be changed directly. False: an agreement is in flight."""
+    cdef Agreement agreement = proposer.agreements.get(object_key)
+    if agreement is not None:
+        if agreement.phase != RESTING:
+            return False
+        del proposer.agreements[object_key]
+    return True
+
+
 cdef class Proposer:
     """The agreements that one node leads, by key."""
 
@@ -275,14 +304,7 @@ cdef class Agreement(Ballot):
             self.batch, self.line = self.batch[:BATCH_MAX], self.batch[BATCH_MAX:]
         register = register.ended(now, max(now, self.round + 1))
         for request in self.batch:
-            if injected("nameless-change"): request.change.name = table.random64()
-            if injected("old-change"): request.change.sent = now
-            if injected("forget-refusal") and request.change.repeat: request.tried, request.change.repeat = True, False
-            if request.only_copy and not request.tried:
-                request.change.sent = max(now, self.round, register.newest())
-            request.outcome = register.apply(request.change, now, self.floor(request.change, now), request.tried)
-            request.tried = request.change.name != 0
-            register = request.outcome.register
+            register = apply_change(request, register, now, self.round)
         self.register = register
         self.ballot = self.state_ballot = ballot
         self.phase = ACCEPTING
@@ -291,12 +313,6 @@ cdef class Agreement(Ballot):
         except RequestError as error:
             return self.abandon(error.code, str(error))
         return self.ask_all(with_register(register, ballot, now))
-
-    cdef uint64_t floor(self, Change change, uint64_t now) noexcept:
-        """Return the time before which a change is late: GC may have taken its traces, or its TTL is used up."""
-        cdef uint64_t age = max_age(change.ttl_ms)
-        if injected("ttl-from-past"): return self.round
-        return self.round if now < age else max(self.round, now - age)
 
     cdef int ask_all(self, Record proposal) except -1:
         """Vote, and send PREPARE, or ACCEPT with *proposal*."""
@@ -327,6 +343,8 @@ cdef class Agreement(Ballot):
         cdef Buffer out = table.scratch
         cdef Peer peer
         cdef int i
+        if self.count == 1:
+            return 0
         out.size = 0
         put_head(out, ARRAY, 5)
         put_uint(out, PREPARE if self.proposal is None else ACCEPT)

@@ -48,6 +48,8 @@ cdef enum:
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
 
+include "register_alone.pxi"
+
 
 cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, bytes key, Change change) except -1:
     """Start a read or a change of an atomic key, or relay it."""
@@ -56,8 +58,9 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     cdef AtomicRead read
     cdef bytes object_key
     cdef uint64_t position
+    cdef bint alone
     cdef Held memory = table.memory
-    cdef Py_ssize_t size = change.size()
+    cdef Py_ssize_t partition, size = change.size()
     cdef int timeout_ms = <int>change.timeout_ms or DEFAULT_TIMEOUT_MS
     if PyBytes_GET_SIZE(key) > _ATOMIC_KEY_MAX:
         conn.fail(id, "too-large", f"the key of an atomic value must have 1 to {_ATOMIC_KEY_MAX} bytes")
@@ -70,9 +73,11 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         if not conn.can_hold(id, size):
             return _await_memory(table, conn, id, object_key, change, size, deadline_of(table.now_ns, timeout_ms))
         memory = conn.hold(size)
-    if table.view.mine(table.view.locate(position)) == 0:
-        return _relay_change(table, conn, id, key, change, table.view.locate(position), timeout_ms, memory)
-    request = ChangeRequest.__new__(ChangeRequest)
+    partition = table.view.locate(position)
+    if table.view.mine(partition) == 0:
+        return _relay_change(table, conn, id, key, change, partition, timeout_ms, memory)
+    alone = _is_alone(table, partition)
+    request = LoneChange.__new__(LoneChange) if alone and change.name else ChangeRequest.__new__(ChangeRequest)
     request.client = conn
     request.client_id = id
     request.change = change
@@ -82,39 +87,18 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     request.memory = memory
     if change.name:
         table.enlist(request, timeout_ms)
+        if alone and _change_alone(proposer, <LoneChange>request, object_key):
+            return 0
         return proposer.agree(object_key, request)
     request.table = table
     request.deadline_ns = deadline_of(table.now_ns, timeout_ms)
-    if _read_alone(table, request, object_key, table.view.locate(position)):
+    if alone and _read_alone(table, request, object_key):
         return 0
     read = AtomicRead.__new__(AtomicRead)
     read.request = request
     read.proposer = proposer
     read.address(table, object_key)
     return read.begin()
-
-
-cdef bint _read_alone(RequestTable table, ChangeRequest request, bytes object_key, Py_ssize_t partition) except -1:
-    """Respond to a read at once if this node has all seats, and nothing to wait for. Else it needs an `AtomicRead`."""
-    cdef Local local
-    cdef Record own
-    cdef Register register
-    cdef uint64_t now
-    if count_bits(table.view.mine(partition)) < table.view.replicas or len(table.view.holders[partition]) > 1:
-        return False
-    try:
-        own = table.peek(object_key, &local)
-    except StoreError:
-        return False
-    if own is None or own.value_bytes() >= LARGE or (table.replica.unsynced and object_key in table.replica.unsynced):
-        return False
-    now = table.clock.now()
-    register = readable(own, now)
-    if register is None:
-        return False
-    request.outcome = register.apply(request.change, now, floor=0, tried=False)
-    request.answer(register)
-    return True
 
 
 cdef int _relay_change(

@@ -142,6 +142,9 @@ BROKEN_RULES = {
     "late-ballot": BrokenRule(("linearizable", "story"), "ballot-from-an-earlier-round"),
     "heal-in-round": BrokenRule(("linearizable", "story"), "healed-voter"),
     "alone-by-need": BrokenRule(("story: the counter has all",), "workers-share-the-seats"),
+    "alone-with-one-seat": BrokenRule(("story: the worker is no majority",), "workers-share-the-seats"),
+    "read-alone-unsynced": BrokenRule(("story: the read waits",), "single-voter-awaits-its-sync"),
+    "change-alone-unsynced": BrokenRule(("story: the change waits",), "single-voter-awaits-its-sync"),
     # The next rules concern reads for update, ranges, and changes that arrive twice.
     "for-update-of-a-minority": BrokenRule(
         ("linearizable", "story: the other two"), "read-for-update-of-a-half-done-change"

@@ -3,7 +3,9 @@
 from itertools import count
 
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.ballots import SLOW
 from dynafast.sim.host import Host
+from dynafast.sim.operators import may_be_done, told
 from dynafast.sim.stage import Stage
 from dynafast.sim.world import MS
 
@@ -16,6 +18,27 @@ def single_voter_loses_power(stage: Stage) -> None:
         host.lose_power()
         host.start()
         stage.settle()
+
+
+def single_voter_awaits_its_sync(stage: Stage) -> None:
+    """A cluster of one node has written a change and not synced it. No read may show it: a power cut would undo it."""
+    host = _found(stage)
+    stage.expect(_add(stage, host, b"counter", 1) == 1 and _get(stage, host, b"counter") == b"1", "the counter is 1")
+    host.slow = SLOW
+    stage.expect(_add(stage, host, b"counter", 2) is None, "the change waits for the disk")
+    stage.expect(_get(stage, host, b"counter") != b"2", "the read waits for the disk")
+    host.slow = 1
+
+
+def single_voter_with_a_full_disk(stage: Stage) -> None:
+    """A cluster of one node cannot write a change. It says that nothing was done, and keeps the state before."""
+    host = _found(stage)
+    stage.expect(_add(stage, host, b"counter", 1) == 1, "the counter is 1")
+    host.disk.full = True
+    outcome = told(stage.ask(host, Op.CHANGE, b"counter", "add", 1, bytes([2]) * 16, {}))
+    stage.expect(not may_be_done(outcome), f"the change is refused: {outcome}")
+    host.disk.full = False
+    stage.expect(_add(stage, host, b"counter", 3) == 2, "the refused change has left no trace")
 
 
 def workers_share_the_seats(stage: Stage) -> None:
@@ -57,7 +80,13 @@ def epoch_rises_at_one_of_two(stage: Stage) -> None:
         stage.wait(0.01)
 
 
-SCENARIOS = (single_voter_loses_power, workers_share_the_seats, epoch_rises_at_one_of_two)
+SCENARIOS = (
+    single_voter_loses_power,
+    single_voter_awaits_its_sync,
+    single_voter_with_a_full_disk,
+    workers_share_the_seats,
+    epoch_rises_at_one_of_two,
+)
 
 
 def _found(stage: Stage) -> Host:
@@ -79,4 +108,10 @@ def _join(stage: Stage, host: Host, seed: Host) -> None:
 def _add(stage: Stage, host: Host, key: bytes, write_id: int) -> object:
     """Add 1 to a counter and return the sum; None if that has failed."""
     answer = stage.ask(host, Op.CHANGE, key, "add", 1, write_id.to_bytes(16, "big"), {})
+    return answer[2][0] if answer is not None and answer[0] == Op.OK else None
+
+
+def _get(stage: Stage, host: Host, key: bytes) -> object:
+    """Return the value of an atomic key; None if the read has failed."""
+    answer = stage.ask(host, Op.CHANGE, key, "get", None, None, {"timeout": 200})
     return answer[2][0] if answer is not None and answer[0] == Op.OK else None
