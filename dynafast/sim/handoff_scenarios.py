@@ -103,21 +103,25 @@ def hint_arrives_while_its_partition_is_dropped(stage: Stage) -> None:
 
 
 def write_at_a_node_that_gave_its_seat(stage: Stage) -> None:
-    """A node gives a seat away, and is cut off before it hears that it was taken. It must not serve the seat."""
+    """A node gives a seat away, and is cut off with a replica that has not heard of that. They are no quorum."""
     stage.rest()
     taker = stage.hosts[0]
     take = taker.node.runner.task(Take)
     take._next_ns = NEVER_NS
     key, giver, (writer, _) = _gain_a_partition(stage, taker)
-    take._next_ns, taker.slow = 0, 20  # it tells others after a sync
-    partition = stage.partition(key)
-    stage.as_soon_as(lambda: any(seat.partition == partition for seat in taker.node.cluster.own_seats()), "it is taken")
+    take._next_ns = 0
+    giver.slow = taker.slow = 20  # they tell others only after a sync
+
+    def serves(host: Host) -> bool:
+        return any(seat.partition == stage.partition(key) for seat in host.node.cluster.own_seats())
+
+    stage.as_soon_as(lambda: serves(taker) or not serves(giver), "the seat moves")
     others = [host for host in stage.hosts if host not in (writer, giver)]
     stage.part([writer, giver], others)
     answer = stage.ask(writer, Op.PUT, key, b"value", None, b"without a quorum", {"sloppy": False})
     stage.expect(told(answer) in ("unavailable", "uncertain", "timeout"), f"one seat is no quorum: {answer}")
     stage.unite([writer, giver], others)
-    taker.slow = 1
+    giver.slow = taker.slow = 1
 
 
 def write_missed_without_a_hint(stage: Stage) -> None:
