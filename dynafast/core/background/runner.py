@@ -210,6 +210,13 @@ class BackgroundRunner:
         """Call *done* once everything written so far is durable."""
         self.requests.after_flush(done)
 
+    def when_synced(self, done: Callable[[], None]) -> None:
+        """Do as `after_flush`, but call *done* at once if the store has nothing to sync."""
+        if self._cluster.store.unsynced_bytes:
+            self.after_flush(done)
+        else:
+            done()
+
 
 class BackgroundTask:
     """One background task of a node. Subclasses override the methods that they need."""

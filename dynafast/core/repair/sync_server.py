@@ -11,7 +11,6 @@ Rules that this file owns:
   its own (``stale-round``).
 """
 
-from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.data.record import Record
@@ -46,12 +45,6 @@ class SyncServer(BackgroundTask):
             Op.HINT: self._hint,
         }
 
-    def _after_flush(self, done: "Callable[[], None]") -> None:
-        if self.cluster.store.unsynced_bytes:
-            self.runner.after_flush(done)
-        else:
-            done()
-
     def _roots(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """ROOTS [partitions] -> [[root or null, seats served as bits], ...]."""
         match fields:
@@ -62,7 +55,7 @@ class SyncServer(BackgroundTask):
         rows = [
             [self.cluster.replica.trees.root(partition), self.cluster.view.own[partition]] for partition in partitions
         ]
-        self._after_flush(lambda: connection.reply(id, rows))
+        self.runner.when_synced(lambda: connection.reply(id, rows))
 
     def _tree(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """TREE [partition, depth, first, count] -> hashes, or null while the tree is not ready."""
@@ -73,7 +66,7 @@ class SyncServer(BackgroundTask):
             hashes = self.cluster.replica.trees.level(*fields)
         except ValueError as error:
             raise PeerProtocolError(str(error)) from error
-        self._after_flush(lambda: connection.reply(id, hashes))
+        self.runner.when_synced(lambda: connection.reply(id, hashes))
 
     def _keys(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """KEYS [partition, leaf or null, after or null, limit] -> [round, [[object key, digest], ...], done]."""
@@ -92,7 +85,7 @@ class SyncServer(BackgroundTask):
         replica = self.cluster.replica
         found, over = replica.trees.keys(partition, leaf, after or b"", min(limit, ANSWER_KEYS_MAX))
         answer = [replica.round, [list(item) for item in found], over]
-        self._after_flush(lambda: connection.reply(id, answer))
+        self.runner.when_synced(lambda: connection.reply(id, answer))
 
     def _pieces(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """PIECES [partition, leaf, after or null, last or null, kept] -> [borders, sums] or null."""
@@ -105,7 +98,7 @@ class SyncServer(BackgroundTask):
                 raise PeerProtocolError("PIECES must be [partition, leaf, after or null, last or null, kept]")
         self._check_kept(partition)
         answer = answer_pieces(self.cluster.replica.trees, partition, leaf, Range(after or b"", last), kept=kept)
-        self._after_flush(lambda: connection.reply(id, answer))
+        self.runner.when_synced(lambda: connection.reply(id, answer))
 
     def _read(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """READ [partition, object keys, round] -> [round, [record, null or false, ...]].
@@ -182,7 +175,7 @@ class SyncServer(BackgroundTask):
                 merged.append(record.digest() if self.runner.task(CorruptionRepair).offer(key, record) else None)
             else:
                 merged.append(digest if mode == MODE_SEATED else None)
-        self._after_flush(lambda: connection.reply(id, merged))
+        self.runner.when_synced(lambda: connection.reply(id, merged))
 
     def _hint(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """HINT [round, [[target, object key, record], ...]] -> [digest of the result or null, ...].
@@ -206,7 +199,7 @@ class SyncServer(BackgroundTask):
             raise RefusedError("this node is shutting down and accepts no more hints", code="stopping")
         self._check_round(round)
         kept = [self._keep(target, key, record) for target, key, record in rows]
-        self._after_flush(lambda: connection.reply(id, kept))
+        self.runner.when_synced(lambda: connection.reply(id, kept))
 
     def _keep(self, target: bytes, key: bytes, record: Record) -> int | None:
         replica = self.cluster.replica

@@ -78,10 +78,7 @@ class StreamServer(BackgroundTask):
             return
         runner.streamed.add(reader.size, runner.now_ns)
         reply = partial(connection.reply, id, [epoch, reader.take(), reader.last, reader.over, reader.corrupt])
-        if self.cluster.store.unsynced_bytes:
-            runner.after_flush(reply)
-        else:
-            reply()
+        runner.when_synced(reply)
 
 
 def stream(
