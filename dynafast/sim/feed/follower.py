@@ -32,6 +32,7 @@ class Follower:
         copy: stored key -> its last change.
         gaps: how often it was told of a gap, after which it starts again from nothing.
         caught_up: how many pages have said so.
+        quorum: the smallest effective W so far; it is below W while fewer hosts own the seats of some partition.
     """
 
     def __init__(self, sim: Simulation, name: str, prefix: bytes = b"") -> None:
@@ -44,7 +45,7 @@ class Follower:
         self._replaced: dict[bytes, set[bytes]] = {}  # key -> the write ids of values that have come and gone
         self._versions: dict[bytes, int] = {}  # atomic key -> the lowest version that it may still have
         self._unread: set[str] = set()  # hosts that did not respond when a cursor was made
-        self._fewest = len(sim.hosts)
+        self.quorum = sim.options.w
 
     def start(self, go_on: Callable[[ChangePage], int | None] = lambda _page: 0) -> None:
         """Start a process. After each page it sleeps for ``go_on(page)`` nanoseconds, or ends if that is None."""
@@ -61,7 +62,6 @@ class Follower:
 
     def apply(self, page: ChangePage, count: int) -> None:
         """Apply the first *count* changes of a page, and save the cursor that goes with them."""
-        self._fewest = min(self._fewest, len(self.sim.hosts))
         if self.cursor is None:
             self._unread |= {log.host for log in Place.decode(page.cursor).logs.values() if log.position is None}
         for change in page.changes[:count]:
@@ -136,18 +136,17 @@ class Follower:
 
     def told_of_gap(self, error: FeedGapError) -> None:
         """Check that as many hosts as the smallest W have really lost a log, and start again from nothing."""
-        sim, options = self.sim, self.sim.options
-        lost = set(self._unread)
+        sim, lost = self.sim, set(self._unread)
         for host in sim.every_host:
             header = host.disk.peek(Family.MERKLE, LOG_PREFIX)
             if host not in sim.hosts or host in sim.changing or header is None or not header.startswith(LOG_START):
                 lost.add(host.name)
             if host.up:
                 lost |= {entry.host for entry in host.node.cluster.membership.entries.values() if not entry.member}
-        hosts = min(options.replicas, self._fewest, len(sim.hosts)) - options.most_changes * sim.members_change
         named: Any = error.details["hosts"]
-        if not sim.votes_lost and (not set(named) <= lost or len(named) < min(options.w, hosts)):
-            raise ViolationError("feed-no-needless-gap", f"{self.name}: {error}; but only {sorted(lost)} lost a log")
+        if not sim.votes_lost and (not set(named) <= lost or len(named) < self.quorum):
+            facts = f"W was at least {self.quorum}, and the hosts that lost a log are {sorted(lost)}"
+            raise ViolationError("feed-no-needless-gap", f"{self.name}: {error}; but {facts}")
         sim.world.trace(f"gap {self.name} {' '.join(named)}")
         self.gaps += 1
         self.copy, self.cursor = {}, None

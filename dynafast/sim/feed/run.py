@@ -1,11 +1,14 @@
 """One run of a seed with the feed on: two consumers follow it under the faults, crash, pause and resume."""
 
 import traceback
+from contextlib import AbstractContextManager
 from functools import partial
 from random import Random
+from unittest.mock import patch
 
 from dynafast.client.feed import ChangePage
 from dynafast.core.cluster.feed_log import FeedLimits
+from dynafast.core.requests.feed_polls import FeedPolls
 from dynafast.sim.draw import draw
 from dynafast.sim.feed.bugs import injected
 from dynafast.sim.feed.follower import Follower
@@ -25,6 +28,19 @@ def catch_up(follower: Follower) -> None:
     why = f"{follower.name} has not caught up"
     follower.sim.wait(lambda: None if follower.caught_up >= enough else why, LIVENESS_NS, "feed-catches-up")
     follower.check_copy()
+
+
+def _tracking_quorums(followers: list[Follower]) -> AbstractContextManager[object]:
+    """Tell the followers how few hosts serve a partition, whenever a node is about to report its write quorum."""
+    report = FeedPolls._write_quorum
+
+    def tracked(polls: FeedPolls) -> int:
+        hosts = min(len({peer.host for peer in holders}) for holders in polls.cluster.view.holders)
+        for follower in followers:
+            follower.quorum = min(follower.quorum, hosts)
+        return report(polls)
+
+    return patch.object(FeedPolls, "_write_quorum", tracked)
 
 
 def _go_on(sim: Simulation, rng: Random, _page: ChangePage) -> int | None:
@@ -53,11 +69,11 @@ def simulate(
         world.trace(f"option {line}")
     if film is not None:
         film.watch(sim)
-    violation, followers = None, []
+    violation = None
+    followers = [Follower(sim, "all"), Follower(sim, "some", rng.choice([b"key", b"atomic", b"key-1"]))]
     try:
-        with injected(broken_rules):
+        with injected(broken_rules), _tracking_quorums(followers):
             sim.set_up()
-            followers = [Follower(sim, "all"), Follower(sim, "some", rng.choice([b"key", b"atomic", b"key-1"]))]
             for follower, delay_ns in zip(followers, (0, rng.randrange(5 * SECOND)), strict=True):
                 world.after(delay_ns, follower.start, partial(_go_on, sim, rng))
             sim.safety()
