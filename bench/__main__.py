@@ -12,6 +12,7 @@ BENCHMARKS = {
     "dynamodb-files": "bench.dynamodb_files",
     "expiry": "bench.expiry",
     "failover": "bench.failover.command",
+    "feed": "bench.feed",
     "footprint": "bench.footprint",
     "gossip": "bench.gossip",
     "instructions": "bench.instructions",

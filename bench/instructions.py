@@ -12,6 +12,7 @@ import shutil
 import socket
 import subprocess
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -62,9 +63,9 @@ def _dump(pids: list[int | None], profiles: Path) -> int:
     return sum(int(total) for text in texts for total in re.findall(r"^totals: (\d+)", text, re.MULTILINE))
 
 
-def measure(python: str, nodes: int, profiles: Path) -> dict[str, int]:
-    """Return the instructions for a put and for a get, with nodes that the interpreter *python* runs."""
-    cluster = Cluster(nodes, replicas=nodes, durability="interval", start_timeout_s=300)
+def measure(python: str, nodes: int, profiles: Path, options: Sequence[str] = ()) -> dict[str, int]:
+    """Return the instructions for a put and for a get, with nodes that the interpreter *python* runs with *options*."""
+    cluster = Cluster(nodes, replicas=nodes, durability="interval", options=options, start_timeout_s=300)
     callgrind = (*CALLGRIND, f"--callgrind-out-file={profiles}/%p")
     cluster.command = (*callgrind, python, "-P", *cluster.command[1:])
     rng, found = random.Random(0), {}
