@@ -10,7 +10,7 @@ from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.config import OPTIONS, default_of
-from dynafast.wording import size_text, streaming_text
+from dynafast.wording import duration_text, size_text, streaming_text
 
 # The columns of the two tables of members. The second table is shown only if the members differ in it.
 _MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size")
@@ -53,6 +53,7 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
         click.echo(f"cluster {cluster['id']}  {facts}")
         _show_members(found["members"])
         _show_storage(found)
+        _show_feed(found)
         _show_work(found)
         warnings = list(_warnings(found))
         if warnings:
@@ -121,6 +122,14 @@ def _show_storage(status: dict[str, Any]) -> None:
         parts.append(f"writes throttled to {size_text(stats['write_limit'])}/s")
     click.echo("")
     print_text(f"{status['node']}: {', '.join(parts)}")
+
+
+def _show_feed(status: dict[str, Any]) -> None:
+    """Show the size and the age of the node's change log, with their limits."""
+    if feed := status.get("feed"):
+        size = f"{size_text(feed['bytes'])} of {size_text(feed['bytes_max'])}"
+        age = f"{duration_text(feed['age_s'])} of {duration_text(feed['retention_s'])}"
+        print_text(f"change log: size {size}, age {age}")
 
 
 def _show_work(status: dict[str, Any]) -> None:

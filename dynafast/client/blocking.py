@@ -460,6 +460,20 @@ class Client(Lifecycle):
             if page.caught_up and not follow:
                 return
 
+    def state_pages(
+        self, prefix: bytes | str = b"", *, cursor: bytes | None = None, timeout: float | timedelta | None = None
+    ) -> Iterator[ChangePage]:
+        """Yield the whole state of every existing key with *prefix*, as `change_pages` does, and end.
+
+        This needs no ``--feed``. A page's cursor resumes this method only, and later writes may or may not be seen.
+        """
+        consumer = Consumer(prefix, cursor, existing=True, timeout=timeout, logs=False)
+        while True:
+            page = self._run(consumer.page)
+            yield page
+            if page.caught_up:
+                return
+
     def change_cursor(self) -> bytes:
         """Return a cursor from which `changes` yields what is written from now on, under any prefix."""
         return (self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor

@@ -12,7 +12,6 @@ May not: touch a socket, a clock or a random source; wait.
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from datetime import timedelta
-from itertools import islice
 from typing import Any, NamedTuple
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds
@@ -132,6 +131,7 @@ class Consumer:
     Args:
         prefix, cursor, existing, timeout: see `Client.changes`.
         slowness: by how much to multiply *timeout*, and the patience with a silent node, for a slow link.
+        logs: if false, only the existing keys are read, and the page behind the last one has caught up.
     """
 
     def __init__(
@@ -142,16 +142,19 @@ class Consumer:
         existing: bool,
         timeout: float | timedelta | None,
         slowness: float = 1.0,
+        logs: bool = True,
     ) -> None:
         if cursor is not None and not isinstance(cursor, bytes):
             raise TypeError(f"a cursor must be bytes, not {type(cursor).__name__}")
         self._prefix = as_bytes(prefix, "a prefix")
         self._timeout_s = slowness * (TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout)))
         self._patience_s = slowness * PATIENCE_S
-        self._existing = existing
+        self._existing, self._with_logs = existing, logs
         self._saved = None if cursor is None else Place.decode(cursor)
         if self._saved and self._saved.scan and self._saved.scan[0] != self._prefix:
             raise BadCursorError(f"the cursor is from the middle of a scan of another prefix: {REMEDY}")
+        if self._saved and bool(self._saved.logs) != logs:
+            raise BadCursorError("the cursors of state_pages and of the change feed are not interchangeable")
         self._cursor = cursor or b""  # the last one handed out
         self._place: Place
         self._core: Core | None = None
@@ -204,9 +207,13 @@ class Consumer:
             self._hand_to(None)
 
     def _begin(self, call: Call) -> Generator[Step, Any, None]:
-        """Ask any node for the members."""
+        """Ask any node for the cluster's id, and for the members."""
+        response: dict[str, Any] = {"w": 1, "members": []}
         try:
-            response = _checked_poll((yield from call.feed_members(self._prefix)))
+            if self._with_logs:
+                response = _checked_poll((yield from call.feed_request(Op.FEED, self._prefix, None, 0)))
+            else:
+                yield from call.feed_request(Op.STATES, [])
         except RefusedError as error:
             raise _explained(error, "a node") from None
         cluster = call._core.cluster or b""
@@ -275,7 +282,7 @@ class Consumer:
             address = core.choose(None, (), True) if scanning else self._place.logs[id].address
             if not address or core.closed:
                 continue
-            reader.keys = list(islice((key for key in reader.tags if key not in self._reading), FEED_KEYS_MAX))
+            reader.keys = self._next_keys(reader)
             wait_ms = 0
             if reader.keys:
                 self._reading.update(reader.keys)
@@ -291,6 +298,20 @@ class Consumer:
             reader.due = now + wait_ms / 1000 + self._patience_s
             reader.deadline = reader.due + max(core.timeout_s, self._timeout_s / 2)
             reader.ticket = core.send(address, request, reader.deadline, self._owner)
+
+    def _next_keys(self, reader: _Reader) -> list[bytes]:
+        """Return the first keys of a reader that no request is reading. Drop the delivered ones that precede them."""
+        keys, delivered = [], []
+        for key, tag in reader.tags.items():
+            if self._is_delivered(key, tag):
+                delivered.append(key)
+            elif key not in self._reading:
+                keys.append(key)
+                if len(keys) == FEED_KEYS_MAX:
+                    break
+        for key in delivered:
+            del reader.tags[key]
+        return keys
 
     def _end_request(self, reader: _Reader) -> None:
         if reader.ticket is not None:
@@ -320,7 +341,7 @@ class Consumer:
             if id and id not in self._place.logs:
                 self._end_request(self._readers.pop(id))
             elif reader.tags and reader.ticket is None:
-                reader.tags = {key: tag for key, tag in reader.tags.items() if not self._is_delivered(key, tag)}
+                self._next_keys(reader)
                 self._advance(id, reader)
 
     def _take(self, id: bytes, reader: _Reader, keys: list[bytes], ticket: Ticket) -> DynafastError | None:

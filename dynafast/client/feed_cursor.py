@@ -11,7 +11,7 @@ from zlib import crc32
 
 from dynafast._ext.codec import dumps, loads
 from dynafast.errors import BadCursorError, FeedGapError
-from dynafast.protocol import LOG_START, is_uint
+from dynafast.protocol import LOG_START
 
 FORMAT = 1
 REMEDY = "read the feed again without a cursor, with existing=True (dynafast watch --existing)"
@@ -69,15 +69,26 @@ class Place:
         try:
             fields = loads(cursor[:-4]) if crc32(cursor[:-4]).to_bytes(4, "big") == cursor[-4:] else None
             match fields:
-                case [1, bytes(cluster), w, [*logs], [*departed], [*losses], None | [bytes(), _] as scan] if is_uint(w):
+                case [1, bytes(cluster), int(w), [*logs], [*departed], [*losses], scan] if w > 0:
                     place = cls(cluster, w)
                     place.logs = {id: Log(host, position) for id, host, position in logs}
                     place.departed, place.losses = set(departed), dict.fromkeys(losses, 0)
-                    place.scan = None if scan is None else (scan[0], scan[1])
-                    return place
+                    place.scan = tuple(scan) if scan else None
+                    if place._is_well_formed():
+                        return place
         except (TypeError, ValueError):
             pass
         raise BadCursorError(f"the cursor is corrupt, or is not one of the change feed: {REMEDY}")
+
+    def _is_well_formed(self) -> bool:
+        hosts = [*self.losses, *(log.host for log in self.logs.values())]
+        positions = [log.position for log in self.logs.values() if log.position is not None]
+        prefix, cursor = self.scan or (b"", None)
+        return (
+            all(isinstance(data, bytes) for data in (*self.logs, *self.departed, *positions, prefix, cursor or b""))
+            and all(isinstance(host, str) for host in hosts)
+            and all(len(position) == len(LOG_START) for position in positions)
+        )
 
     def learn(self, members: list[list[object]], turn: int, *, new: bool) -> None:
         """Take in the members that a poll has listed. *new*: no cursor has been handed out yet."""

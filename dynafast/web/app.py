@@ -1,5 +1,6 @@
 """The HTTP application: its routes, and what protects the visitors of the page from other web sites."""
 
+import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -25,6 +26,7 @@ PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
 STREAMS_MAX = 32  # streams of the change feed; each holds a page of changes, and what it has delivered
 KEYS_S = 60.0  # for one of them, with its value on the way in and out
+STALLED_S = 60.0  # a stream whose reader takes nothing for so long is closed
 
 _HEADERS = {
     "Content-Security-Policy": (
@@ -85,8 +87,15 @@ class Guard:
         if not self._streams.available_tokens:
             await problem("overloaded", f"{STREAMS_MAX} streams of changes are open already")(scope, receive, send)
             return
+
+        async def send_in_time(message: Message) -> None:
+            limit.deadline = anyio.current_time() + STALLED_S
+            await send(message)
+            limit.deadline = math.inf
+
         async with self._streams:
-            await self._app(scope, receive, send)
+            with anyio.CancelScope() as limit:
+                await self._app(scope, receive, send_in_time)
 
 
 async def _index(_: Request) -> Response:

@@ -13,12 +13,14 @@ from dynafast.errors import BadRequestError, DynafastError, RequestError, withou
 from dynafast.web.access import Visitors
 
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # nginx would hold events back
+_MEDIA_TYPE = "text/event-stream"
 _FLAGS = {"true": True, "1": True, "false": False, "0": False}
 
 
 async def changes(request: Request) -> Response:
     """Stream the changes under a prefix. An error before the first page gets an HTTP status, a later one an event."""
-    query = dict(parse_qsl(request.scope["query_string"].decode("latin-1"), encoding="latin-1"))  # any bytes
+    raw = request.scope["query_string"].decode("latin-1")  # so that a prefix may have any bytes
+    query = dict(parse_qsl(raw, keep_blank_values=True, encoding="latin-1"))
     text = request.headers.get("last-event-id") or query.get("cursor")
     visitors: Visitors = request.app.state.visitors
     pages = (await visitors.view(request)).client.change_pages(
@@ -28,6 +30,8 @@ async def changes(request: Request) -> Response:
         follow=_flag(query, "follow", "true"),
     )
     first = await anext(pages)
+    if request.method == "HEAD":
+        return Response(headers=_HEADERS, media_type=_MEDIA_TYPE)
 
     async def events() -> AsyncIterator[str]:
         yield _events(first)
@@ -39,7 +43,7 @@ async def changes(request: Request) -> Response:
             code = error.code if isinstance(error, RequestError) else "not-reached"
             yield f"event: failure\ndata: {json.dumps({'code': code, 'message': without_tokens(str(error))})}\n\n"
 
-    return StreamingResponse(events(), headers=_HEADERS, media_type="text/event-stream")
+    return StreamingResponse(events(), headers=_HEADERS, media_type=_MEDIA_TYPE)
 
 
 def _events(page: ChangePage) -> str:

@@ -26,6 +26,11 @@ def _storage(field: str, scale: float = 1) -> Callable[[Told], float | None]:
     return lambda told: told["storage"][field] * scale if field in told.get("storage", ()) else None
 
 
+def _feed(field: str) -> Callable[[Told], float | None]:
+    """Return how to find *field* in the metrics of a node's change log."""
+    return lambda told: told.get("feed", {}).get(field)
+
+
 # Name, help, and the value in a node's answer to STATUS; None: the node does not tell it.
 GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_keys", "Keys that the node stores, tombstones included.", _own("keys")),
@@ -81,6 +86,10 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_memtable_bytes", "Size of RocksDB's memtables.", _storage("memtable_bytes")),
     ("dynafast_compaction_debt_bytes", "Bytes that compactions have yet to rewrite.", _storage("compaction_debt")),
     ("dynafast_level_zero_files", "SST files in level 0.", _storage("level0_files")),
+    ("dynafast_feed_log_bytes", "Size of the node's log for the change feed.", _feed("bytes")),
+    ("dynafast_feed_log_max_bytes", "The size beyond which that log is trimmed early.", _feed("bytes_max")),
+    ("dynafast_feed_log_age_seconds", "Age of the oldest entry of that log.", _feed("age_s")),
+    ("dynafast_feed_polls", "Polls of the change feed in flight: about one for each consumer.", _feed("polls")),
 ]
 COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_record_cache_hits", "Record cache hits.", _storage("cache_hits")),

@@ -44,7 +44,7 @@ MODEL = botocore.session.Session().get_service_model("dynamodb")
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(1, partitions=8, keys=True) as cluster:
+    with Cluster(1, partitions=8, keys=True, options=["--feed", "1h"]) as cluster:
         yield cluster
 
 
@@ -85,7 +85,8 @@ def test_every_route_against_every_token(
 ) -> None:
     def ask(name: str, key: str) -> httpx.Response:
         headers = {"Authorization": f"Bearer {tokens[name]}"} if tokens[name] else {}
-        return web.request(method, path.replace("{key:path}", key), params={"key": key}, headers=headers)
+        params = {"existing": "true", "follow": "false"} if path == "/changes" else {"key": key}
+        return web.request(method, path.replace("{key:path}", key), params=params, headers=headers)
 
     with cluster.client(timeout=60) as admin:
         for name in (*INVALID, *VALID):

@@ -72,9 +72,9 @@ class ScanCalls(AtomicCalls):
         keys, cursor, _ = yield from self._scan(prefix, cursor, None, None, atomic=True, items=True)
         return _checked_keys(keys), cursor
 
-    def feed_members(self, prefix: bytes) -> Generator[Step, Any, dict[str, Any]]:
-        """Return the response of any node to a poll without a position, which lists the members."""
-        return (yield from self._done(None, Request(Op.FEED, (prefix, None, 0))))
+    def feed_request(self, op: Op, *fields: object) -> Generator[Step, Any, dict[str, Any]]:
+        """Return the response of any node to FEED or STATES."""
+        return (yield from self._done(None, Request(op, fields)))
 
     def segment_keys(
         self, prefix: bytes | str, segments: list[Segment], *, r: int | None, timeout: float | timedelta | None

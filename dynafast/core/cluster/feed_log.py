@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from dynafast._ext.clock import from_ms
+from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.data.feed import LOG_PREFIX, LoggedReplica, LogWriter, read_entry
 from dynafast._ext.data.replica import Replica
-from dynafast.errors import CorruptRecordError
+from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.protocol import LOG_START
 from dynafast.storage.interface import Batch, Family, Store
 
@@ -100,6 +100,14 @@ class FeedLog:
     def size(self) -> int:
         """The bytes of the entries' keys and values."""
         return _offset(self.writer.head) - _offset(self.floor)
+
+    def age_ms(self, now: int) -> int:
+        """Return the age of the oldest entry at the timestamp *now*; 0 without one."""
+        try:
+            _, time = self._first_from(_offset(self.floor) + 1)
+        except StoreError:  # the status must show a failed disk
+            return 0
+        return to_ms(max(0, now - time)) if time else 0
 
     def read(self, after: bytes, until: bytes, prefixes: tuple[bytes, ...]) -> tuple[bytes, dict[bytes, int]] | None:
         """Read the next entries above *after*, up to *until*. Return the position reached, and key -> tag.

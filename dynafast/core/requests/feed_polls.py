@@ -62,7 +62,12 @@ class FeedPolls(BackgroundTask):
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""
-        return {} if self.log is None else {"feed": {"bytes": self.log.size, "polls": self._count}}
+        log = self.log
+        if log is None:
+            return {}
+        limits = {"bytes_max": log.limits.size, "retention_s": log.limits.retention_ms // 1000}
+        age_s = log.age_ms(self.runner.requests.time) // 1000
+        return {"feed": {"bytes": log.size, "age_s": age_s, "polls": self._count, **limits}}
 
     def tick(self, now_ns: int) -> None:
         """Continue the polls for which there are entries or whose time is over, and trim the log."""
@@ -79,19 +84,19 @@ class FeedPolls(BackgroundTask):
             self._trim_ns = now_ns + min(TRIM_MAX_NS, log.limits.retention_ms * 1_000_000 // TRIMS_PER_RETENTION)
             log.trim(self.runner.requests.time)
 
-    def admit(self, connection: Connection) -> FeedLog:
-        """Return the log, or raise the reason why a consumer's request is refused now."""
+    def admit(self, connection: Connection) -> None:
+        """Raise the reason why a consumer's request is refused now, if there is one."""
+        for member in self.cluster.membership.members():
+            if Op.CONFIRM not in self.cluster.peer_ops.get(member.id, (Op.CONFIRM,)):
+                message = f"node {member.name} runs a release without the change feed: upgrade it, and add --feed"
+                raise RefusedError(message, {"name": member.name}, code="no-feed")
         name = self.cluster.own.name
-        if self.log is None:
-            message = f"node {name} keeps no change log: start every node with --feed, for example --feed 24h"
-            raise RefusedError(message, {"name": name}, code="no-feed")
         if self.runner.requests.starting:
             raise RefusedError(f"node {name} is starting", code="starting")
         if self.runner.requests.draining:
             raise RefusedError(f"node {name} is stopping", code="stopping")
         if connection.unsent > UNSENT_MAX:
             raise OverloadedError("the connection has too many unread responses", RETRY)
-        return self.log
 
     def prefixes(self, prefix: bytes) -> tuple[bytes, ...]:
         """Return what the stored keys begin with that a plain *prefix* covers: in every database, and items."""
@@ -114,7 +119,11 @@ class FeedPolls(BackgroundTask):
             raise BadRequestError(f"the wait must be in 0..{TIMEOUT_MAX_MS} milliseconds")
         if connection.prefix is not None:
             prefix = narrowed(prefix, connection.prefix)
-        log = self.admit(connection)
+        log, name = self.log, self.cluster.own.name
+        if log is None:
+            message = f"node {name} keeps no change log: start every node with --feed, for example --feed 24h"
+            raise RefusedError(message, {"name": name}, code="no-feed")
+        self.admit(connection)
         if self._count >= POLLS_MAX:
             raise OverloadedError(f"{POLLS_MAX} polls of the feed are in progress at this node", RETRY)
         self._count += 1

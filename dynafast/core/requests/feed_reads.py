@@ -57,7 +57,7 @@ class _Key:
 
     Attributes:
         key: the object key.
-        holders: the nodes that serve it.
+        holders, hosts: the nodes that serve it, and the number of their hosts.
         own: this node's record.
         merged: that, merged with those of the others.
         heard: who has told its record.
@@ -66,6 +66,7 @@ class _Key:
 
     key: bytes
     holders: tuple[Peer, ...]
+    hosts: int
     own: Record
     merged: Record
     heard: Votes = field(default_factory=dict)
@@ -229,7 +230,8 @@ class _Read:
                 break
             key = object_key(self._task.runner.requests.position(name), name)
             partition = cluster.partition_of(key)
-            one = _Key(key, cluster.view.holders[partition], ABSENT, ABSENT)
+            holders = cluster.view.holders[partition]
+            one = _Key(key, holders, len({peer.host for peer in holders}), ABSENT, ABSENT)
             self._keys.append(one)
             with suppress(StoreError):  # the other seats may be enough
                 one.own = one.merged = self._own_record(key)
@@ -327,7 +329,7 @@ class _Read:
         return one.state is not None
 
     def _is_majority(self, one: _Key, votes: Votes) -> bool:
-        return _is_majority(len({peer.host for peer in one.holders}), tuple(votes.items()), self._replicas)
+        return _is_majority(one.hosts, tuple(votes.items()), self._replicas)
 
 
 @lru_cache(maxsize=4096)
