@@ -62,6 +62,8 @@ _COMMANDS = {
     "scan": "listing",
     "count": "listing",
     "watch": "watch",
+    "backup": "dynafast.cli.backups.commands",
+    "restore": "dynafast.cli.backups.commands",
     "export": "exporting",
     "import": "importing",
     "mirror": "standby",

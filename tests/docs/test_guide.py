@@ -82,8 +82,17 @@ def test_a_cluster_is_saved_and_brought_back(three: Cluster, tmp_path: Path) -> 
     (tmp_path / "users.csv").write_text("id,name\n7,Ann\n")
     (tmp_path / "users.jsonl").write_text('{"id": "8", "name": "Bob"}\n')
     with Typist(tmp_path, places(three)) as reader:
-        reader.follow("docs/operations/backup.md", {})
+        reader.follow("docs/operations/export.md", {})
         assert "Ann" in reader.type("dynafast get 7")
+
+
+def test_backups_are_made_listed_and_pruned(tmp_path: Path) -> None:
+    with (
+        Cluster(1, partitions=8, options=["--feed", "1h"]) as one,
+        Typist(tmp_path, {"127.0.0.1:7411": one.addresses[0]}) as reader,
+    ):
+        said = [reader.type(text) for text, _ in examples("docs/operations/backup.md")]
+    assert said[2].startswith("backup 2: increment, 1 key")
 
 
 def test_workers_start_as_one_service(tmp_path: Path) -> None:

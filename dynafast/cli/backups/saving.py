@@ -1,0 +1,158 @@
+"""One run of ``dynafast backup``: saves what has changed if it can, and otherwise everything."""
+
+import secrets
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from dynafast import Client, RefusedError, Version
+from dynafast._ext.keys import item_key
+from dynafast.cli.backups.directory import Directory
+from dynafast.cli.backups.files import BackupError, Summary, Writer, WrongDirectoryError
+from dynafast.cli.exporting import key_count
+from dynafast.cli.output import progress
+from dynafast.client.calls.apply import State
+from dynafast.client.feed import Change
+from dynafast.dynamodb import layout
+from dynafast.errors import (
+    BadCursorError,
+    FeedGapError,
+    NotReachedError,
+    OverloadedError,
+    RequestTimeoutError,
+    UnavailableError,
+)
+from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX
+
+ATTEMPTS_COUNT = 3  # of one page
+RETRY_S = 1.0
+JANITOR_ITEMS = ATOMIC_PREFIX + item_key(layout.JANITOR_KEY, b"")  # its lease changes all the time, and is no data
+_TRANSIENT = (NotReachedError, OverloadedError, RequestTimeoutError, UnavailableError)
+
+Pages = Callable[[bytes | None], Iterable[tuple[Sequence[State | Change], bytes | None]]]  # from a cursor on
+
+
+class Saved(NamedTuple):
+    """A new backup, and why it is full; None: it is an increment."""
+
+    summary: Summary
+    reason: str | None
+
+
+def save(client: Client, directory: Directory, prefix: bytes, timeout: float, *, full: bool) -> Saved:
+    """Add a backup to a directory that is open for writing."""
+    status = client.status()
+    cluster = status["cluster"]["id"]
+    _check_source(directory, cluster, prefix)
+    if not directory.last:
+        directory.set_range(1, 0)
+    began_ms = int((client.cluster_time() or time.time()) * 1000)
+    summary = Summary(directory.last + 1, secrets.token_bytes(16), None, cluster, prefix, began_ms)
+    feed = partial(_feed_pages, client, prefix, timeout)
+    parent, reason = (None, "--full was given") if full else _parent(directory)
+    if parent is not None:
+        try:
+            return Saved(_write(directory, summary._replace(parent=parent.id, cursor=parent.cursor), feed, None), None)
+        except (FeedGapError, BadCursorError):
+            reason = f"the change feed has a gap since backup {parent.number}: back up more often, or raise --feed"
+        except RefusedError as error:
+            if error.code != "no-feed":
+                raise
+    total = None if prefix else key_count(status)
+    try:
+        return Saved(_write(directory, summary, feed, total), reason)
+    except FeedGapError:
+        reason = "the change feed had a gap during this backup, so the next is full too: raise --feed or --feed-size"
+    except RefusedError as error:
+        if error.code != "no-feed":
+            raise
+        reason = f"increments need the change feed, but {error}"
+    return Saved(_write(directory, summary, partial(_scan_pages, client, prefix), total), reason)
+
+
+def _check_source(directory: Directory, cluster: str, prefix: bytes) -> None:
+    """Refuse a directory whose newest readable backup is of other data."""
+    for number in reversed(directory.numbers()):
+        try:
+            summary = directory.summary(number)
+        except WrongDirectoryError:
+            raise
+        except BackupError:
+            continue
+        if summary.cluster != cluster:
+            raise WrongDirectoryError(
+                f"{directory.path} has backups of cluster {summary.cluster}, and this is {cluster}:"
+                " name another directory, or the right cluster with --at"
+            )
+        if summary.prefix != prefix:
+            raise WrongDirectoryError(
+                f"{directory.path} has backups of {scope_text(summary.prefix)}, but --prefix and the token select"
+                f" {scope_text(prefix)}: name another directory"
+            )
+        return
+
+
+def scope_text(prefix: bytes) -> str:
+    """Return words for the keys with a prefix."""
+    return f"the keys that begin with {prefix.decode(errors='backslashreplace')!r}" if prefix else "all keys"
+
+
+def _parent(directory: Directory) -> tuple[Summary | None, str]:
+    """Return the backup that the next can continue, or else why there is none."""
+    if not directory.last:
+        return None, "it is the first"
+    try:
+        last = directory.chain(directory.last)[-1]
+    except BackupError as error:
+        return None, str(error)
+    if last.cursor is None:
+        return None, f"backup {last.number} was made without the change feed"
+    return last, ""
+
+
+def _write(directory: Directory, summary: Summary, pages: Pages, total: int | None) -> Summary:
+    """Write the pages that follow the cursor of *summary*. It gets the cursor behind them."""
+    cursor = summary.cursor
+
+    def states() -> Iterator[State | Change]:
+        nonlocal cursor
+        count = failures = 0
+        while True:
+            try:
+                for page, following in pages(cursor):
+                    yield from (state for state in page if not state.stored_key.startswith(JANITOR_ITEMS))
+                    cursor, count, failures = following, count + len(page), 0 if page else failures
+                    show(count, min(0.99, count / total) if total else None)
+            except _TRANSIENT:
+                if (failures := failures + 1) == ATTEMPTS_COUNT:
+                    raise
+                time.sleep(RETRY_S)
+            else:
+                return
+
+    with directory.replacing(directory.file(summary.number)) as file, progress("backup") as show:
+        writer = Writer(file)
+        writer.write(states())
+        summary = writer.finish(summary._replace(cursor=cursor))
+    directory.set_range(directory.first, summary.number)
+    return summary
+
+
+def _feed_pages(
+    client: Client, prefix: bytes, timeout: float, cursor: bytes | None
+) -> Iterator[tuple[list[Change], bytes]]:
+    for page in client.change_pages(prefix, cursor=cursor, existing=True, follow=False, timeout=timeout):
+        yield page.changes, page.cursor
+
+
+def _scan_pages(client: Client, prefix: bytes, cursor: bytes | None) -> Iterator[tuple[list[State], bytes | None]]:
+    for page, following in client.pages(prefix, cursor=cursor, atomic=True):
+        yield [exported_state(key, found.versions) for key, found in page], following
+
+
+def exported_state(key: bytes, versions: Sequence[Version]) -> State:
+    """Return the state of a key that `Client.pages` has yielded."""
+    if key.startswith(COLLECTION_PREFIX):
+        return State(ATOMIC_PREFIX + key.removeprefix(COLLECTION_PREFIX), versions, versions[-1].time, collection=True)
+    return State(key, versions, versions[-1].time if key.startswith(ATOMIC_PREFIX) else 0)

@@ -1,0 +1,199 @@
+"""Listing, verifying and pruning backups, and what happens when their files are harmed. No cluster takes part."""
+
+import errno
+import os
+import shutil
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from dynafast import Version
+from dynafast._ext.clock import from_ms
+from dynafast.cli.backups.directory import Directory
+from dynafast.cli.backups.files import BackupError, Summary, Writer
+from dynafast.cli.backups.merging import merged
+from dynafast.client.calls.apply import State
+from dynafast.protocol import ATOMIC_PREFIX
+
+NOW_MS = 1_800_000_000_000
+
+
+def state(key, value=None, *, end=0, **atomic):
+    return State(key, [] if value is None else [Version(0, 0, 1, b"", value, end)], **atomic)
+
+
+def add(path, states, *, full=False):
+    directory = Directory(path)
+    with directory.writing(create=True):
+        number = directory.last + 1
+        parent = None if full or number == 1 else directory.summary(number - 1).id
+        with directory.replacing(directory.file(number)) as file:
+            writer = Writer(file)
+            writer.write(states)
+            writer.finish(Summary(number, os.urandom(16), parent, "c1", b"", NOW_MS + number, b"cursor"))
+        directory.set_range(directory.first, number)
+
+
+def latest(path, number):
+    directory = Directory(path)
+    with directory.reading(), merged(directory, number) as backup:
+        return list(backup.latest(lambda *_: None))
+
+
+def values(path, number):
+    states = latest(path, number)
+    assert len({one.stored_key for one in states}) == len(states)
+    return {one.stored_key: one.versions[0].value for one in states if one.versions}
+
+
+@pytest.fixture
+def path(tmp_path):
+    """A full backup and three increments."""
+    for number in range(1, 5):
+        add(tmp_path / "b", [state(b"k", b"%d" % number), state(b"k%d" % number, b"v")])
+    return tmp_path / "b"
+
+
+def file(path, number):
+    return path / f"{number:08}.backup"
+
+
+def usable(run, path, option="--verify"):
+    done = run("backup", str(path), option, "--json")
+    assert done.status == (4 if done.object["problems"] else 0)
+    return [one["number"] for one in done.object["backups"] if one["problem"] is None]
+
+
+def test_every_backup_has_the_last_state_of_each_key_also_after_a_prune(run, tmp_path):
+    random, model, models = Random(1), {}, {}
+    for number in range(1, 9):
+        if full := number == 6:
+            model = {}
+        states = [state(b"%d" % random.randrange(150), random.choice([None, random.randbytes(3)])) for _ in range(300)]
+        add(tmp_path, states, full=full)
+        model |= {one.stored_key: one.versions and one.versions[0].value for one in states}
+        models[number] = {key: value for key, value in model.items() if value}
+    for keep, pruned in (9, 0), (6, 2), (3, 3), (1, 2):
+        assert run("backup", str(tmp_path), "--prune", "--keep", str(keep), "--json").object == {"pruned": pruned}
+        kept = list(models)[-keep:]
+        assert usable(run, tmp_path) == kept == Directory(tmp_path).numbers()
+        assert [values(tmp_path, number) for number in kept] == [models[number] for number in kept]
+
+
+def test_a_merge_forgets_deleted_and_expired_keys_but_no_fencing_token(run, tmp_path):
+    fenced, later = state(ATOMIC_PREFIX + b"f", version=9, fence=7), state(b"later", b"v", end=from_ms(NOW_MS + 99))
+    add(tmp_path, [state(b"gone", b"v"), state(b"expired", b"v", end=from_ms(NOW_MS)), later])
+    add(tmp_path, [state(b"gone"), fenced])
+    assert run("backup", str(tmp_path), "--prune", "--keep", "1").status == 0
+    assert latest(tmp_path, 2) == [later, fenced]
+
+
+def test_any_flipped_byte_and_any_truncation_is_noticed(path):
+    whole = file(path, 2).read_bytes()
+    for at in range(len(whole)):
+        for harmed in whole[:at], whole[:at] + bytes([whole[at] ^ 0x10]) + whole[at + 1 :]:
+            file(path, 2).write_bytes(harmed)
+            with pytest.raises(BackupError, match="00000002"):
+                latest(path, 3)
+
+
+@pytest.mark.parametrize("lost", [[1], [2], [4], [2, 3], [3, 4]])
+def test_a_missing_file_is_named_and_spoils_only_what_depends_on_it(run, path, lost):
+    for number in lost:
+        file(path, number).unlink()
+    assert usable(run, path, "--list") == list(range(1, lost[0]))
+    done = run("restore", str(path), "--at", "127.0.0.1:1")
+    assert (done.status, f"{lost[-1]:08}.backup is missing" in done.err) == (4, True)
+
+
+def test_a_renamed_file_and_one_of_another_directory_are_noticed(run, path, tmp_path):
+    for _ in range(3):
+        add(tmp_path / "other", [])
+    for wrong, left in (file(path, 2), [1, 2]), (file(tmp_path / "other", 3), [1, 2]):
+        shutil.copy(wrong, file(path, 3))
+        assert usable(run, path) == left
+
+
+def test_without_its_index_a_restore_must_name_the_backup(run, path):
+    (path / "index").write_bytes(b"dynafast backup 1\nnonsense")
+    assert usable(run, path) == [1, 2, 3, 4]
+    assert "add --to 4" in run("restore", str(path), "--at", "127.0.0.1:1").err
+
+
+def test_a_later_format_is_refused(run, path):
+    (path / "index").write_bytes(b"dynafast backup 2\n")
+    for options in ["--list"], ["--prune", "--keep", "1"]:
+        assert "install a later release" in run("backup", str(path), *options).err
+
+
+def test_a_prune_deletes_nothing_unless_the_oldest_that_it_keeps_is_intact(run, path):
+    add(path, [state(b"k", b"in a full backup")], full=True)
+    for number, keep in (2, "2"), (5, "1"):
+        with file(path, number).open("r+b") as opened:
+            opened.seek(40)
+            opened.write(b"rot")
+        assert "nothing was pruned" in run("backup", str(path), "--prune", "--keep", keep).err
+    assert Directory(path).numbers() == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("steps", range(4))
+def test_a_prune_that_is_interrupted_at_any_step_can_be_repeated(run, path, monkeypatch, steps):
+    left = iter(range(steps))
+
+    def interruptible(method):
+        def call(self, *arguments, **options):
+            if not options and next(left, None) is None:
+                raise KeyboardInterrupt
+            return method(self, *arguments, **options)
+
+        return call
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", interruptible(Path.replace))
+        patch.setattr(Path, "unlink", interruptible(Path.unlink))
+        assert run("backup", str(path), "--prune", "--keep", "2").status == 130
+    assert usable(run, path) == ([1, 2, 3, 4] if steps < 2 else [3, 4])
+    assert run("backup", str(path), "--prune", "--keep", "2").status == 0
+    assert (Directory(path).numbers(), len(values(path, 4))) == ([3, 4], 5)
+
+
+def test_on_a_full_disk_a_prune_works_unless_it_must_merge(run, path, monkeypatch):
+    add(path, [], full=True)
+    opened = Path.open
+
+    def full(self, mode="r"):
+        if mode == "wb":
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return opened(self, mode)
+
+    monkeypatch.setattr(Path, "open", full)
+    assert "No space left" in run("backup", str(path), "--prune", "--keep", "2").err
+    assert usable(run, path) == [1, 2, 3, 4, 5]
+    assert run("backup", str(path), "--prune", "--keep", "1").status == 0
+    assert usable(run, path) == [5]
+
+
+def test_a_prune_gives_way_to_a_backup_and_to_a_restore(run, path):
+    with Directory(path).writing(create=False):
+        assert "another backup" in run("backup", str(path), "--prune", "--keep", "1").err
+        assert usable(run, path) == [1, 2, 3, 4]
+    with Directory(path).reading():
+        assert "prune later" in run("backup", str(path), "--prune", "--keep", "1").err
+    assert usable(run, path) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "backup --list --verify",
+        "backup --prune",
+        "backup --list --every 1h",
+        "backup --every 10",
+        "backup --keep 0",
+        "restore --as other",
+        "restore --table shop --prefix s",
+    ],
+)
+def test_bad_options_are_refused(run, path, words):
+    assert run(*words.split(), str(path), "--at", "127.0.0.1:1").status == 2

@@ -1,0 +1,294 @@
+"""``dynafast backup`` and ``restore`` with real nodes: a restore equals the source at the time of a quiet backup."""
+
+import ast
+import json
+import resource
+import shutil
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import boto3
+import pytest
+import redis
+
+from dynafast import RefusedError
+from dynafast._ext.keys import split_item
+from dynafast.access import Level
+from dynafast.cli.backups.directory import Directory
+from dynafast.cli.main import main
+from dynafast.dynamodb import layout
+from dynafast.testing import Cluster
+from tests.cluster.load import eventually
+from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
+from tests.dynamodb.service import TABLE, item
+
+SAMPLE = Path(__file__).parents[1] / "upgrade/saved/backup-1"
+FEED = ["--feed", "1h"]
+LONG_S = 90 * 365 * 86_400
+
+
+def serve(cluster):
+    db = boto3.client("dynamodb", **cluster.dynamodb().boto3_options)
+    return SimpleNamespace(cluster=cluster, at=cluster.addresses[0], client=cluster.client(), db=db)
+
+
+@pytest.fixture(scope="module")
+def source(offline):  # noqa: F811
+    with Cluster(3, partitions=8, durability="interval", options=[*FEED, "--redis", "127.0.0.1:0"]) as cluster:
+        served = serve(cluster)
+        with served.client:
+            yield served
+
+
+@pytest.fixture(scope="module")
+def target(offline):  # noqa: F811
+    """Of another shape, and without the feed."""
+    with Cluster(1, replicas=1, partitions=4, durability="interval") as cluster:
+        served = serve(cluster)
+        with served.client:
+            yield served
+
+
+def keys_of(client):
+    """All keys and items but those of tables, with their values and expiry."""
+    return {
+        key: [(version.value, version.end) for version in found.versions]
+        for page, _ in client.pages(atomic=True)
+        for key, found in page
+        if not ((names := split_item(key)) and layout.is_stored_by_gateways(names[0], found.values[-1]))
+    }
+
+
+def table_of(db, name):
+    found = [
+        db.scan(TableName=name, **index)["Items"] for index in ({}, {"IndexName": "local"}, {"IndexName": "global"})
+    ]
+    return [sorted(json.dumps(one, sort_keys=True) for one in items) for items in found]
+
+
+def contents(served):
+    names = served.db.list_tables()["TableNames"]
+    return keys_of(served.client), {name: table_of(served.db, name) for name in names}
+
+
+def row(number, group="g"):
+    return item(pk=f"p{number % 3}", sk=number, gk=group, lk=f"l{number}")
+
+
+def create(db, name):
+    db.create_table(**{**TABLE, "TableName": name})
+    for number in range(4):
+        db.put_item(TableName=name, Item=row(number))
+
+
+@pytest.fixture(scope="module")
+def history(source, tmp_path_factory):
+    """Three backups of all kinds of data, the second while a node is dead, and what the source had at each."""
+    path, client, db, expected = tmp_path_factory.mktemp("history"), source.client, source.db, {}
+
+    def back_up():
+        expected[len(expected) + 1] = contents(source)
+        assert main(["backup", str(path), "--at", source.at]) == 0
+
+    with redis.Redis.from_url(f"redis://{source.cluster.nodes[0].redis}/3") as other:
+        client.put_many({b"key%d" % number: b"%d" % number for number in range(20)})
+        client.put(b"siblings", b"one"), client.put(b"siblings", b"two"), client.put(b"\xff\0", b"", ttl=LONG_S)
+        client.sorted_map(b"cart")[b"milk"] = client.atomic.sorted_map(b"seats")[b"1a"] = b"taken"
+        client.atomic.put(b"fenced", b"1", fence=50), client.atomic.put(b"released", b"1", fence=70)
+        other.hset("hash", "field", "1"), other.set("string", "s", ex=LONG_S)
+        create(db, "orders"), create(db, "dropped")
+        back_up()
+
+        source.cluster.nodes[2].kill()
+        client.delete_many([b"key1", b"key2"]), client.put(b"key3", b"changed", overwrite=True)
+        client.put(b"siblings", b"resolved", overwrite=True), client.atomic.delete(b"released")
+        del client.sorted_map(b"cart")[b"milk"]
+        other.hset("hash", "more", "2"), other.delete("string"), other.rpush("string", "now a list")
+        writes = [{"Put": {"TableName": "orders", "Item": row(number, "moved")}} for number in (0, 7)]
+        db.transact_write_items(
+            TransactItems=[*writes, {"Delete": {"TableName": "orders", "Key": item(pk="p1", sk=1)}}]
+        )
+        db.delete_table(TableName="dropped")
+        back_up()
+
+        source.cluster.nodes[2].start()
+        client.put(b"key1", b"back", overwrite=True), client.put(b"siblings", b"again"), client.atomic.increment(b"n")
+        create(db, "dropped"), db.delete_item(TableName="dropped", Key=item(pk="p0", sk=0))
+        back_up()
+    return SimpleNamespace(path=str(path), expected=expected)
+
+
+def assert_fenced(client, key, fence):
+    with pytest.raises(RefusedError) as refusal:
+        client.atomic.put(key, b"stale", fence=fence - 1)
+    assert refusal.value.code == "fenced"
+
+
+def test_a_restore_equals_the_source_at_each_backup(run, source, target, history):
+    listed = run("backup", history.path, "--verify", "--json").object["backups"]
+    assert [one["kind"] for one in listed] == ["full", "increment", "increment"]
+    assert run("restore", history.path, "--at", target.at).status == 0
+    assert contents(target) == history.expected[3]
+    assert target.client.atomic.get(b"n") == source.client.atomic.get(b"n")  # with its version
+    assert_fenced(target.client, b"fenced", 50), assert_fenced(target.client, b"released", 70)
+    for number in 2, 1:
+        target.client.put(b"surplus", b"v")
+        assert run("restore", history.path, "--to", str(number), "--exact", "--at", target.at).status == 0
+        assert contents(target) == history.expected[number]
+
+
+def test_the_saved_sample_of_format_1_is_restored(run, target, tmp_path):
+    path = shutil.copytree(SAMPLE / "backups", tmp_path / "b")
+    assert run("backup", str(path), "--prune", "--keep", "2").status == 0
+    for directory, number in (SAMPLE / "backups", 1), (path, 3):
+        assert run("restore", str(directory), "--to", str(number), "--exact", "--at", target.at).status == 0
+        assert contents(target) == ast.literal_eval((SAMPLE / "expected.txt").read_text())[number]
+
+
+def test_a_cluster_with_data_is_refused_and_overwrite_leaves_other_keys(run, target, history):
+    client, restore = target.client, ("restore", history.path, "--to", "2", "--at", target.at)
+    client.put_many({b"key2": b"mine", b"key3": b"mine", b"key-mine": b"mine", b"siblings": b"mine"}, overwrite=True)
+    before = keys_of(client)
+    assert "the cluster has data" in run(*restore).err
+    assert keys_of(client) == before
+    assert run(*restore, "--overwrite", "--prefix", "key", "--json").object["deleted"] == 2
+    found = [client.get(key).values for key in (b"key2", b"key3", b"key-mine", b"siblings")]
+    assert found == [[], [b"changed"], [b"mine"], [b"mine"]]
+
+
+def test_one_table_comes_back_under_another_name(run, target, history):
+    restore = ("restore", history.path, "--table", "dropped", "--as", "copy", "--at", target.at)
+    before = keys_of(target.client)
+    assert "has no table 'dropped'" in run(*restore, "--to", "2").err
+    assert run(*restore, "--to", "1").status == 0
+    assert table_of(target.db, "copy") == history.expected[1][1]["dropped"]
+    assert "'copy' exists" in run(*restore).err
+    assert b"1 others deleted" in run(*restore, "--overwrite").out
+    assert table_of(target.db, "copy") == history.expected[3][1]["dropped"]
+    assert keys_of(target.client) == before
+
+
+def test_a_corrupt_increment_or_a_protected_table_stops_a_restore_before_it_writes(run, target, history, tmp_path):
+    path = shutil.copytree(history.path, tmp_path / "b")
+    with (path / "00000003.backup").open("r+b") as file:
+        file.seek(60)
+        file.write(b"rot")
+    target.client.put(b"key0", b"mine", overwrite=True)
+    target.db.create_table(**{**TABLE, "TableName": "protected", "DeletionProtectionEnabled": True})
+    before = keys_of(target.client)
+    for number, cause in ("3", "00000003.backup is corrupt"), ("2", "deletion protection"):
+        done = run("restore", str(path), "--to", number, "--exact", "--at", target.at)
+        assert (done.status, cause in done.err) == (4, True), done.err
+    assert keys_of(target.client) == before
+    target.db.update_table(TableName="protected", DeletionProtectionEnabled=False)
+
+
+def test_without_the_feed_every_backup_is_full(run, source, target, tmp_path):
+    target.client.atomic.put(b"plain/fenced", b"v", fence=9), target.client.put(b"plain/key", b"v")
+    for _ in range(2):
+        said = run("backup", str(tmp_path), "--prefix", "plain", "--json", "--at", target.at).object
+        assert (said["kind"], said["keys"], "--feed" in said["reason"]) == ("full", 2, True)
+    assert run("restore", str(tmp_path), "--at", source.at).status == 0
+    assert source.client.atomic.get(b"plain/fenced") == target.client.atomic.get(b"plain/fenced")
+
+
+def test_a_directory_of_other_data_or_in_use_is_refused(run, source, target, history, tmp_path):
+    (tmp_path / "notes.txt").touch()
+    assert "has other files" in run("backup", str(tmp_path), "--at", source.at).err
+    assert "has backups of cluster" in run("backup", history.path, "--every", "1s", "--at", target.at).err
+    assert "has backups of all keys" in run("backup", history.path, "--prefix", "k", "--at", source.at).err
+    assert "use --prefix orders" in run("backup", str(tmp_path / "b"), "--prefix", "orders/", "--at", source.at).err
+    with Directory(Path(history.path)).writing(create=False):
+        assert "another backup" in run("backup", history.path, "--at", source.at).err
+    assert Directory(Path(history.path)).numbers() == [1, 2, 3]
+
+
+def test_a_full_disk_spoils_nothing_and_a_broken_chain_is_not_continued(run, source, history, tmp_path):
+    path = shutil.copytree(history.path, tmp_path / "b")
+    command = ["backup", str(path), "--json", "--at", source.at]
+    source.client.put(b"late", b"v")
+    done = subprocess.run(
+        [sys.executable, "-B", "-m", "dynafast", *command],
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100)),
+        capture_output=True,
+        check=False,
+    )
+    assert (done.returncode, b"earlier backups are unharmed" in done.stderr) == (4, True), done.stderr
+    assert sorted(path.iterdir()) == sorted(path / one.name for one in Path(history.path).iterdir())
+    said = run(*command).object
+    assert (said["number"], said["kind"], said["keys"] > 0) == (4, "increment", True)
+    (path / "00000002.backup").unlink()
+    said = run(*command, "--keep", "1").object
+    assert (said["kind"], "00000002.backup is missing" in said["reason"]) == ("full", True)
+    assert run("backup", str(path), "--verify").status == 0
+
+
+def test_backups_that_are_killed_under_writes_miss_nothing(run, source, target, tmp_path):
+    path, writing = tmp_path / "b", True
+    backup = ["backup", str(path), "--prefix", "busy", "--at", source.at]
+
+    def write():
+        number = 0
+        while writing:
+            number += 1
+            source.client.put(b"busy%d" % (number * 7 % 300), b"%d" % number, overwrite=True)
+            source.client.delete(b"busy%d" % (number % 300))
+            time.sleep(0.005)
+
+    def is_writing(number):
+        with suppress(FileNotFoundError):
+            return Directory(path).numbers()[-1:] >= [number]
+
+    with ThreadPoolExecutor(1) as thread:
+        writer = thread.submit(write)
+        try:
+            for number in 2, 5:
+                with subprocess.Popen(
+                    [sys.executable, "-m", "dynafast", *backup, "--every", "1s", "--keep", "2"],
+                    stdout=subprocess.DEVNULL,
+                ) as process:
+                    try:
+                        eventually(lambda number=number: is_writing(number), "a backup", within_s=60)
+                    finally:
+                        process.kill()
+        finally:
+            writing = False
+        writer.result()
+    (path / "00000099.backup.partial").write_bytes(b"as a kill leaves it")
+    assert run(*backup, "--json").object["kind"] == "increment"
+    assert (list(path.glob("*.partial")), 1 in Directory(path).numbers()) == ([], False)
+    assert run("restore", str(path), "--at", target.at).status == 0
+    assert {key: found.values for key, found in target.client.items(b"busy")} == {
+        key: found.values for key, found in source.client.items(b"busy")
+    }
+
+
+def test_after_a_gap_the_backup_is_full_and_a_token_limits_what_it_covers(run, tmp_path):
+    with Cluster(1, replicas=1, partitions=4, options=FEED, keys=True) as cluster:
+        node, token = cluster.nodes[0], cluster.authority.token("app", Level.WRITE, prefix="app")
+        access = ["--at", f"tls://{node.address}", "--ca", str(cluster.authority.folder / "authority.crt"), "--token"]
+        with cluster.client() as client:
+            client.put_many({b"app1": b"1", b"app2": b"2", b"other": b"3"})
+        assert run("backup", str(tmp_path), "--json", *access, token).object["keys"] == 2
+        node.stop()
+        options, node.options = node.options, tuple(word for word in node.options if word not in FEED)
+        node.start()
+        with cluster.client() as client:
+            client.delete(b"app1")
+        node.stop()
+        node.options = options
+        node.start()
+        access[1] = f"tls://{node.address}"
+        said = run("backup", str(tmp_path), "--json", *access, token).object
+        assert (said["kind"], said["keys"], "gap since backup 1" in said["reason"]) == ("full", 1, True)
+        assert run("backup", str(tmp_path), "--json", *access, token).object["kind"] == "increment"
+        wider = cluster.authority.token("all", Level.WRITE)
+        assert "begin with 'app'" in run("backup", str(tmp_path), *access, wider).err
+        assert run("restore", str(tmp_path), "--to", "1", "--exact", *access, wider).status == 0
+        with cluster.client() as client:
+            assert sorted(client.scan()) == [b"app1", b"app2", b"other"]
