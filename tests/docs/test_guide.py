@@ -9,7 +9,7 @@ import pytest
 
 from dynafast.testing import Cluster
 from tests.cluster.load import free_address
-from tests.docs.typist import SKIP, Typist, examples
+from tests.docs.typist import ROOT, SKIP, Typist, examples
 
 # `make test` has done this before: the tests run in the environment that it makes.
 INSTALLED = {"sudo apt-get install": SKIP, "make build": SKIP, ". .venv/bin/activate": SKIP}
@@ -69,6 +69,12 @@ def test_programs_print_what_their_comments_say(three: Cluster, tmp_path: Path, 
     with Typist(tmp_path, {**places(three), "10_000": "1_000"}) as reader:
         for program in programs:
             reader.run(program)
+
+
+def test_an_index_follows_the_change_feed(tmp_path: Path) -> None:
+    with Cluster(1, partitions=8, options=["--feed", "24h"]) as cluster, Typist(tmp_path, places(cluster)) as reader:
+        (said,) = reader.follow("docs/guide/changes.md", {}).values()
+    assert f"```json\n{said}```" in (ROOT / "docs/guide/changes.md").read_text(encoding="utf-8")
 
 
 def test_the_commands_for_items_work(three: Cluster, tmp_path: Path) -> None:

@@ -8,6 +8,8 @@ from dynafast.sim.feed.bugs import BUGS
 from dynafast.sim.feed.run import simulate
 from dynafast.sim.feed.scenarios import SCENARIOS, play
 
+FAULTS = frozenset({"kill", "power", "partition"})
+
 
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_scenario_passes(name):
@@ -22,11 +24,11 @@ def test_injected_bug_is_caught(name):
 
 
 def test_a_seed_passes_with_faults_and_repeats_exactly():
-    result = simulate(1, nodes=3, ops=200)
+    result = simulate(2, nodes=3, ops=200, faults=FAULTS)
     assert result.violation is None
     assert result.faults
     assert result.outcomes["feed change"] > 10
-    assert simulate(1, nodes=3, ops=200).digest == result.digest
+    assert simulate(2, nodes=3, ops=200, faults=FAULTS).digest == result.digest
 
 
 def test_the_command_names_the_scenario_that_catches_a_bug():
