@@ -151,7 +151,10 @@ def import_(
     if description is not None and table_name is None:
         raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
     if s3.is_directory(path) and table_name is None:
-        raise click.UsageError(f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
+        raise click.UsageError(
+            f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME."
+            " For a directory of backups, use dynafast restore"
+        )
     report = Report()
     try:
         with ExitStack() as stack:

@@ -195,6 +195,25 @@ def test_without_the_feed_every_backup_is_full(run, source, target, tmp_path):
         assert (said["kind"], said["keys"], "--feed" in said["reason"]) == ("full", 2, True)
     assert run("restore", str(tmp_path), "--at", source.at).status == 0
     assert source.client.atomic.get(b"plain/fenced") == target.client.atomic.get(b"plain/fenced")
+    assert_fenced(source.client, b"plain/fenced", 9)
+
+
+def test_a_cluster_is_rolled_back_and_its_increments_continue(run, source, tmp_path):
+    client, at = source.client, ("--prefix", "undo", "--at", source.at)
+    names = client.atomic.sorted_map(b"")  # where the catalog of tables is too
+    names[b"undo-name"] = b"1"
+    client.atomic.put(b"undo", b"old")
+    assert run("backup", str(tmp_path), *at).status == 0
+    del names[b"undo-name"]
+    newer = client.atomic.put(b"undo", b"new", fence=5)
+    assert run("backup", str(tmp_path), *at).status == 0
+    assert run("restore", str(tmp_path), "--to", "1", "--exact", *at).status == 0
+    found = client.atomic.get(b"undo")
+    assert (found.value, found.version > newer, names[b"undo-name"]) == (b"old", True, b"1")
+    assert_fenced(client, b"undo", 5)
+    assert run("backup", str(tmp_path), "--json", *at).object["keys"] == 2
+    assert run("restore", str(tmp_path), "--to", "2", "--exact", *at).status == 0
+    assert (client.atomic.get(b"undo").value, b"undo-name" in names) == (b"new", False)
 
 
 def test_a_directory_of_other_data_or_in_use_is_refused(run, source, target, history, tmp_path):

@@ -63,7 +63,7 @@ def backup(
     at: str,
     timeout: float,
 ) -> None:
-    """Add a backup of the cluster to the directory DIR.
+    """Add a full or incremental backup to the directory DIR.
 
     The first is full. If all nodes run with --feed, later ones save only what has changed, deletions included. The
     cluster keeps serving. An interrupted run leaves the earlier backups as they were.
@@ -201,11 +201,11 @@ def restore(
     at: str,
     timeout: float,
 ) -> None:
-    """Restore a backup from the directory DIR, into a cluster of any shape.
+    """Restore a backup from the directory DIR.
 
-    All files that it needs are verified before anything is written. The cluster must have no data, or none under
-    --prefix or in --table, unless you add --overwrite or --exact. Finish an interrupted restore by running it again
-    with --overwrite.
+    All files that it needs are verified before anything is written. The cluster may have any shape. It must have no
+    data, or none under --prefix or in --table, unless you add --overwrite or --exact. Finish an interrupted restore by
+    running it again with --overwrite.
     """
     if name is not None and table is None:
         raise click.UsageError("--as renames a table: add --table NAME")
@@ -260,7 +260,8 @@ def _restore(
             counts["deleted"] += loading.delete_others(client, saved, scope.prefix) if scope.exact else 0
         return counts, [] if tables is None else tables.restore()
     except (DynafastError, KeyboardInterrupt):
-        warn(f"the restore is incomplete: run it again with {'--exact' if scope.exact else '--overwrite'}")
+        option = "--exact" if scope.exact else "--overwrite"
+        warn(f"the restore may have written some keys: to finish it, run it again with {option}")
         raise
 
 
@@ -285,7 +286,7 @@ def _print(fields: dict[str, object], text: str, *, as_json: bool) -> None:
 
 
 def _pruned_text(directory: Directory, pruned: int) -> str:
-    return f"{count_text(pruned, 'backup')} pruned; the oldest is now backup {directory.first}"
+    return f"{count_text(pruned, 'backup')} pruned; the oldest is backup {directory.first}"
 
 
 def _kind(summary: Summary) -> str:

@@ -13,7 +13,7 @@ from dynafast.cli.backups.merging import Merged, without_expired
 from dynafast.cli.backups.saving import JANITOR_ITEMS, exported_state, scope_text
 from dynafast.cli.exporting import definitions
 from dynafast.cli.importing import table_row
-from dynafast.cli.output import progress
+from dynafast.cli.output import Show, progress
 from dynafast.client.calls import batches
 from dynafast.client.calls.apply import State
 from dynafast.dynamodb import layout
@@ -59,13 +59,12 @@ def involves_tables(client: Client, backup: Merged, scope: Scope) -> bool:
     return scope.exact and any(definitions(client, scope.prefix))
 
 
-def table_rows(client: Client, backup: Merged) -> Iterator[tuple[Address, bytes]]:
+def table_rows(client: Client, backup: Merged, show: Show) -> Iterator[tuple[Address, bytes]]:
     """Yield what a backup has of DynamoDB tables, unless it has expired."""
     now = _now(client)
-    with progress("read tables") as show:
-        for state in backup.latest(show):
-            if row := table_row(state.stored_key, without_expired(state, now).versions):
-                yield row
+    for state in backup.latest(show):
+        if row := table_row(state.stored_key, without_expired(state, now).versions):
+            yield row
 
 
 def restore_keys(client: Client, backup: Merged, scope: Scope) -> Counter[str]:
@@ -75,7 +74,7 @@ def restore_keys(client: Client, backup: Merged, scope: Scope) -> Counter[str]:
 
     def wanted(states: Iterable[State]) -> Iterator[State]:
         for saved in states:
-            if not saved.stored_key.startswith(prefixes) or _is_of_tables(saved):
+            if not saved.stored_key.startswith(prefixes) or _is_of_tables(client, saved):
                 continue
             state = without_expired(saved, now)
             if saved.versions:
@@ -96,7 +95,8 @@ def delete_others(client: Client, backup: Merged, prefix: bytes) -> int:
     with progress("delete others") as show:
         for page, _ in client.pages(prefix, atomic=True):
             states = (exported_state(key, found.versions) for key, found in page)
-            others = [one.stored_key for one in states if one.stored_key not in backup.keys and not _is_of_tables(one)]
+            keys = (state.stored_key for state in states if not _is_of_tables(client, state))
+            others = [key for key in keys if key not in backup.keys]
             client.apply_states(State(key, ()) for key in others)
             seen, deleted = seen + len(page), deleted + len(others)
             show(seen, None)
@@ -126,11 +126,12 @@ def _stored_prefixes(prefix: bytes) -> tuple[bytes, ...]:
     return (prefix, *items, *(ATOMIC_PREFIX + one for one in atomic))
 
 
-def _is_of_tables(state: State) -> bool:
+def _is_of_tables(client: Client, state: State) -> bool:
     """Whether a state belongs to the gateway. A deletion has no value to tell by, so its key decides."""
     if state.versions:
         return table_row(state.stored_key, state.versions) is not None
     names = split_item(state.stored_key) if state.stored_key.startswith(ATOMIC_PREFIX) else None
-    if names is not None and names[0] == layout.CATALOG_KEY:
-        return bool(layout.is_table_name(names[1].decode(errors="replace")))
-    return names is not None and layout.shard_of(names[0]) is not None
+    if names is None or names[0] != layout.CATALOG_KEY:
+        return names is not None and layout.shard_of(names[0]) is not None
+    live = client.atomic.sorted_map(names[0]).get(names[1]).value  # other programs may use the empty key too
+    return live is not None and layout.is_stored_by_gateways(names[0], live)

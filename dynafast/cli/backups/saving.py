@@ -49,7 +49,7 @@ def save(client: Client, directory: Directory, prefix: bytes, timeout: float, *,
         directory.set_range(1, 0)
     began_ms = int((client.cluster_time() or time.time()) * 1000)
     summary = Summary(directory.last + 1, secrets.token_bytes(16), None, cluster, prefix, began_ms)
-    feed = partial(_feed_pages, client, prefix, timeout)
+    feed, total = partial(_feed_pages, client, prefix, timeout), None if prefix else key_count(status)
     parent, reason = (None, "--full was given") if full else _parent(directory)
     if parent is not None:
         try:
@@ -57,18 +57,25 @@ def save(client: Client, directory: Directory, prefix: bytes, timeout: float, *,
         except (FeedGapError, BadCursorError):
             reason = f"the change feed has a gap since backup {parent.number}: back up more often, or raise --feed"
         except RefusedError as error:
-            if error.code != "no-feed":
-                raise
-    total = None if prefix else key_count(status)
+            reason = _without_feed(error)
     try:
         return Saved(_write(directory, summary, feed, total), reason)
     except FeedGapError:
-        reason = "the change feed had a gap during this backup, so the next is full too: raise --feed or --feed-size"
+        reason = "the change feed had a gap during this run, so the next is full too: raise --feed or --feed-size"
     except RefusedError as error:
-        if error.code != "no-feed":
-            raise
-        reason = f"increments need the change feed, but {error}"
-    return Saved(_write(directory, summary, partial(_scan_pages, client, prefix), total), reason)
+        reason = _without_feed(error)
+    try:
+        return Saved(_write(directory, summary, partial(_state_pages, client, prefix, timeout), total), reason)
+    except RefusedError as error:
+        reason = _without_feed(error)
+    return Saved(_write(directory, summary, partial(_export_pages, client, prefix), total), reason)
+
+
+def _without_feed(error: RefusedError) -> str:
+    """Return why a run is full, or raise *error* unless it says that a node lacks the feed."""
+    if error.code != "no-feed":
+        raise error
+    return str(error)
 
 
 def _check_source(directory: Directory, cluster: str, prefix: bytes) -> None:
@@ -146,7 +153,15 @@ def _feed_pages(
         yield page.changes, page.cursor
 
 
-def _scan_pages(client: Client, prefix: bytes, cursor: bytes | None) -> Iterator[tuple[list[State], bytes | None]]:
+def _state_pages(
+    client: Client, prefix: bytes, timeout: float, cursor: bytes | None
+) -> Iterator[tuple[list[Change], bytes | None]]:
+    for page in client.state_pages(prefix, cursor=cursor, timeout=timeout):
+        yield page.changes, None if page.caught_up else page.cursor
+
+
+def _export_pages(client: Client, prefix: bytes, cursor: bytes | None) -> Iterator[tuple[list[State], bytes | None]]:
+    """For nodes of a release without the feed's read. They do not reveal fencing tokens."""
     for page, following in client.pages(prefix, cursor=cursor, atomic=True):
         yield [exported_state(key, found.versions) for key, found in page], following
 

@@ -29,8 +29,9 @@ class Tables:
 
     def __init__(self, client: Client, backup: Merged, scope: Scope, at: str, timeout: float) -> None:
         self._client, self._scope = client, scope
-        self._run = partial(run_loader, at, timeout)
-        self._saved = SavedTables(partial(table_rows, client, backup))
+        self._run = partial(run_loader, at, timeout, lambda _: None)
+        with progress("find tables") as self._show:
+            self._saved = SavedTables(lambda: table_rows(client, backup, self._show))
         saved = sorted(self._saved.tables)
         if scope.table is not None and scope.table not in saved:
             others = f"Its tables are {name_list(saved)}" if saved else "It has no tables"
@@ -45,7 +46,7 @@ class Tables:
         """Raise BackupError if the cluster's own tables are in the way."""
         if self._names:
             check_format(self._client.status())
-        self._run(lambda _: None, lambda loader: loader.driver.run(self._check(loader.driver.context())))
+        self._run(lambda loader: loader.driver.run(self._check(loader.driver.context())))
 
     def _check(self, context: Context) -> Operation[None]:
         for saved, name in self._names.items():
@@ -73,8 +74,8 @@ class Tables:
 
     def restore(self) -> list[TableOutcome]:
         """Give each table its saved definition and exactly its saved items, and delete the surplus tables."""
-        with key_list() as kept, progress("restore tables") as show:
-            outcomes = self._run(lambda count: show(count, None), partial(self._restore, kept))
+        with key_list() as kept, progress("restore tables") as self._show:
+            outcomes = self._run(partial(self._restore, kept))
         nothing = dict.fromkeys(("written", "left", "deleted", "failed"), 0)
         return outcomes + [TableOutcome(name, nothing, f"table {name}: deleted", None) for name in self._surplus]
 
