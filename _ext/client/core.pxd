@@ -14,6 +14,7 @@ cdef class Turn:
 
 cdef class Health:
     cdef int failures               # since the last hello
+    cdef double trip_s              # how long that hello took; 0: unknown
     cdef double avoid_until         # ask other nodes until then
 
 
@@ -50,7 +51,7 @@ cdef class Core:
     cdef Turn await_link_change(self, owner)
     cdef int link_changed(self) except -1
     cdef int agree(self, Link link) except -1
-    cdef int greeted(self, Link link) except -1
+    cdef int greeted(self, Link link, double trip_s) except -1
     cdef int end_turns(self, owner) except -1
     cdef str present_token(self)
     cdef bint renew(self, str address) except -1

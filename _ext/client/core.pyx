@@ -36,6 +36,7 @@ OPENING_MAX_S = 10.0  # after that, a connection on which no hello has come is o
 FAR_S = 10.0  # how long a node must insist on a time from the far future, while no other node contradicts it
 cdef double PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
 cdef double PATIENCE_MIN_S = 0.25
+cdef double TRIP_MAX_S = 0.5  # a slower hello comes from a stall, not from distance
 cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
 
 __all__ = [
@@ -169,6 +170,7 @@ cdef class Core:
     def received(self, Link link, bytes data, reader=None):
         """Bytes have arrived on the connection of *link*. *reader*: an owner that is awake, and needs no `Wake`."""
         cdef bint greeting = link.state == GREETING
+        cdef double since = link.since
         cdef list settled
         try:
             settled = link.receive(data, self.now())
@@ -176,7 +178,7 @@ cdef class Core:
             self.lost(link, error)
             return
         if greeting and link.state == OPEN:
-            self.greeted(link)
+            self.greeted(link, min(link.since - since, TRIP_MAX_S))
         self.settle(settled, reader)
         if link.queue:
             self.write(link)
@@ -417,7 +419,7 @@ cdef class Core:
             if link.pinged_at < link.heard_at:
                 link.ping(now)
                 self.write(link)
-            elif now - link.pinged_at >= patience_s:
+            elif now - link.pinged_at >= max(patience_s, 2 * self.health(link.address).trip_s):
                 self.lost(link, f"silent for {now - link.heard_at:.1f} s")
 
     def not_handed(self, Ticket ticket):
@@ -452,7 +454,7 @@ cdef class Core:
             self.pending.append(Write(link))
         return 0
 
-    cdef int greeted(self, Link link) except -1:
+    cdef int greeted(self, Link link, double trip_s) except -1:
         """Take in the hello of a node. If it contradicts an earlier one, no request is sent before the next probe."""
         if self.cluster is not None and link.cluster != self.cluster and (self.agreed or link.queue):
             self.agreed = False
@@ -460,6 +462,7 @@ cdef class Core:
         if self.agreed:
             self.agree(link)
         self._health[link.address] = Health()
+        self.health(link.address).trip_s = trip_s
         self.note(link.address, None)
         return self.link_changed()
 

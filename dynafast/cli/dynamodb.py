@@ -29,6 +29,11 @@ LISTEN = "127.0.0.1:8000"
     "its rights. DYNAFAST_TOKEN also sets it.",
 )
 @click.option(
+    "--zone",
+    metavar="NAME",
+    help="The zone in which the gateway runs. Requests go to the replica in that zone, if there is one.",
+)
+@click.option(
     "--operator-backups",
     is_flag=True,
     help="If you back up the cluster yourself: accept the point-in-time recovery setting, which has no effect.",
@@ -49,6 +54,7 @@ def dynamodb(
     trusted_network: bool,
     data: Path | None,
     token: str | None,
+    zone: str | None,
     operator_backups: bool,
     operator_encryption: bool,
 ) -> None:
@@ -58,7 +64,7 @@ def dynamodb(
     no state, so run as many as you need. For a local endpoint in one command: dynafast dynamodb --data DIR
     """
     if data is not None:
-        for name in ("at", "ca", "token"):
+        for name in ("at", "ca", "token", "zone"):
             if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
                 raise click.UsageError(f"--data starts a node of its own, and --{name} is for a cluster: choose one")
         ca = token = None  # the environment describes some other cluster
@@ -77,4 +83,4 @@ def dynamodb(
 
             at = (stack.enter_context(child_node(data)),)
         provided = [flag for flag, given in ((BACKUPS, operator_backups), (ENCRYPTION, operator_encryption)) if given]
-        serve(listener, Gateway(at, ca, read_token(token), provided), announce)
+        serve(listener, Gateway(at, ca, read_token(token), provided, zone), announce)

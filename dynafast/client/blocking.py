@@ -52,6 +52,7 @@ class Client(Lifecycle):
         ca: for ``tls://`` addresses: the file ``authority.crt`` of the cluster's CA.
         token: for ``tls://`` addresses: what gives the client its rights; ``dynafast certs token`` makes one. If tokens
             are replaced before they expire: a function that returns the present one, and takes no time.
+        zone: the zone in which this program runs. Requests go to the key's replica in that zone, if there is one.
 
     Attributes:
         atomic: the atomic keys, with compare-and-set, counters and locks.
@@ -75,10 +76,13 @@ class Client(Lifecycle):
         resolver: Resolver | None = None,
         ca: str | Path | None = None,
         token: Token = None,
+        zone: str | None = None,
     ) -> None:
         plain, encrypt = read_addresses(addresses, ca, token)
         timeout_s = as_seconds(timeout)
-        self._core = Core(plain, timeout_s=timeout_s, clock=monotonic_s, random=Entropy(), token=token, probe=True)
+        self._core = Core(
+            plain, timeout_s=timeout_s, clock=monotonic_s, random=Entropy(), token=token, probe=True, zone=zone
+        )
         self._resolver, self._ca, self._secure = resolver, ca, encrypt is not None
         self._sockets = Sockets(self._core, resolver, encrypt)
         self._run = self._sockets.run
@@ -94,6 +98,7 @@ class Client(Lifecycle):
             resolver=self._resolver,
             ca=self._ca,
             token=self._core.token,
+            zone=self._core.zone,
         ), ()
 
     # ---- keys

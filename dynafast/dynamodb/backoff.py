@@ -6,10 +6,15 @@ from dynafast.dynamodb.steps import Context, Operation, Pause
 FIRST_PAUSE_S = 0.002
 PAUSE_MAX_S = 0.2
 WAIT_MAX_S = 8.0
+PAUSE_MAX_TRIPS = 8  # about one attempt of a transaction
+WAIT_MAX_TRIPS = 40
 
 
 class Backoff:
-    """Random pauses that grow, and end with an error `WAIT_MAX_S` after the first one."""
+    """Random pauses that grow, and end with an error `WAIT_MAX_S` after the first one.
+
+    Its constants are the least values. On a slow network they grow with the round-trip time.
+    """
 
     __slots__ = ("_began", "_context", "_longest")
 
@@ -25,9 +30,11 @@ class Backoff:
 
     def pause(self, error: ApiError) -> Operation[None]:
         """Wait before the next attempt, or raise *error* if the time is up."""
+        trip_s = self._context.trip_s
         if self._began is None:
             self._began = self._context.monotonic()
-        elif self.waited > WAIT_MAX_S:
+        elif self.waited > max(WAIT_MAX_S, WAIT_MAX_TRIPS * trip_s):
             raise error
-        longest, self._longest = self._longest, min(2 * self._longest, PAUSE_MAX_S)
+        longest = max(self._longest, trip_s)
+        self._longest = min(2 * longest, max(PAUSE_MAX_S, PAUSE_MAX_TRIPS * trip_s))
         yield Pause(self._context.random.uniform(0.0, longest))

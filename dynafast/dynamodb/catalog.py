@@ -10,11 +10,12 @@ A gateway therefore waits out the leases when it first sees a deletion.
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
-from dynafast.dynamodb import integrity, layout, receipts, times
+from dynafast.dynamodb import integrity, layout, receipts, renewals, times
 from dynafast.dynamodb.backoff import Backoff
 from dynafast.dynamodb.envelope import unknown_format
 from dynafast.dynamodb.errors import ApiError, LimitExceeded, ResourceNotFound, Throttling
@@ -84,12 +85,21 @@ def name_in(name_or_arn: str) -> str:
 
 
 def find(context: Context, name: str) -> Operation[Table | None]:
-    """Return the table with this name or ARN, from the cache while its lease lasts."""
-    name = name_in(name)
+    """Return the table with this name or ARN, by a read that began at most a lease before this call."""
+    name, now = name_in(name), context.monotonic()
+    renewal: renewals.Renewal | None = context.renewals.get(name)
+    if renewal is not None:
+        renewal.used, context.trip_s = now, renewal.trip_s
+        yield from renewal.wait(context, lambda: leased(context, name, now) is not None)
+    if (table := leased(context, name, now)) is None:
+        table = yield from renewals.load_and_renew(context, name, partial(load, context, name), LEASE_S)
+    return table
+
+
+def leased(context: Context, name: str, moment: float) -> Table | None:
+    """Return a table from the cache, if its lease has lasted until *moment* and its deletions counted by then."""
     cached: _Cached | None = context.tables.get(name)
-    if cached is not None and cached.table is not None and cached.settled <= context.monotonic() < cached.until:
-        return cached.table
-    return (yield from load(context, name))
+    return cached.table if cached is not None and cached.settled <= moment < cached.until else None
 
 
 def is_leased(context: Context, table: Table) -> bool:

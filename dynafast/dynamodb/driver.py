@@ -72,11 +72,20 @@ class Driver:
         self._queues: dict[Address, _Queue] = {}
         self._cluster_time = client.cluster_time
         self._tables: dict[str, Any] = {}
+        self._renewals: dict[str, Any] = {}
         self._random = Random()  # noqa: S311 - for ids and pauses, which are no secrets
 
     def context(self, **request: Any) -> Context:
         """Return the context for one operation; *request* has the fields that come from its request."""
-        return Context(self._time, monotonic_s, self._random, self._tables, **request)
+        return Context(
+            self._time,
+            monotonic_s,
+            self._random,
+            self._tables,
+            renewals=self._renewals,
+            cpu_time=time.thread_time,
+            **request,
+        )
 
     def _time(self) -> float:
         return times.present(self._cluster_time(), time.time)
@@ -98,7 +107,7 @@ class Driver:
 
     async def _perform(self, step: Step) -> Any:
         if type(step) is Read:
-            found = await self._items(step.address.key).get(step.address.name)
+            found = await self._items(step.address.key).get(step.address.name, for_update=step.for_update)
             return found.value, found.version
         match step:
             case Write():

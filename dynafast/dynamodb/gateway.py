@@ -76,18 +76,25 @@ class Gateway:
         ca: the certificate of the cluster's CA; None: the cluster has no TLS, and requests need no token.
         token: with *ca*: the token of the janitor and the publisher; None: other gateways must do their work.
         provided: the flags for what the operator provides; see `dynafast.dynamodb.provided`.
+        zone: the zone whose replicas are asked first, or None.
 
     Raises:
         ConfigError: the arguments do not go together.
     """
 
     def __init__(
-        self, addresses: Sequence[str], ca: Path | None, token: str | None, provided: Collection[str] = ()
+        self,
+        addresses: Sequence[str],
+        ca: Path | None,
+        token: str | None,
+        provided: Collection[str] = (),
+        zone: str | None = None,
     ) -> None:
         self._provided = provided
+        self._unchecked_zone = zone
         self._background: set[asyncio.Task[None]] = set()  # what requests have left to do, and the publishers
-        self._own = Session(AsyncClient(addresses, timeout=TIMEOUT_S, ca=ca, token=token), self._background)
-        self._sessions = Clients(addresses, ca, partial(Session, background=self._background))
+        self._own = Session(AsyncClient(addresses, timeout=TIMEOUT_S, ca=ca, token=token, zone=zone), self._background)
+        self._sessions = Clients(addresses, ca, partial(Session, background=self._background), zone)
         self._secure = ca is not None
         self._has_rights = ca is None or token is not None
         self._reached = True  # by the last probe
@@ -162,6 +169,9 @@ class Gateway:
     async def _read_members(self, session: Session) -> None:
         status = await session.client.status()
         self._sessions.learn(member["address"] for member in status["members"])
+        zone, self._unchecked_zone = self._unchecked_zone, None
+        if zone is not None and zone not in (zones := sorted({member["zone"] for member in status["members"]})):
+            log.warning("gateway.unknown-zone", zone=zone, remedy=f"pass --zone with one of {', '.join(zones)}")
 
     async def _discover(self) -> None:
         """Keep up with the cluster's members."""

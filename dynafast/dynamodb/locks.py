@@ -15,7 +15,8 @@ from dynafast.dynamodb.errors import TransactionConflict
 from dynafast.dynamodb.steps import Address, Context, Operation, Read, Write, together
 
 FORMAT = b"DR1"
-OVERDUE_S = 2.0  # others may abort an attempt that has been pending for so long
+OVERDUE_S = 2.0  # others may abort an attempt that has been pending for so long,
+OVERDUE_TRIPS = 16  # and for so many round trips: more than it needs even if all its coordinators are far away
 LOCKED_MAX_COUNT = 100  # the items of one transaction
 TOKEN_S = 600.0  # how long a ClientRequestToken is remembered
 
@@ -82,9 +83,11 @@ def visible(address: Address, value: bytes | None, version: int) -> Operation[St
 
 
 def unlocked(context: Context, address: Address, backoff: Backoff) -> Operation[tuple[State, int]]:
-    """Return the state and version of an item as soon as no transaction holds it."""
+    """Return the state and version of an item as soon as no transaction holds it. The caller means to write it."""
+    for_update = True
     while True:
-        value, version = yield Read(address)
+        value, version = yield Read(address, for_update)
+        for_update = False  # or waiting would take the promise from the transaction's coordinator again and again
         held = envelope.decode(value)
         if isinstance(held, State):
             return held, version
@@ -98,7 +101,12 @@ def unlocked(context: Context, address: Address, backoff: Backoff) -> Operation[
 
 def is_overdue(context: Context, register: Register, backoff: Backoff) -> bool:
     """Whether to abort a pending attempt instead of waiting for it."""
-    return max(context.time() - register.began, backoff.waited) > OVERDUE_S
+    return max(context.time() - register.began, backoff.waited) > overdue_s(context)
+
+
+def overdue_s(context: Context) -> float:
+    """Return for how long an attempt may be pending before others abort it."""
+    return max(OVERDUE_S, OVERDUE_TRIPS * context.trip_s)
 
 
 def finish(context: Context, address: Address, register: Register, version: int) -> Operation[None]:

@@ -145,6 +145,9 @@ class Context:
         host: the address by which the client has reached the gateway, for DescribeEndpoints.
         provided: the gateway's flags for what the operator provides; see `dynafast.dynamodb.provided`.
         arrived: when the request reached the gateway's host, on the monotonic clock; None: it may take any time.
+        renewals: the tables whose leases are being renewed; see `dynafast.dynamodb.renewals`. It goes with *tables*.
+        cpu_time: returns the seconds for which the gateway has computed.
+        trip_s: the round-trip time of a slow network, once the request has found its table; 0: the network is fast.
     """
 
     time: Callable[[], float]
@@ -156,6 +159,9 @@ class Context:
     host: str = "localhost"
     provided: Collection[str] = ()
     arrived: float | None = None
+    renewals: dict[str, Any] = field(default_factory=dict)
+    cpu_time: Callable[[], float] = float
+    trip_s: float = 0.0
 
 
 def perform(step: Step) -> Operation[Any]:
@@ -178,11 +184,31 @@ def try_all(steps: Iterable[Step]) -> Operation[None]:
         yield from together(map(perform, steps))
 
 
-def later(operation: Operation[Any], items: Collection[Address] = ()) -> Operation[None]:
-    """Clean up in the background if the driver can, and else now. Ignores the cluster's errors, as `try_all` does."""
-    if not (yield Start(operation, items)):
+def later(operation: Operation[Any]) -> Operation[None]:
+    """Run an operation in the background if the driver can, and else now. Ignores the cluster's errors."""
+    if not (yield Start(operation)):
         with suppress(DynafastError):
             yield from operation
+
+
+def clean_up(context: Context, operation: Operation[Any], items: Collection[Address] = ()) -> Operation[None]:
+    """Do as `later` on a slow network. On a fast one a task is not worth its cost, so the operation runs now."""
+    if not (context.trip_s and (yield Start(operation, items))):
+        with suppress(DynafastError):
+            yield from operation
+
+
+def preparing(context: Context, addresses: Collection[Address], operation: Operation[_T]) -> Operation[_T]:
+    """Return *operation*. On a slow network it also reads for update the items that will be written next.
+
+    That saves their writes a round trip. It stores no value, so the order of writes is unaffected.
+    """
+    return _preparing(addresses, operation) if context.trip_s and addresses else operation
+
+
+def _preparing(addresses: Collection[Address], operation: Operation[_T]) -> Operation[_T]:
+    results: list[_T] = yield Together([operation, try_all(Read(address, for_update=True) for address in addresses)])
+    return results[0]
 
 
 def interpret(operation: Operation[_T], handle: Callable[[Step], Generator[_Y, Any, Any]]) -> Generator[_Y, Any, _T]:

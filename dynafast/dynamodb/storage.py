@@ -10,7 +10,7 @@ from dynafast.dynamodb.envelope import State
 from dynafast.dynamodb.errors import ApiError, ResourceNotFound, Throttling
 from dynafast.dynamodb.receipts import Response
 from dynafast.dynamodb.schema import Sized, Table
-from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Read
+from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Read, clean_up, preparing
 from dynafast.dynamodb.streams import outbox
 from dynafast.dynamodb.values import Item
 from dynafast.errors import AccessDeniedError, DynafastError, WriteUncertainError
@@ -157,12 +157,13 @@ def plan(
 
 def _apply(context: Context, address: Address, planned: Change, version: int) -> Operation[bool]:
     now = context.time()
-    written = yield from indexes.write_indexed(envelope.store(address, planned.state, version, now), planned.added)
+    writing = indexes.write_indexed(envelope.store(address, planned.state, version, now), planned.added)
+    written = yield from writing if version else preparing(context, planned.added, writing)  # beside the placeholder
     if written is None:
         return False
     yield from correct_expiry(context, address, planned.state, written, now)
     if planned.obsolete:
-        yield from indexes.discard(planned.obsolete)
+        yield from clean_up(context, indexes.discard(planned.obsolete))
     return True
 
 

@@ -24,14 +24,25 @@ from dynafast.dynamodb.errors import (
 )
 from dynafast.dynamodb.locks import Register
 from dynafast.dynamodb.schema import Sized, Table
-from dynafast.dynamodb.steps import Address, Context, InTurn, Operation, Read, Write, perform, together, try_all
+from dynafast.dynamodb.steps import (
+    Address,
+    Context,
+    InTurn,
+    Operation,
+    Read,
+    Write,
+    clean_up,
+    perform,
+    preparing,
+    together,
+    try_all,
+)
 from dynafast.dynamodb.values import Item
 from dynafast.errors import AccessDeniedError, DynafastError
 
 ID_SIZE = 16
 SIZE_MAX = 4 * 1024 * 1024  # of the items that are read together
 READS_MAX_COUNT = 3  # tries to read items together without locks
-LOCKING_S = locks.OVERDUE_S / 2  # for so long, an attempt competes for an item that others keep writing
 
 Outcome = list[tuple[Sized | None, Sized | None]]
 
@@ -111,12 +122,20 @@ def write(
         yield from together(catalog.confirm_read(context, table) for table in tables)
         raise
     epochs = [0] * len(actions) if parts is None else [part.action.table.epoch for part in parts]
+    checks = [
+        storage.confirm(context, action.table, address, epoch)
+        for action, address, epoch in zip(actions, addresses, epochs, strict=True)
+    ]
     lasts = False
-    for action, address, epoch in zip(actions, addresses, epochs, strict=True):
-        lasts |= yield from storage.confirm(context, action.table, address, epoch)
+    for check in [_any(checks)] if context.trip_s else checks:  # on a slow network each may have to wait for a lease
+        lasts |= yield from check
     if not lasts:
         raise ResourceNotFound
     return None if parts is None else [(part.old.item, part.change.state.item) for part in parts]
+
+
+def _any(checks: list[Operation[bool]]) -> Operation[bool]:
+    return any((yield from together(checks)))
 
 
 def _write(
@@ -125,7 +144,8 @@ def _write(
     backoff = Backoff(context)
     while True:
         parts = [_Part(action, address) for action, address in zip(actions, addresses, strict=True)]
-        if all((yield from together(_prepare(context, part, backoff) for part in parts))):
+        reading = together(_prepare(context, part, backoff) for part in parts)
+        if all((yield from preparing(context, [at], reading))):
             times.check_age(context)
             register = Register(new_attempt(context), fingerprint, context.time())
             if (version := (yield register.store(at, 0))) is None:
@@ -194,7 +214,8 @@ def _committed_before(context: Context, at: Address, fingerprint: str, backoff: 
 def _attempt(context: Context, parts: list[_Part], at: Address, register: Register, version: int) -> Operation[bool]:
     """Lock, commit and unlock, or roll back and return False. If the commit is uncertain, the locks stay."""
     try:
-        ready = all((yield from together(_lock(context, part, at, register.attempt) for part in parts)))
+        locking = together(_lock(context, part, at, register.attempt) for part in parts)
+        ready = all((yield from preparing(context, [entry for part in parts for entry in part.change.added], locking)))
         if ready:
             yield from together(
                 indexes.add(part.change.added, part.address, part.locked) for part in parts if part.change.added
@@ -208,14 +229,16 @@ def _attempt(context: Context, parts: list[_Part], at: Address, register: Regist
     if decided is None:
         yield from _roll_back(context, parts, at, version)
         return False
-    with suppress(DynafastError):  # whoever meets the locks removes them, and the janitor finishes the rest
-        now = context.time()
-        yield from together(
-            perform(envelope.store(part.address, part.change.state, part.locked, now)) for part in parts
-        )
-        obsolete = (Write(entry, None, None) for part in parts for entry in part.change.obsolete)
-        yield from try_all([locks.finished(at, committed, decided), *obsolete])
+    yield from clean_up(context, _unlock(context, parts, locks.finished(at, committed, decided)), committed.locked)
     return True
+
+
+def _unlock(context: Context, parts: list[_Part], finished: Write) -> Operation[None]:
+    """End a committed attempt. If this fails, whoever meets the locks removes them, and the janitor does the rest."""
+    now = context.time()
+    yield from together(perform(envelope.store(part.address, part.change.state, part.locked, now)) for part in parts)
+    obsolete = (Write(entry, None, None) for part in parts for entry in part.change.obsolete)
+    yield from clean_up(context, try_all([finished, *obsolete]))  # the next writer of an item does not wait for this
 
 
 def commit(at: Address, register: Register, version: int) -> Operation[int | None]:
@@ -245,17 +268,17 @@ def _lock(context: Context, part: _Part, register: Address, attempt: str) -> Ope
     while True:
         value = envelope.encode(Lock(register, attempt, part.old, part.change.state))
         part.locked = (yield Write(part.address, value, part.version)) or 0
-        if part.locked or not competes(context.monotonic() - began):
+        if part.locked or not competes(context, context.monotonic() - began):
             return bool(part.locked)
-        value, version = yield Read(part.address)
+        value, version = yield Read(part.address, for_update=True)
         held = envelope.decode(value)
         if isinstance(held, Lock) or not (yield from part.plan(context, held, version)):
             return False
 
 
-def competes(seconds: float) -> bool:
+def competes(context: Context, seconds: float) -> bool:
     """Whether an attempt that has tried to lock an item for so long tries again."""
-    return seconds < LOCKING_S
+    return seconds < locks.overdue_s(context) / 2
 
 
 def _roll_back(context: Context, parts: list[_Part], at: Address, version: int) -> Operation[None]:

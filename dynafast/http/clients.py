@@ -38,11 +38,14 @@ class Clients(Generic[_T]):
         addresses: nodes of the cluster, as for `AsyncClient`.
         ca: the certificate of the cluster's CA; None: the cluster has no TLS, and tokens mean nothing.
         wrap: makes what `of` returns for a new client.
+        zone: as for `AsyncClient`.
     """
 
-    def __init__(self, addresses: Sequence[str], ca: Path | None, wrap: Callable[[AsyncClient], _T]) -> None:
+    def __init__(
+        self, addresses: Sequence[str], ca: Path | None, wrap: Callable[[AsyncClient], _T], zone: str | None = None
+    ) -> None:
         self._seeds = self._addresses = list(addresses)
-        self._ca, self._wrap = ca, wrap
+        self._ca, self._wrap, self._zone = ca, wrap, zone
         self._entries: dict[str | None, _Entry[_T]] = {}
         self._stack = AsyncExitStack()
         self._tasks: TaskGroup | None = None
@@ -68,7 +71,7 @@ class Clients(Generic[_T]):
                 )
             if self._tasks is None:
                 raise RuntimeError("use Clients inside `async with`")
-            client = AsyncClient(self._addresses, timeout=TIMEOUT_S, ca=self._ca, token=token)
+            client = AsyncClient(self._addresses, timeout=TIMEOUT_S, ca=self._ca, token=token, zone=self._zone)
             entry = self._entries[token] = _Entry(client, self._wrap(client), anyio.current_time())
             self._tasks.start_soon(self._keep, entry)
         entry.used_s = anyio.current_time()

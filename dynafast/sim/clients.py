@@ -28,7 +28,7 @@ from dynafast.sim.clocks import ClockWatch, offset_of
 from dynafast.sim.collections import MEMBERS, members_of, transaction
 from dynafast.sim.history import NOTHING, KeyHistory, Kind, Shown
 from dynafast.sim.history import Write as Written
-from dynafast.sim.network import Network
+from dynafast.sim.network import REGIONS, Network
 from dynafast.sim.ranges import RangeRead
 from dynafast.sim.world import MS, SECOND, World
 
@@ -159,11 +159,13 @@ class Library:
         self._name = name
         self._wake = wake
         self._ends: dict[Link, End] = {}
+        zones = [None] if cluster.network.distance_ns is None else [None, *REGIONS]  # not always the client's own
         self.core = _WatchedCore(
             cluster.addresses(),
             timeout_s=timeout_ms / 1000,
             clock=lambda: self._world.now / SECOND,
             random=_Luck(f"{self._world.seed}/library/{name}", made),
+            zone=self._world.random(f"zone/{name}").choice(zones),
         )
         self.core.asked = self._watch
 
@@ -576,7 +578,10 @@ class Client:
         elif history.collection and action == "get":
             options["collection"] = True
         try:
-            steps = call.change(history.key, action, argument, options, timeout=None)
+            if action == "get" and not options and rng.random() < 0.5:
+                steps = call.get_for_update(history.key, timeout=None)
+            else:
+                steps = call.change(history.key, action, argument, options, timeout=None)
             result, version, _, _ = yield from self._call(steps)
         except DynafastError as error:
             self._cluster.finished(f"atomic {operation.kind}", _named(error))

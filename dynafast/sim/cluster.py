@@ -33,6 +33,8 @@ class SimulatedCluster:
         self.options = options
         self.world = world
         self.network = Network(world, latency_us=options.latency_us, jitter_us=options.jitter_us, pieces=options.pieces)
+        if options.distance_ms:
+            self.network.spread(options.distance_ms)
         self.clocks = ClockWatch(world)
         self.plan = HostOptions(
             clocks=self.clocks,

@@ -30,6 +30,8 @@ SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
 # Faults that strike only in rare kinds of runs, or when they are named.
 ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many"})
 SKEW_MAX_MS = 10_000_000
+DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
+DISTANT_ONE_IN = 8
 # A kind of run: its faults with their weights, its options, and the habits of its clients; the rest is drawn.
 Kind = tuple[dict[str, int], dict[str, Any], dict[str, Any]]
 RARE: tuple[Kind, ...] = (
@@ -316,4 +318,12 @@ def draw(world: World, *, nodes: int, ops: int, faults: Iterable[str] | None) ->
         options = replace(options, **rare[1])
     if tour:  # few links hang at a time: a round of tombstone collection needs every member
         options = replace(options, clients=min(6, options.clients), keys=120, fault_ms=300, most_faults=3)
-    return options
+    return options if faults is not None else sometimes_distant(world, options)
+
+
+def sometimes_distant(world: World, options: Options) -> Options:
+    """Spread the machines of some runs over regions. Their clients wait for five seconds, as real ones do."""
+    rng = world.random("regions")
+    if rng.randrange(DISTANT_ONE_IN):
+        return options
+    return replace(options, distance_ms=rng.choice(DISTANCES_MS), habits=replace(options.habits, timeout_ms=5000))

@@ -147,7 +147,7 @@ class Host:
             name=self.name,
             address=self.address,
             weight=self.weight,
-            zone="z",
+            zone="z" if self.network.distance_ns is None else self.network.region(self.name),
             host=self.label,
             status=Status.JOINING,
             generation=self.disk.boot,

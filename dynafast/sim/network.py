@@ -9,9 +9,10 @@ from collections.abc import Callable
 from typing import Protocol
 
 from dynafast._ext.sim.wires import End, Wires
-from dynafast.sim.world import SECOND, US, World
+from dynafast.sim.world import MS, SECOND, US, World
 
 DIAL_TIMEOUT_NS = 2 * SECOND
+REGIONS = ("east", "west", "south")
 
 
 class Owner(Protocol):
@@ -40,6 +41,21 @@ class Network(Wires):
         rng = world.random("network")
         super().__init__(world, rng, latency_ns=latency_us * US, jitter_ns=jitter_us * US, pieces=pieces)
         self._count = 0
+        self._regions: dict[str, str] = {}
+
+    # ---- regions
+
+    def spread(self, distance_ms: int) -> None:
+        """Put the places into three regions, which are *distance_ms* apart one way; east and west half of that."""
+        delays = {(one, other): distance_ms * MS * (one != other) for one in REGIONS for other in REGIONS}
+        delays["east", "west"] = delays["west", "east"] = distance_ms * MS // 2
+        self.distance_ns = lambda place, far: delays[self.region(place), self.region(far)]
+
+    def region(self, place: str) -> str:
+        """Return the region of a place. Machines take turns by their numbers; all others are in the first."""
+        if place not in self._regions:
+            self._regions[place] = REGIONS[int(place[1:]) % len(REGIONS) if place[1:].isdecimal() else 0]
+        return self._regions[place]
 
     # ---- wires
 

@@ -37,6 +37,7 @@ class Options:
     read_us: int  # how long a half of a read of the disk takes, about
     skew_ms: int  # how far the fault `skew` may put a clock ahead or behind
     tour: int  # on a tour: how many keys clients use at a time before they move on; 0: no tour
+    distance_ms: int = 0  # about how long bytes take between two of three regions; 0: there is one region
     weights: dict[str, int] = field(default_factory=dict)  # fault -> how often it strikes, relative to the others
 
     def lines(self) -> list[str]:

@@ -1,14 +1,16 @@
 """The ring map: from a key to the addresses that serve it, and answers that cannot be one."""
 
 import struct
+from copy import copy
 from random import Random
 from typing import Any
 
 import pytest
 import xxhash
 
+from dynafast import Client
 from dynafast._ext.client.ring import RingMap
-from dynafast.errors import PeerProtocolError
+from dynafast.errors import ConfigError, PeerProtocolError
 
 NONE = 0xFFFF
 
@@ -37,6 +39,22 @@ def test_serving_follows_the_upper_bits_of_the_position(partitions: int) -> None
 
 def test_partition_without_a_serving_node_gives_nobody() -> None:
     assert RingMap(result(partitions=1, rows=[[NONE, NONE]])).serving(b"k") == ()
+
+
+@pytest.mark.parametrize(
+    ("zone", "order"), [("z2", (2, 0, 1)), ("z0", (0, 1, 2)), ("other", (0, 1, 2)), (None, (0, 1, 2))]
+)
+def test_the_replica_in_the_zone_of_the_client_is_nearest(zone: str | None, order: tuple[int, ...]) -> None:
+    nodes = [{"address": f"h{i}:1", "zone": f"z{i}"} for i in range(3)]
+    ring = RingMap(result(partitions=1, replicas=3, rows=[[0, 1, 2]], nodes=nodes), zone)
+    assert ring.nearest(b"k") == tuple(f"h{i}:1" for i in order)
+    assert ring.serving(b"k") == ("h0:1", "h1:1", "h2:1")
+
+
+def test_a_zone_is_checked_and_survives_a_copy() -> None:
+    assert copy(Client("127.0.0.1:1", zone="east"))._core.zone == "east"
+    with pytest.raises(ConfigError, match="zone must be"):
+        Client("127.0.0.1:1", zone="east coast")
 
 
 def test_dead_nodes_are_listed() -> None:

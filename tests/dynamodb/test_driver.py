@@ -11,7 +11,7 @@ from uvicorn.server import ServerState
 from dynafast import AsyncClient
 from dynafast.dynamodb import connections, errors, gateway
 from dynafast.dynamodb.driver import Driver
-from dynafast.dynamodb.steps import Address, InTurn, Operation, Pause, Together, perform
+from dynafast.dynamodb.steps import Address, InTurn, Operation, Pause, Start, Together, perform
 from dynafast.errors import NotReachedError, error_for
 
 NOWHERE = "127.0.0.1:1"  # a client connects at its first call only
@@ -36,6 +36,23 @@ def test_operations_on_one_item_take_turns_and_others_do_not_wait() -> None:
     assert run(perform(Together([perform(turn) for turn in turns]))) == ["a1", "a2", "b1", "a3"]
     assert [event for event in events if event[0] == "a"] == [f"a{n} {it}" for n in "123" for it in ("begins", "ends")]
     assert events.index("b1 begins") < events.index("a1 ends")
+
+
+def test_the_next_turn_waits_for_what_the_last_one_has_left_running() -> None:
+    events: list[str] = []
+    item, background = Address(b"key", b"a"), set()
+
+    async def main() -> None:
+        driver = Driver(AsyncClient(NOWHERE), background)
+        unlocking = Start(noted("unlock", events, NotReachedError("which is dropped")), [item])
+        assert await driver.run(perform(InTurn(item, perform(unlocking))))
+        assert events == []
+        await driver.run(perform(InTurn(item, noted("next", events))))
+        assert not driver._queues
+
+    asyncio.run(main())
+    assert events == ["unlock begins", "unlock ends", "next begins", "next ends"]
+    assert not background
 
 
 def test_an_error_cancels_nothing_and_reaches_the_operation_that_waits() -> None:

@@ -54,6 +54,10 @@ WAITING_MAX = 8192  # records waiting for a collection; others are offered again
 PAGE_KEYS = 128  # that `Sweep` offers at once, at most
 PAUSE_NS = 200_000_000  # between collections: after each, the writes in flight must be retried
 PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not meet again and again
+SPACING_TRIPS = (
+    30  # on a slow network that retry is costly: the collections of all leaders are so many round trips apart,
+)
+SPACING_MAX_NS = 30_000_000_000  # unless that makes a leader wait longer than this, or with a full collection
 AGAIN_NS = 1_000_000_000
 AGAIN_DOUBLINGS = 5  # a key is retried after 1, 2, 4, ... 32 s, and a failed collection after 0.4, 0.8, ... 6.4 s
 ANSWER_MS = 3_000
@@ -104,6 +108,7 @@ class _Round:
     unreaped: set[bytes] = field(default_factory=set)  # nodes that have not carried out the collection yet
     asked: set[bytes] = field(default_factory=set)  # those of them whose response to REAP is awaited
     again_ns: int = 0  # when to send REAP again
+    asked_ns: int = 0  # when ROUND was sent
 
 
 def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
@@ -135,6 +140,8 @@ class TombstoneCollection(BackgroundTask):
         self._round: _Round | None = None
         self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
         self._next_round_ns = 0
+        self._trip_ns = 0  # how long the members took to respond to the last ROUND
+        self._spaced_ns = 0  # until when only a full collection begins
         self._reason: str | None = None  # why no collection could begin
         self._news: dict[bytes, dict[bytes, Item]] = {}  # node -> deletions by earlier collections that it has missed
         self.changed(set(range(cluster.facts.partitions)))
@@ -162,7 +169,9 @@ class TombstoneCollection(BackgroundTask):
             if self._round.agreed is not None and now_ns >= self._round.again_ns:
                 self._round.again_ns = now_ns + AGAIN_NS
                 self._reap(self._round)
-        elif now_ns >= self._next_round_ns and self._waiting:
+        elif now_ns >= self._next_round_ns and len(self._waiting) >= (
+            ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
+        ):
             self._next_round_ns = now_ns + PAUSE_NS
             self._begin(now_ns)
 
@@ -299,6 +308,7 @@ class TombstoneCollection(BackgroundTask):
 
     def _ask(self, this: _Round) -> None:
         """Ask the other members, now that this node's GC epoch and records are on disk."""
+        this.asked_ns = self.runner.now_ns
         request = {
             "round": this.number,
             "view": this.view,
@@ -341,8 +351,16 @@ class TombstoneCollection(BackgroundTask):
         random_ns = self.runner.random64() % PAUSE_RANDOM_MS * 1_000_000
         self._next_round_ns = max(self._next_round_ns, self.runner.now_ns + least_ns + random_ns)
 
+    def _space(self, this: _Round) -> None:
+        """Delay the next collection by the round-trip time. One slow response does not count: it may be a stall."""
+        now_ns, before_ns = self.runner.now_ns, self._trip_ns
+        self._trip_ns = now_ns - this.asked_ns
+        spacing_ns = SPACING_TRIPS * len(this.members) * min(before_ns, self._trip_ns)
+        self._spaced_ns = now_ns + min(spacing_ns, SPACING_MAX_NS)
+
     def _decide(self, this: _Round) -> None:
         """Every member has responded: collect the records to which all agree."""
+        self._space(this)
         if self._view() != this.view:
             self._fail("the members have changed")
             return

@@ -14,6 +14,7 @@ from dynafast.client.results import lww
 from dynafast.dynamodb import envelope, times
 from dynafast.dynamodb.driver import changed_items
 from dynafast.dynamodb.errors import ApiError
+from dynafast.dynamodb.layout import CATALOG_KEY
 from dynafast.dynamodb.steps import (
     Context,
     Follow,
@@ -78,6 +79,7 @@ class Gateway:
         self._random = sim.world.random(f"gateway/{name}")
         self._clock_error_s = 0
         self._tables: dict[str, Any] = {}
+        self._renewals: dict[str, Any] = {}
         self._waiting: dict[Task, Wait | list[Task]] = {}
         timeout_ms = sim.options.habits.timeout_ms
         self._library = Library(sim, name, timeout_ms=timeout_ms, made=lambda _id: None, wake=self._wake)
@@ -85,7 +87,7 @@ class Gateway:
 
     def context(self) -> Context:
         """Return the context of a new request."""
-        return Context(self._time, self._now, self._random, self._tables)
+        return Context(self._time, self._now, self._random, self._tables, renewals=self._renewals)
 
     def _time(self) -> float:
         return times.present(to_seconds(self._library.core.time) or None, lambda: self._unix() + self._clock_error_s)
@@ -147,7 +149,9 @@ class Gateway:
         return True
 
     def _perform(self, step: Step) -> Script:
-        if self._strikes("gateway_dies", DEATHS):
+        # These steps store nothing, and renewals have so many that no gateway would live to see its next request.
+        idle = isinstance(step, Pause | Start) or (isinstance(step, Read) and step.address.key == CATALOG_KEY)
+        if not idle and self._strikes("gateway_dies", DEATHS):
             self.stop()
             self._died()
             yield []
@@ -197,7 +201,7 @@ class Gateway:
             return [(name, found.value, found.version) for name, found in rows], cursor
         key = Items(step.address.key, atomic=True).wire_key(step.address.name)
         if isinstance(step, Read):
-            return (yield from _waits(changes.read(call, key, None)))[:2]
+            return (yield from _waits(changes.read(call, key, None, for_update=step.for_update)))[:2]
         if all(history.key != key for history in self._sim.atomics):  # no fault destroys the last copy of those
             self._sim.atomics.append(AtomicHistory(key, self._sim.clocks, counts=False))
         action = "delete" if step.value is None else "set"

@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from dynafast.dynamodb import janitor
-from dynafast.sim.draw import APART, draw
+from dynafast.sim.draw import APART, draw, sometimes_distant
 from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.bugs import injected
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Task
@@ -184,7 +184,8 @@ def simulate(
     options = draw(world, nodes=nodes, ops=ops, faults=named)
     changes: dict[str, Any] = {**fixed, "replicas": min(nodes, 3), "clients": 0, "keys": 0, "group": True}
     changes |= {"r": min(nodes, 2), "w": min(nodes, 2), "fault_ms": 1000, "habits": replace(options.habits, **habits)}
-    sim = Simulation(seed, replace(options, **changes), world)
+    options = replace(options, **changes)
+    sim = Simulation(seed, options if faults is not None else sometimes_distant(world, options), world)
     if film is not None:
         film.watch(sim)
     violation = None
