@@ -5,6 +5,7 @@ cdef enum:
     TABLE_BYTES_MAX = 1024 * 1024   # of one table: doubling it is quick
     REPLACEABLE = 1                 # the low bits of a tag, which are not part of the key's hash
     TAKEN = 2
+    REGION_BITS = 12                # the first bits of a position, which choose its generation
 
 
 cdef inline uint64_t _rotated(uint64_t word, int bits) noexcept:
@@ -68,12 +69,20 @@ cdef inline Known *_place(const Table *table, uint64_t tag) noexcept:
     return &bucket[(tag >> 24) % WAYS]
 
 
+cdef inline uint32_t *_generations(Digests digests) noexcept:
+    """Return the generation of each region of the ring. They lie behind the tables."""
+    return <uint32_t *>(digests.tables + digests.table_count)
+
+
 @cython.final
 cdef class Digests:
     """The digests of the records under as many object keys as fit into *capacity* bytes.
 
     An entry names its key by a keyed hash of the whole object key: clients choose keys, and must not be able to make
     two collide. Tables grow with their content. A full bucket evicts an arbitrary entry.
+
+    The hash also depends on the generation of the key's region of the ring. Once that has risen, the region's entries
+    are never found again, and wait to be evicted.
 
     Attributes:
         size: bytes in use. hits, misses: lookups since the start that found the digest they asked for, and the others.
@@ -83,7 +92,7 @@ cdef class Digests:
         self.secret = secret
         self.table_size_max = _mask_for(min(capacity, <Py_ssize_t>TABLE_BYTES_MAX) // sizeof(Known), 30) + 1
         self.table_count = capacity // (self.table_size_max * sizeof(Known)) if self.table_size_max >= WAYS else 0
-        self.tables = <Table *>PyMem_Calloc(self.table_count or 1, sizeof(Table))
+        self.tables = <Table *>PyMem_Calloc(1, self.table_count * sizeof(Table) + (sizeof(uint32_t) << REGION_BITS))
         if self.tables == NULL:
             raise MemoryError
 
@@ -93,8 +102,9 @@ cdef class Digests:
         PyMem_Free(self.tables)
 
     cdef uint64_t _tag(self, bytes key) noexcept:
+        cdef uint64_t region = load_be(_chars(key), 2) >> (16 - REGION_BITS) if PyBytes_GET_SIZE(key) >= 2 else 0
         if injected("digest-by-position"): key = key[:8]
-        return siphash13(key, self.secret) & ~<uint64_t>REPLACEABLE | TAKEN
+        return siphash13(key, self.secret + _generations(self)[region]) & ~<uint64_t>REPLACEABLE | TAKEN
 
     cdef Table *_table(self, uint64_t tag) noexcept:
         return &self.tables[(tag >> 32) * self.table_count >> 32]
@@ -134,6 +144,12 @@ cdef class Digests:
         if entry != NULL:
             self._table(entry.tag).count -= 1
             entry.tag = 0
+
+    def forget_positions(self, uint64_t first, uint64_t last):
+        """Drop the entries of all keys at the positions from *first* to *last*, and of the rest of their regions."""
+        cdef uint64_t region
+        for region in range(first >> (64 - REGION_BITS), (last >> (64 - REGION_BITS)) + 1):
+            _generations(self)[region] += 1
 
     cpdef void clear(self) noexcept:
         """Drop all entries, and free their memory."""

@@ -218,14 +218,15 @@ cdef class Replica(Records):
     def _settle_mode(self, Py_ssize_t partition):
         self.modes[partition] = SEATED if self.own[partition] else self.given[partition]
         if self.modes[partition] == NONE:
-            self._forget_digests()
+            self._forget_digests(partition)
         if self.started:
             self.trees.follow_mode(partition)
 
-    def _forget_digests(self):
-        """Empty the digest cache, since a partition's records go. It cannot tell which entries are theirs."""
+    def _forget_digests(self, partition):
+        """Drop the digests of a partition whose records go."""
+        span = 2**64 // <object>self.partitions
         if injected("digest-outlives-partition"): return
-        self.hot.digests.clear()
+        self.hot.digests.forget_positions(partition * span, (partition + 1) * span - 1)
 
     # ---- corrupt records
 
@@ -265,7 +266,7 @@ cdef class Replica(Records):
         Write *batch* in the same turn: it contains the records with hints as they are now.
         """
         self.epochs[partition] += 1         # cached records of the partition are out of date
-        self._forget_digests()
+        self._forget_digests(partition)
         self.journal.invalidate(partition)
         start, end = partition_range(partition, self.partitions)
         try:

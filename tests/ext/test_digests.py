@@ -58,6 +58,23 @@ def test_memory_grows_with_the_keys_and_nearly_all_are_kept(count):
     assert sum(digests.has(key, 1, True) for key in keys) > 0.95 * count
 
 
+@pytest.mark.parametrize("partitions", [1, 2, 64, 4096, 16384])
+def test_the_digests_of_one_partition_are_forgotten(partitions):
+    digests, span, dropped = Digests(1 << 20, 7), 2**64 // partitions, partitions // 2
+    keys = {(p, at): (p * span + at).to_bytes(8, "big") + b"key" for p in range(partitions) for at in (0, span - 1)}
+    keys = {place: key for place, key in keys.items() if abs(place[0] - dropped) < 32}
+    for key in keys.values():
+        digests.note(key, 1, True)
+    keys = {place: key for place, key in keys.items() if digests.get(key)}  # a full bucket may have evicted some
+    digests.forget_positions(dropped * span, (dropped + 1) * span - 1)
+    forgotten = {place for place, key in keys.items() if digests.get(key) is None}
+    assert forgotten == {(dropped + p, at) for p in range(max(1, partitions // 4096)) for at in (0, span - 1)}
+    digests.note(keys[dropped, 0], 2, True)
+    assert digests.get(keys[dropped, 0]) == (2, True)
+    digests.forget(keys[dropped, 0])
+    assert digests.get(keys[dropped, 0]) is None
+
+
 def test_digests_take_their_memory_from_the_records():
     hot = HotRecords(1 << 20, 1 << 19)
     for number in range(40_000):
