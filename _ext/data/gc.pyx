@@ -64,12 +64,22 @@ cdef class GarbageCollector:
         have no value by now, or too long a context. It returns when to offer the record again; 0: with `review`.
         """
         self.over = max(self.over, now)
-        self.index.store(now)
+        self.index.store(now, is_permanent=self._is_permanent)
         page = self.index.next_due(now)
         if page is None:
             return False
         self._examine(page[0], page[1], now, offer, True)
         return True
+
+    def _is_permanent(self, bytes object_key):
+        """Whether the cache shows that a key needs no item. A later write that makes it need one adds that itself.
+
+        The first change of an atomic key leaves such an item: a record with only a promise is due at once.
+        """
+        cdef Local local
+        cdef Record record = self.records.cached(object_key, self.records.partition_of(object_key), &local, borrow=True)
+        if injected("index-skips-cached"): return record is not None
+        return record is not None and record.entry_count > 0 and gc_due(record) == record.last == UINT64_MAX
 
     def review(self, bytes after not None, uint64_t now, offer not None):
         """Offer the next few candidates again, as `sweep` does, and forget those that are gone.

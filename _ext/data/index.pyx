@@ -85,8 +85,11 @@ cdef class ExpiryIndex:
             batch.delete_range(_META, _CANDIDATES, _END)
         return batch
 
-    def store(self, uint64_t now, *, bint everything=False):
-        """Move the journal's items into pages, if there are many or one is due at the timestamp *now*."""
+    def store(self, uint64_t now, *, bint everything=False, is_permanent=None):
+        """Move the journal's items into pages, if there are many or one is due at the timestamp *now*.
+
+        An item that is due is left out if ``is_permanent(object key)`` is true.
+        """
         cdef Journal journal = self.journal
         cdef Py_ssize_t size = journal.unindexed.size, first
         cdef uint64_t indexed = journal.last
@@ -95,6 +98,8 @@ cdef class ExpiryIndex:
         if size == 0 or not (everything or urgent or size >= UNINDEXED_MAX):
             return
         for key, due in _decode(journal.unindexed.data, size):
+            if due <= now and is_permanent is not None and is_permanent(key):
+                continue
             page = pages.setdefault(_page_time(due, now), {})
             page[key] = min(due, page.get(key, due))
         batch = Batch()
@@ -112,8 +117,9 @@ cdef class ExpiryIndex:
             raise
         journal.unindexed.drop(size)
         journal.indexed, self.stored_at = indexed, now
-        lowest = _TIMED + _number(min(pages)) + _number(indexed + 1)
-        self.floor = lowest if self.floor is None else min(self.floor, lowest)
+        if pages:
+            lowest = _TIMED + _number(min(pages)) + _number(indexed + 1)
+            self.floor = lowest if self.floor is None else min(self.floor, lowest)
 
     def is_pending(self, uint64_t time):
         """Whether the sweep may have yet to look at a record that has expired by the timestamp *time*."""

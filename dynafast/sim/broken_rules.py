@@ -76,6 +76,7 @@ BROKEN_RULES = {
     "unlogged-correction": BrokenRule(("trees-true",), "crash-after-a-scrub"),
     "trust-stale-trees": BrokenRule(("trees-true",), "started-by-an-earlier-release"),
     "forget-unindexed": BrokenRule(("index-complete",), "crash-before-the-index-is-written"),
+    "index-skips-cached": BrokenRule(("index-complete",), "tombstone-outlives-its-leader"),
     "index-leader-only": BrokenRule(("index-complete",), "tombstone-outlives-its-leader"),
     # The next rules concern the pieces of large leaves.
     "trust-stale-pieces": BrokenRule(("trees-true",), "record-lost-from-a-large-leaf"),

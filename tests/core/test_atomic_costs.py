@@ -33,6 +33,15 @@ def test_a_new_key_takes_one_write_where_one_vote_is_a_majority(nodes: int, repl
     assert writes(cluster)[0] - before == expected
 
 
+def test_the_sweep_does_not_read_new_keys_for_their_promises() -> None:
+    cluster = Cluster(3)
+    client = cluster.client(0)
+    for number in range(1, 101):
+        add(client, b"key-%d" % number, number)
+    run_ms(cluster, 8_000)
+    assert sum(member.node.cluster.replica.records_read for member in cluster.members) < 50
+
+
 def test_a_single_voter_responds_only_after_its_sync() -> None:
     cluster = Cluster(1)
     [member], client = cluster.members, cluster.client(0)
