@@ -151,7 +151,7 @@ BUGS = {
     "copy-enters-a-new-table": Bug("late-write-to-a-new-table", catalog, "check_not_newer", lambda *_: None),
     "deletion-within-lease": Bug("requests-after-a-deletion", catalog, "settle", _skipped()),
     "lease-of-any-age": Bug(
-        "requests-after-a-deletion",
+        "creation-during-a-backfill",
         catalog,
         "leased",
         lambda context, name, _: getattr(context.tables.get(name), "table", None),
