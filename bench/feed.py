@@ -18,7 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from bench import instructions
+from bench import feed_backup, instructions
 from bench.load import LoadError
 from bench.machine import cpu_s, peak_mb
 from bench.output import save, table
@@ -166,6 +166,16 @@ def _write_steadily(client: Client, prefix: bytes, count: int) -> dict[bytes, fl
     return acknowledged
 
 
+def back_up(cluster: Cluster, keys: int) -> Iterator[Row]:
+    """Compare an increment with a full backup."""
+    found = feed_backup.measure(cluster, keys)
+    yield Row("a full backup, s", found["full_seconds"])
+    yield Row("... its peak memory, MB", found["full_peak_mb"])
+    yield Row(f"a backup after {feed_backup.CHANGES:,} changes, s", found["increment_seconds"])
+    yield Row("... its bytes, % of the full one", found["bytes_percent"], 2)
+    yield Row("... its records read, % of the full one", found["records_percent"], 2)
+
+
 def replace_node(cluster: Cluster, client: Client, keys: int) -> Iterator[Row]:
     """Replace a node, which has a replica of every key, and count the changes that the feed then has."""
     cursor, node = client.change_cursor(), cluster.nodes[-1]
@@ -189,6 +199,7 @@ def measure(keys: int, seconds: int) -> Iterator[Row]:
     """Run all phases on one cluster."""
     with Cluster(3, options=FEED) as cluster, cluster.client(timeout=30) as client:
         yield from load_and_catch_up(cluster, client, keys)
+        yield from back_up(cluster, keys)
         yield from delay(cluster, client, seconds, kill=False)
         yield from delay(cluster, client, seconds, kill=True)
         yield from replace_node(cluster, client, keys)
@@ -200,7 +211,8 @@ def run(arguments: Sequence[str]) -> int:
     parser.add_argument("--keys", type=int, help="default a million")
     parser.add_argument("--seconds", type=int, help="of each measurement of the delay; default 10")
     parser.add_argument("--baseline", metavar="PYTHON", help="interpreter of a version without the feed, to count too")
-    parser.add_argument("--quick", action="store_true", help="20,000 keys, 3 seconds, and no count of instructions")
+    parser.add_argument("--no-instructions", action="store_true", help="skip the counts, which take a minute each")
+    parser.add_argument("--quick", action="store_true", help="20,000 keys, 3 seconds, and --no-instructions")
     parser.add_argument("--json", type=Path, metavar="FILE")
     options = parser.parse_args(arguments)
     keys = options.keys if options.keys is not None else 20_000 if options.quick else 1_000_000
@@ -208,10 +220,11 @@ def run(arguments: Sequence[str]) -> int:
     if keys < 1000 or seconds < 1:
         parser.error("--keys must be at least 1000, and --seconds at least 1")
     phases = [measure(keys, seconds)]
-    if shutil.which("callgrind_control") is None:
-        print("valgrind is not installed, so instructions are not counted", file=sys.stderr)
-    elif not options.quick:
-        phases.append(count_instructions(options.baseline))
+    if not (options.quick or options.no_instructions):
+        if shutil.which("callgrind_control") is None:
+            print("valgrind is not installed, so instructions are not counted", file=sys.stderr)
+        else:
+            phases.append(count_instructions(options.baseline))
     rows = []
     try:
         for row in (row for phase in phases for row in phase):

@@ -11,6 +11,7 @@ from dynafast._ext.data.record import open_context
 from dynafast.client.calls import Call
 from dynafast.client.feed import Change, ChangePage, Consumer
 from dynafast.client.feed_cursor import Place
+from dynafast.client.results import Version
 from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import DynafastError, FeedGapError, PeerProtocolError
 from dynafast.protocol import ATOMIC_PREFIX, LOG_START
@@ -33,6 +34,7 @@ class Follower:
         gaps: how often it was told of a gap, after which it starts again from nothing.
         caught_up: how many pages have said so.
         quorum: the smallest effective W so far; it is below W while fewer hosts own the seats of some partition.
+        lost: the hosts that are known to have lost a log, or did not respond when a cursor was made.
     """
 
     def __init__(self, sim: Simulation, name: str, prefix: bytes = b"") -> None:
@@ -42,9 +44,9 @@ class Follower:
         self.process: Process | None = None
         self.gaps = self.caught_up = self.deliveries = self._starts = 0
         self._last: dict[bytes, Change] = {}
-        self._replaced: dict[bytes, set[bytes]] = {}  # key -> the write ids of values that have come and gone
+        self._replaced: dict[bytes, set[Version]] = {}  # key -> the values that have come and gone
         self._versions: dict[bytes, int] = {}  # atomic key -> the lowest version that it may still have
-        self._unread: set[str] = set()  # hosts that did not respond when a cursor was made
+        self.lost: set[str] = set()
         self.quorum = sim.options.w
 
     def start(self, go_on: Callable[[ChangePage], int | None] = lambda _page: 0) -> None:
@@ -63,7 +65,7 @@ class Follower:
     def apply(self, page: ChangePage, count: int) -> None:
         """Apply the first *count* changes of a page, and save the cursor that goes with them."""
         if self.cursor is None:
-            self._unread |= {log.host for log in Place.decode(page.cursor).logs.values() if log.position is None}
+            self.lost |= {log.host for log in Place.decode(page.cursor).logs.values() if log.position is None}
         for change in page.changes[:count]:
             self._check_order(change)
             self.copy[change.stored_key] = self._last[change.stored_key] = change
@@ -88,26 +90,33 @@ class Follower:
         if change.atomic:
             least = self._versions.get(key, 0)
             older = 0 < change.version < least
-            self._versions[key] = max(least, change.version) + (change.version == 0 and bool(last and last.versions))
+            deleted = change.version == 0 and last is not None and bool(self._lasting(last))
+            self._versions[key] = max(least, change.version) + deleted
         else:
-            replaced, present = self._replaced.setdefault(key, set()), self._lasting(change)
-            older = bool(present & replaced) or (last is not None and self._is_covered(change, last))
-            replaced |= (set() if last is None else self._lasting(last)) - present
+            older = last is not None and self._is_older(change, last)
         if older:
             raise ViolationError("feed-in-order", f"{self.name} was given {change[:-1]} after {last and last[:-1]}")
 
-    def _is_covered(self, change: Change, last: Change) -> bool:
-        """Whether *change* has a value that *last* had already replaced."""
-        if last.context is None:
-            return False
-        seen = {
-            actor: counter for actor, counter, _ in open_context(last.context, last.stored_key, self.sim.facts.cluster)
-        }
-        new = self._lasting(change) - {version.write_id for version in last.versions}
-        return any(one.write_id in new and seen.get(one.actor, 0) >= one.counter for one in change.versions)
+    def _is_older(self, change: Change, last: Change) -> bool:
+        """Whether a state has a value that an earlier delivery had replaced, and does not descend from the last one.
 
-    def _lasting(self, change: Change) -> set[bytes]:
-        return {version.write_id for version in change.versions if self._lasts(version.end, version.time)}
+        A stranded retry brings a replaced write back under another dot. That is a new state of the store.
+        """
+        replaced, present = self._replaced.setdefault(change.stored_key, set()), self._lasting(change)
+        replaced |= {one for one in self._lasting(last) if one.write_id not in {new.write_id for new in present}}
+        before, after = self._seen(last), self._seen(change)
+        if before and all(after.get(actor, 0) >= counter for actor, counter in before.items()):
+            return False
+        new = {one for one in present if one.write_id not in {old.write_id for old in last.versions}}
+        return any(one in replaced or before.get(one.actor, 0) >= one.counter for one in new)
+
+    def _seen(self, change: Change) -> dict[int, int]:
+        """Return the context of a state, as actor -> counter."""
+        entries = open_context(change.context, change.stored_key, self.sim.facts.cluster) if change.context else ()
+        return {actor: counter for actor, counter, _ in entries}
+
+    def _lasting(self, change: Change) -> set[Version]:
+        return {version for version in change.versions if self._lasts(version.end, version.time)}
 
     def _lasts(self, end: int, time: int) -> bool:
         return not end or end > time + from_ms(SOON_MS)
@@ -118,7 +127,7 @@ class Follower:
         if sim.votes_lost:
             return
         stored = {key[8:] for host in sim.hosts for key in host.disk.object_keys()}
-        now = max(host.node.coordinator.time for host in sim.hosts)
+        now = max(host.node.coordinator.time for host in sim.hosts) + from_ms(sim.clocks.highest() // MS)
         for key in sorted({key for key in stored if key.startswith(listed_prefixes(self.prefix))} | self.copy.keys()):
             record, change = merged_record(sim, key), self.copy.get(key)
             rows: list[list[Any]] = [] if record is None else record.shown_at(0)
@@ -136,7 +145,7 @@ class Follower:
 
     def told_of_gap(self, error: FeedGapError) -> None:
         """Check that as many hosts as the smallest W have really lost a log, and start again from nothing."""
-        sim, lost = self.sim, set(self._unread)
+        sim, lost = self.sim, set(self.lost)
         for host in sim.every_host:
             header = host.disk.peek(Family.MERKLE, LOG_PREFIX)
             if host not in sim.hosts or host in sim.changing or header is None or not header.startswith(LOG_START):

@@ -9,6 +9,7 @@ from unittest.mock import patch
 from dynafast.client.feed import ChangePage
 from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.requests.feed_polls import FeedPolls
+from dynafast.protocol import LOG_START
 from dynafast.sim.draw import draw
 from dynafast.sim.feed.bugs import injected
 from dynafast.sim.feed.follower import Follower
@@ -30,14 +31,19 @@ def catch_up(follower: Follower) -> None:
     follower.check_copy()
 
 
-def _tracking_quorums(followers: list[Follower]) -> AbstractContextManager[object]:
-    """Tell the followers how few hosts serve a partition, whenever a node is about to report its write quorum."""
+def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
+    """At each response to a poll, tell the followers' checks what may justify a gap: a power cut can erase it later."""
     report = FeedPolls._write_quorum
 
     def tracked(polls: FeedPolls) -> int:
-        hosts = min(len({peer.host for peer in holders}) for holders in polls.cluster.view.holders)
+        cluster = polls.cluster
+        hosts = min(len({peer.host for peer in holders}) for holders in cluster.view.holders)
+        lost = {entry.host for entry in cluster.membership.entries.values() if not entry.member}
+        if polls.log is not None and polls.log.floor != LOG_START:
+            lost.add(cluster.own.host)
         for follower in followers:
             follower.quorum = min(follower.quorum, hosts)
+            follower.lost |= lost
         return report(polls)
 
     return patch.object(FeedPolls, "_write_quorum", tracked)
@@ -72,7 +78,7 @@ def simulate(
     violation = None
     followers = [Follower(sim, "all"), Follower(sim, "some", rng.choice([b"key", b"atomic", b"key-1"]))]
     try:
-        with injected(broken_rules), _tracking_quorums(followers):
+        with injected(broken_rules), _tracking(followers):
             sim.set_up()
             for follower, delay_ns in zip(followers, (0, rng.randrange(5 * SECOND)), strict=True):
                 world.after(delay_ns, follower.start, partial(_go_on, sim, rng))
