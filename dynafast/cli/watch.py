@@ -28,11 +28,13 @@ SAVE_S = 1.0  # between two saves of the cursor, each of which costs an fsync
 @click.option("--once", is_flag=True, help="Exit when the feed has caught up, instead of waiting for more.")
 @node_options(timeout_s=30.0)
 def watch(*, prefix: str, path: Path | None, existing: bool, once: bool, at: str, timeout: float) -> None:
-    """Print the state of each key or item that is written, one JSON object per line.
+    """Print changes as they happen, as JSON lines.
 
-    All nodes must run with --feed. A deleted key has no values. Bytes that are not UTF-8 are printed in
-    base64, as key_b64, item_b64 or values_b64. The cursor is saved after the lines that it covers, so a
-    restart may print some again, but skips none. After a gap, delete the file and add --existing.
+    Each line has the state of a key or item that was written; a deleted one has no values. Bytes that are
+    not UTF-8 are in base64, as key_b64, item_b64 or values_b64. All nodes must run with --feed.
+
+    The cursor is saved after the lines that it covers, so a restart may print some again, but skips none.
+    After a gap, delete the file and add --existing.
     """
     cursor = saved = None if path is None else _load(path)
     saved_at = -SAVE_S

@@ -24,6 +24,6 @@ def web(*, at: tuple[str, ...], listen: Address, ca: Path | None, certs: Path | 
         from dynafast.web.app import make_app
 
     with Listener(listen, ca=ca, certs=certs, trusted=trusted_network) as listener:
-        app = make_app(at, ca, loopback=listener.loopback)
+        app = make_app(at, ca, loopback=listener.loopback, is_stopping=listener.is_stopping)
         # Left to itself, uvicorn would pick httptools where that is installed, which does not bound headers.
         listener.serve(app, announce, http="h11", limit_concurrency=CONNECTIONS_MAX)

@@ -25,6 +25,7 @@ from dynafast.client.calls import Call, Step
 from dynafast.client.feed_cursor import REMEDY, Log, Place
 from dynafast.client.results import Version
 from dynafast.errors import (
+    AccessDeniedError,
     BadCursorError,
     DynafastError,
     NotReachedError,
@@ -192,6 +193,8 @@ class Consumer:
                 if core.closed:
                     raise NotReachedError("the client is closed")
                 if core.clock() >= deadline:
+                    if isinstance(self._failure, AccessDeniedError):  # the token has expired, or was revoked
+                        raise self._failure
                     cause = self._failure or "too few members respond"
                     raise UnavailableError(f"the change feed has not advanced for {self._timeout_s:g} s: {cause}")
                 if self._cursor and self._place.scan is not None and b"" not in self._readers:
@@ -253,7 +256,7 @@ class Consumer:
         if caught_up:
             self._caught_up_turn = self._turn
         before, self._cursor = self._cursor, place.encode()
-        states, self._states, self._moved = self._states, [], False
+        states, self._states, self._moved, self._failure = self._states, [], False, None
         changes = [change_of(key, state, before) for key, state in states[:-1]]
         changes += [change_of(key, state, self._cursor) for key, state in states[-1:]]
         return ChangePage(changes, self._cursor, caught_up)

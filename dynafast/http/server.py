@@ -64,6 +64,7 @@ class Listener:
         except OSError as error:
             raise ConfigError(f"--listen {listen}: {error.strerror}") from error
         self._certs = certs
+        self._server: _Server | None = None
         self._url = f"{'http' if certs is None else 'https'}://{Address(listen.host, self._socket.getsockname()[1])}"
 
     def __enter__(self) -> Self:
@@ -71,6 +72,10 @@ class Listener:
 
     def __exit__(self, *_: object) -> None:
         self._socket.close()
+
+    def is_stopping(self) -> bool:
+        """Whether the server is shutting down, and waits for the responses in progress."""
+        return self._server is not None and self._server.should_exit
 
     def serve(self, app: Callable[..., Any], ready: Callable[[str], None], **options: Any) -> None:
         """Serve *app*, and call *ready* with its URL once it accepts requests. *options* are those of uvicorn.
@@ -96,7 +101,8 @@ class Listener:
             signal.signal(signal.SIGHUP, lambda *_: _read_again(config))
         for number in (signal.SIGINT, signal.SIGTERM):  # uvicorn shuts down, and then sends the signal once more
             signal.signal(number, lambda *_: None)
-        _Server(config, lambda: ready(self._url)).run([self._socket])
+        self._server = _Server(config, lambda: ready(self._url))
+        self._server.run([self._socket])
 
 
 def _read_again(config: uvicorn.Config) -> None:

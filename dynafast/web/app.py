@@ -149,10 +149,12 @@ def _key_route(path: str, endpoint: Callable[[Request], Awaitable[Response]]) ->
     return route
 
 
-def make_app(addresses: Sequence[str], ca: Path | None, *, loopback: bool) -> Starlette:
+def make_app(
+    addresses: Sequence[str], ca: Path | None, *, loopback: bool, is_stopping: Callable[[], bool] = lambda: False
+) -> Starlette:
     """Return the application for a cluster. *loopback*: it can be reached from this machine alone.
 
-    `Visitors` tells what *addresses* and *ca* are.
+    `Visitors` tells what *addresses* and *ca* are. Streams end once *is_stopping* returns true.
     """
 
     @asynccontextmanager
@@ -180,5 +182,6 @@ def make_app(addresses: Sequence[str], ca: Path | None, *, loopback: bool) -> St
         },
         lifespan=lifespan,
     )
+    app.state.is_stopping = is_stopping
     app.add_middleware(Guard, loopback=loopback)
     return app

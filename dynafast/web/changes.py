@@ -38,6 +38,8 @@ async def changes(request: Request) -> Response:
         try:
             async for page in pages:
                 yield _events(page)
+                if request.app.state.is_stopping():
+                    return
                 await visitors.view(request)  # the token's client is still in use
         except DynafastError as error:
             code = error.code if isinstance(error, RequestError) else "not-reached"

@@ -19,6 +19,7 @@ from dynafast.access import Level
 from dynafast.client.feed_text import cursor_text
 from dynafast.errors import UnavailableError
 from dynafast.testing import Cluster
+from dynafast.web import app
 from tests.cluster.command import run
 from tests.cluster.load import eventually
 from tests.cluster.test_workers import running
@@ -151,6 +152,16 @@ def test_a_token_limits_the_feed_to_its_prefix(small):
             since(reader, b"ledger:", cursor)
 
 
+def test_a_revoked_token_ends_the_iteration(small):
+    with small.client(timeout=30, token=small.authority.token("brief", Level.READ)) as reader:
+        pages = reader.change_pages(timeout=2)
+        next(pages)
+        small.authority.withdraw("brief")
+        small.nodes[0].reload()
+        with pytest.raises(AccessDeniedError):
+            list(islice(pages, 60))
+
+
 def test_workers_keep_a_log_each(tmp_path):
     with running(tmp_path, *FEED, "--partitions", "8") as crew, Client(crew.addresses, timeout=30) as client:
         cursor, wanted = client.change_cursor(), {b"key-%d" % number: b"x" for number in range(50)}
@@ -258,12 +269,32 @@ def test_a_bad_query_is_refused_before_the_stream_begins(http, query):
     assert (response.status_code, response.json()["error"]["code"]) == (400, "bad-request")
 
 
-def test_an_open_stream_does_not_keep_the_web_process_from_stopping(cluster):
+def test_a_stopping_web_process_ends_its_streams(cluster):
     with httpx.Client(timeout=60, trust_env=False) as http:
         with web_of(*cluster.addresses) as url:
             response = http.send(http.build_request("GET", f"{url}/changes"), stream=True)
-        response.close()
-    assert response.status_code == 200
+        assert list(events(response.iter_lines()))[-1]["event"] == "cursor"
+
+
+def test_streams_are_bounded_and_a_stalled_one_is_closed(monkeypatch):
+    monkeypatch.setattr(app, "STREAMS_MAX", 1)
+    monkeypatch.setattr(app, "STALLED_S", 0.01)
+    scope, statuses = {"type": "http", "scheme": "http", "method": "GET", "path": "/changes", "headers": []}, []
+
+    async def record(message):
+        statuses.append(message.get("status"))
+
+    async def stream(_scope, _receive, send):
+        await guard(scope, None, record)  # a second request, while this one is open
+        await send({"type": "http.response.body"})
+
+    async def main():
+        with anyio.fail_after(60):
+            await guard(scope, None, lambda _message: anyio.sleep_forever())
+
+    guard = app.Guard(stream, loopback=True)
+    anyio.run(main)
+    assert statuses[0] == 503
 
 
 def test_status_and_metrics_show_the_log(cluster, client, http):
