@@ -148,18 +148,25 @@ def test_renewals_end_when_a_table_is_unused_or_deleted() -> None:
     assert not regions.near._renewals
 
 
-def test_no_gateway_finds_a_table_whose_deletion_was_reported_although_renewals_are_in_flight() -> None:
-    regions = Regions(400)
-    regions.use_tables()
+@pytest.mark.parametrize("injected", [False, True], ids=["correct", "lease counts from the response"])
+def test_renewals_in_flight_do_not_keep_a_deleted_table(monkeypatch: pytest.MonkeyPatch, *, injected: bool) -> None:
+    if injected:
+        learn = catalog._learn
+        monkeypatch.setattr(catalog, "_learn", lambda context, *given: learn(context, *given[:-1], context.monotonic()))
+    regions = Regions(24)
+    far, deleting = regions.gateway(REGIONS[1]), regions.near
+    regions.use_tables(far)
+    for end in far._library._ends.values():
+        end.far.extra_ns = 400 * MS  # its responses are older than a lease
+    regions.wait(1)
     found: list[Task] = []
-    deleting = regions.gateway(REGIONS[1])
 
     def find() -> None:
-        found.append(regions.near.start(catalog.find(regions.near.context(), "plain")))
+        found.append(far.start(catalog.find(far.context(), "plain")))
 
     regions.finish(deleting.start(regions.request(deleting, "DeleteTable", {"TableName": "plain"}), find))
     regions.finish(*found)
-    assert found[0].result is None
+    assert (found[0].result is not None) == injected
 
 
 def test_transactions_from_three_regions_on_the_same_items_all_commit(regions: Regions) -> None:
