@@ -1,7 +1,7 @@
 """The backup's part of ``python -m bench feed``: an increment after 1,000 changes, against a full backup.
 
-Bytes are those of the backup's file. Records are those that the nodes looked up meanwhile, in their caches or stores.
-That leaves out the full backup's scan of the keys, and the increment's log entries, of which each node has 1,000.
+Bytes are those of the backup's file. Records are all that the nodes' background work has read from their stores
+meanwhile, which includes scans and the feed's reads.
 """
 
 import json
@@ -30,8 +30,7 @@ class Run(NamedTuple):
 
 def _records_read(cluster: Cluster) -> int:
     with cluster.client() as client:
-        figures = [client.status(at=address)["storage"] for address in cluster.addresses]
-    return sum(one["cache_hits"] + one["cache_misses"] for one in figures)
+        return sum(client.status(at=address)["background"]["records_read"] for address in cluster.addresses)
 
 
 def _back_up(cluster: Cluster, directory: Path, kind: str) -> Run:
