@@ -3,7 +3,7 @@ from collections.abc import Callable
 from dynafast._ext.data.atomic import Register
 from dynafast._ext.request.coordinator import Coordinator
 
-__all__ = ["settle"]
+__all__ = ["merge_records", "settle"]
 
 def settle(
     coordinator: Coordinator,
@@ -12,3 +12,4 @@ def settle(
     done: Callable[[Register | None], None],
     change: Callable[[Register, int], Register] | None = None,
 ) -> None: ...
+def merge_records(coordinator: Coordinator, rows: list[list[bytes]]) -> None: ...

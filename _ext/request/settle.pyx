@@ -1,11 +1,13 @@
-"""Reads or replaces the whole state of an atomic key by an agreement, for background tasks."""
+"""What background tasks use of the request path: agreements about atomic keys, and the group commit."""
 
 from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport READ, RUN, Change
+from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.coordinator cimport Coordinator
+from dynafast._ext.request.table cimport Operation
 
-__all__ = ["settle"]
+__all__ = ["merge_records", "settle"]
 
 
 def settle(Coordinator coordinator not None, bytes object_key not None, int timeout_ms, done, change=None):
@@ -34,3 +36,45 @@ cdef class Settling(ChangeRequest):
 
     cdef int refuse(self, str code, str message) except -1:
         return self.answer(None)
+
+
+def merge_records(Coordinator coordinator not None, list rows not None):
+    """Merge encoded records, ``[object key, record]`` with distinct keys, in few batches of the store.
+
+    Raises:
+        StoreError: some may not be stored. ValueError: one is malformed.
+    """
+    cdef list errors = []
+    cdef Merging merging
+    cdef Record held, record
+    cdef Local local
+    cdef bytes object_key
+    coordinator.commits.commit()
+    try:
+        for object_key, encoded in rows:
+            record = decode_record(<bytes?>encoded)
+            held = coordinator.replica.load(object_key, &local)
+            if coordinator.replica.was_reaped(object_key, record):
+                continue
+            if held.relation(record) & 1 if held.entry_count else coordinator.replica.is_over(record):
+                continue
+            merging = Merging.__new__(Merging)
+            merging.errors, merging.object_key, merging.held = errors, object_key, held
+            merging.written = held.merged(record) if held.entry_count else record
+            coordinator.replica.keep(object_key, held, merging.written, &local, target=0, stage=True)
+            coordinator.commits.stage(merging)
+            coordinator.commits.bound_staged()
+    finally:
+        coordinator.commits.commit()
+    if errors:
+        raise errors[0]
+
+
+cdef class Merging(Operation):
+    """A staged record of `merge_records`."""
+
+    cdef list errors
+
+    cdef int rejected(self, object error) except -1:
+        self.errors.append(error)
+        return 0

@@ -51,6 +51,8 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
         cluster = found["cluster"]
         facts = "  ".join(f"{name}={cluster[name]}" for name in ("partitions", "replicas", "r", "w"))
         click.echo(f"cluster {cluster['id']}  {facts}")
+        if "standby" in found:
+            print_text(_standby_text(found["standby"]))
         _show_members(found["members"])
         _show_storage(found)
         _show_feed(found)
@@ -80,6 +82,15 @@ def ring(*, key: bytes, items: bool, as_json: bool, at: str, timeout: float) -> 
         click.echo(f"position   {found['position']:#018x}")
         click.echo(f"partition  {found['partition']}")
         print_text(f"preference {' '.join(found['preference'])}", indent=" " * len("preference "))
+
+
+def _standby_text(standby: dict[str, Any]) -> str:
+    if standby["phase"] == "promoting":
+        return "read-only: being promoted. If dynafast promote has failed, run it again"
+    if standby["source"] is None:
+        return "read-only standby without a mirror"
+    state = "" if standby["complete"] else ", full copy in progress"
+    return f"read-only standby of cluster {standby['source'].hex()}, lag {standby['lag_seconds']:.1f} s{state}"
 
 
 def _show_members(members: list[dict[str, Any]]) -> None:

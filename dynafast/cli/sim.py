@@ -5,10 +5,11 @@ import multiprocessing.pool
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
@@ -21,11 +22,15 @@ from dynafast.sim.draw import named_faults
 from dynafast.sim.feed import run as feed_run
 from dynafast.sim.feed import scenarios as feed_scenarios
 from dynafast.sim.feed.bugs import BUGS as FEED_BUGS
+from dynafast.sim.feed.bugs import Bug
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.report import as_json, failure, last_line, replay
 from dynafast.sim.run import Result, simulate
 from dynafast.sim.scenarios import SCENARIOS, play
+from dynafast.sim.standby import run as standby_run
+from dynafast.sim.standby import scenarios as standby_scenarios
+from dynafast.sim.standby.bugs import BUGS as STANDBY_BUGS
 from dynafast.web.player import player
 
 FAILED = 1
@@ -33,6 +38,19 @@ SEED_MAX = 2**32
 BATCH_COUNT = 16  # seeds for each processor, before all wait for the slowest
 RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
 TELL_S = 60.0  # between two lines that say how far a long run is
+
+
+class _Part(NamedTuple):
+    """A part of the product that has a simulation of its own, with scenarios and injected bugs."""
+
+    flag: str
+    simulate: Callable[..., Result]
+    play: Callable[..., ViolationError | None]
+    bugs: Mapping[str, Bug]
+
+
+_FEED = _Part("--feed", feed_run.simulate, feed_scenarios.play, FEED_BUGS)
+_STANDBY = _Part("--standby", standby_run.simulate, standby_scenarios.play, STANDBY_BUGS)
 
 
 @click.command()
@@ -67,6 +85,7 @@ TELL_S = 60.0  # between two lines that say how far a long run is
 )
 @click.option("--dynamodb", is_flag=True, help="Simulate DynamoDB gateways on the cluster. Needs the extra dynamodb.")
 @click.option("--feed", is_flag=True, help="Turn the change feed on, and simulate its consumers too.")
+@click.option("--standby", is_flag=True, help="Simulate a second cluster too, and a mirror into it.")
 @json_option
 @click.pass_context
 def sim(
@@ -88,6 +107,7 @@ def sim(
     scenario: str | None,
     dynamodb: bool,
     feed: bool,
+    standby: bool,
     as_json: bool,
 ) -> None:
     """Run a cluster under faults in virtual time, and check it.
@@ -101,15 +121,16 @@ def sim(
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{str(path)!r} cannot be written: there is no directory {str(path.parent)!r}")
     for name in broken_rules:
-        if name not in BROKEN_RULES and not (dynamodb or feed):
+        if name not in BROKEN_RULES and not (dynamodb or feed or standby):
             raise ConfigError(f"--break must be one of {', '.join(BROKEN_RULES)}, got {name!r}")
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
     simulator = _gateway_simulator(broken_rules, scenario) if dynamodb else simulate
-    if feed:
-        simulator = _feed_simulator(broken_rules, other=dynamodb or scenario is not None)
-    if hunts and feed:
-        ctx.exit(_hunt_feed_bugs(broken_rules))
+    if feed or standby:
+        part = _STANDBY if standby else _FEED
+        simulator = _part_simulator(part, broken_rules, other=dynamodb or scenario is not None or (feed and standby))
+        if hunts:
+            ctx.exit(_hunt_part_bugs(part, broken_rules))
     if hunts:
         ctx.exit(
             _hunt_gateway_bugs(broken_rules) if dynamodb else _hunt_broken_rules(broken_rules or tuple(BROKEN_RULES))
@@ -245,23 +266,25 @@ def _gateway_simulator(bugs: Sequence[str], scenario: str | None) -> Callable[..
     return run.simulate
 
 
-def _feed_simulator(bugs: Sequence[str], *, other: bool) -> Callable[..., Result]:
-    """Check the options for a simulation with the change feed, and return the function that runs a seed."""
+def _part_simulator(part: _Part, bugs: Sequence[str], *, other: bool) -> Callable[..., Result]:
+    """Check the options for the simulation of a part, and return the function that runs a seed."""
     if other:
-        raise click.UsageError("--feed excludes --dynamodb and --scenario; with --injected-bugs it plays its scenarios")
+        raise click.UsageError(
+            f"{part.flag} excludes the other simulations and --scenario; with --injected-bugs it plays its scenarios"
+        )
     for name in bugs:
-        if name not in FEED_BUGS:
-            raise ConfigError(f"with --feed, --break must be one of {', '.join(FEED_BUGS)}, got {name!r}")
-    return feed_run.simulate
+        if name not in part.bugs:
+            raise ConfigError(f"with {part.flag}, --break must be one of {', '.join(part.bugs)}, got {name!r}")
+    return part.simulate
 
 
-def _hunt_feed_bugs(names: Sequence[str]) -> int:
-    """Do as `_hunt_gateway_bugs` for the change feed."""
+def _hunt_part_bugs(part: _Part, names: Sequence[str]) -> int:
+    """Do as `_hunt_gateway_bugs` for a part."""
     missed = 0
-    for name in names or FEED_BUGS:
-        scenario = FEED_BUGS[name].scenario
-        violation = feed_scenarios.play(scenario, frozenset({name}))
-        if violation is not None and feed_scenarios.play(scenario) is None:
+    for name in names or part.bugs:
+        scenario = part.bugs[name].scenario
+        violation = part.play(scenario, frozenset({name}))
+        if violation is not None and part.play(scenario) is None:
             click.echo(f"{name} caught scenario={scenario} invariant={violation.invariant}")
         else:
             missed += 1

@@ -43,13 +43,14 @@ REPAIR_TRIES = 3
 @click.option("--once", is_flag=True, help="Exit when the standby has every write that preceded this command.")
 @node_options(timeout_s=30.0)
 def mirror(*, to: str, to_ca: str | None, to_token: str | None, once: bool, at: str, timeout: float) -> None:
-    """Copy this cluster into a standby, and keep that up to date.
+    """Keep a standby cluster up to date.
 
     The source (--at) must run with --feed. The target must be empty, or a standby. It then refuses all other writes
     until dynafast promote. The mirror keeps its position in the standby, so it can be killed and started again on any
     machine, preferably near the standby. --at and --to may each list several nodes, separated by commas.
     """
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    if not once:  # there, status 0 means that the standby has caught up
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     shown_at = time.monotonic()
 
     def show(role: ClusterRole, lag_s: float) -> None:
@@ -125,7 +126,7 @@ def _repair_tables(client: Client, role: ClusterRole, at: str, timeout: float) -
     from dynafast.cli.exporting import definitions  # here and below: a mirror needs none of this in memory
     from dynafast.cli.importing import TABLE_PACKAGES
 
-    if not role.source or not any(definitions(client, b"")):
+    if not role.horizon or not any(definitions(client, b"")):  # without a horizon, no mirror has written
         return {}
     with needing(TABLE_PACKAGES):
         from dynafast.cli.restoring import async_client
@@ -150,7 +151,7 @@ def _repair_tables(client: Client, role: ClusterRole, at: str, timeout: float) -
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @node_options()
 def demote(*, yes: bool, at: str, timeout: float) -> None:
-    """Make a cluster a read-only standby, which a mirror may overwrite.
+    """Make a cluster a read-only standby.
 
     This changes no data, and dynafast promote undoes it. But the next mirror into the cluster replaces all its keys
     with the source's. Use it to stop writes for a planned failover, and to fail back. All members must be up.

@@ -16,7 +16,7 @@ from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.clock import MAX_OFFSET_MS, from_ms
 from dynafast._ext.keys import position_of
 from dynafast.client.calls import Call, Step
-from dynafast.client.calls.apply import Writer, is_final
+from dynafast.client.calls.apply import REQUEST_SIZE, TOGETHER_COUNT, Writer, is_final
 from dynafast.client.feed import Change, ChangePage, Consumer, change_of
 from dynafast.errors import (
     BadCursorError,
@@ -26,6 +26,7 @@ from dynafast.errors import (
     RefusedError,
     UnavailableError,
 )
+from dynafast.limits import APPLY_MAX_COUNT
 from dynafast.protocol import FEED_KEYS_MAX, Op
 from dynafast.standby import ClusterRole, Phase
 
@@ -33,7 +34,8 @@ ACTOR = 0x3D17_0000_0000_0000  # plus the term: the actor of all that mirrors wr
 COUNTER_BITS = 40  # of one generation, which fills the bits above them
 CHECKPOINT_S = 1.0
 SWEEP_AGAIN_S = 10.0  # between two looks whether all replicas can be swept
-SLOWNESS_MAX = 32
+SLOWNESS_MIN, SLOWNESS_MAX = 4, 128  # how much more patient than other consumers a mirror is
+BACKLOG_COUNT = 32  # after a page with so many changes it reads more, to send the standby several requests at once
 PAUSE_MIN_S, PAUSE_MAX_S = 0.1, 2.0  # after a failure; it doubles
 
 _T = TypeVar("_T")
@@ -82,7 +84,7 @@ class Mirror:
         self._saved_time = 0  # the standby's time at `_saved_at`
         self._horizon = 0  # of the last checkpoint
         self._consumer: Consumer | None = None
-        self._slowness = 1  # see `Consumer`
+        self._slowness = SLOWNESS_MIN  # see `Consumer`
         self._marked_at = 0.0  # the next page that has caught up vouches for all writes before this moment
 
     def run(self) -> Legs[None]:
@@ -147,15 +149,21 @@ class Mirror:
         """Return the next page and the source's time. After an error, the next call resumes from the cursor."""
         consumer, self._consumer = self._consumer, None
         if consumer is None:
-            cursor = self._role.cursor or None
-            consumer = Consumer(b"", cursor, existing=True, timeout=self._timeout_s, slowness=self._slowness)
+            cursor, timeout_s = self._role.cursor or None, self._timeout_s / SLOWNESS_MIN
+            consumer = Consumer(b"", cursor, existing=True, timeout=timeout_s, slowness=self._slowness)
             self._marked_at = self._clock()
         try:
-            page = yield from consumer.page(call)
+            page = last = yield from consumer.page(call)
         except UnavailableError:  # the link may be too slow for a large value
             self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
             raise
-        if page.caught_up and self._slowness > 1 and not page.changes:
+        try:
+            while not last.caught_up and len(last.changes) >= BACKLOG_COUNT and _has_room(page.changes):
+                last = yield from consumer.page(call)
+                page = last._replace(changes=page.changes + last.changes)
+        except DynafastError:  # the next call meets the error again; these may be the source's last changes
+            consumer = None
+        if page.caught_up and self._slowness > SLOWNESS_MIN and not page.changes:
             self._slowness, consumer = self._slowness // 2, None
         self._consumer = consumer
         return page, call._core.time
@@ -268,6 +276,11 @@ class _Listing:
             self._page = deque(sorted((position_of(key), key) for key in keys))
             self._has_more = self._cursor is not None
         return self._page.popleft() if self._page else None
+
+
+def _has_room(changes: list[Change]) -> bool:
+    size = sum(len(version.value) for change in changes for version in change.versions)
+    return len(changes) <= (TOGETHER_COUNT - 1) * APPLY_MAX_COUNT and size < REQUEST_SIZE
 
 
 def _pause(call: Call, seconds: float) -> Generator[Step, Any, None]:

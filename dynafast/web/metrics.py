@@ -74,6 +74,16 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
         lambda told: told.get("clock", {}).get("wrong"),
     ),
     (
+        "dynafast_standby_lag_seconds",
+        "On a standby: the age of the oldest write of the source that it may lack.",
+        lambda told: told.get("standby", {}).get("lag_seconds"),
+    ),
+    (
+        "dynafast_standby_complete",
+        "On a standby: whether its last full copy has finished, so that it can be promoted.",
+        lambda told: told.get("standby", {}).get("complete"),
+    ),
+    (
         "dynafast_warnings",
         "Warnings that need an operator.",
         lambda told: sum(len(row["warnings"]) for row in told["members"] if row["name"] == told["node"]),

@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has had unrepaired corrupt records for an hour."
           description: The disk may be failing. The repair needs all other replicas, so start any that are down.
+      - alert: DynafastStandbyLags
+        expr: min without (node) (dynafast_standby_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby is {{ $value | humanizeDuration }} behind its source."
+          description: A failover would lose the writes of that time. Check that `dynafast mirror` runs, and read its output.
       - alert: DynafastErrors
         expr: sum(rate(dynafast_request_errors_total{code=~"unavailable|overloaded|timeout|uncertain|store-error"}[5m])) > 1
         for: 5m

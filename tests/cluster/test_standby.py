@@ -210,6 +210,7 @@ def test_a_standby_refuses_writes_on_every_port(standby):
             with pytest.raises(redis.ReadOnlyError):
                 write()
         assert (atomic.hgetall("hash"), plain.get("old-1")) == ({b"field": b"value"}, b"x")
+    assert "standby of cluster" in operate("status", standby).stdout
 
 
 def test_a_mirror_in_the_opposite_direction_is_refused(source, standby):
@@ -264,7 +265,7 @@ def test_failover_and_failback(source, standby):
         until(lambda: client.atomic.get("lock") and client.status()["standby"]["lag_seconds"] < 5)
         until(lambda: contents(standby) == contents(source))
         assert tables.get_item(TableName="people", Key=key)["Item"] == item
-        with pytest.raises(ClientError, match="standby"):
+        with pytest.raises(ClientError, match=r"AccessDeniedException.*standby"):
             tables.delete_item(TableName="people", Key=key)
         standby.nodes[2].kill()
         done = operate("promote", standby)

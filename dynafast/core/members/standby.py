@@ -9,7 +9,7 @@ May not: decide which role comes next. Clients do that (`dynafast.client.mirror`
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 from dynafast._ext.clock import to_ms, to_seconds
@@ -27,16 +27,17 @@ ANSWER_MS = 3000
 TELL_NS = 500_000_000  # between two attempts to tell a peer of a new role
 _KEY = b"standby.role"
 
-Votes = dict[int, int]  # host -> its seats, as bits
+Votes = tuple[tuple[int, int], ...]  # a host, and seats of one of its nodes, as bits
 
 
+@lru_cache(maxsize=4096)
 def has_seats(votes: Votes, wanted: int, hosts: int, replicas: int) -> bool:
     """Whether *votes* are *wanted* seats on distinct hosts. If the partition has fewer *hosts*, it takes all seats."""
     seats = 0
-    for stated in votes.values():
+    for _, stated in votes:
         seats |= stated
     enough = seats.bit_count() >= (wanted if hosts >= wanted else replicas)
-    return enough and distinct_seats(votes.items()) >= min(wanted, hosts)
+    return enough and distinct_seats(votes) >= min(wanted, hosts)
 
 
 class Standby(BackgroundTask):
@@ -241,9 +242,6 @@ class Standby(BackgroundTask):
 
     def _is_majority_of(self, partition: int, nodes: frozenset[bytes]) -> bool:
         cluster, replicas = self.cluster, self.cluster.facts.replicas
-        votes: Votes = {}
-        for seat, owner in cluster.seats.owners[partition].items():
-            if owner.node in nodes:
-                host = cluster.peers[owner.node].host
-                votes[host] = votes.get(host, 0) | 1 << seat
+        owners = cluster.seats.owners[partition].items()
+        votes = tuple((cluster.peers[owner.node].host, 1 << seat) for seat, owner in owners if owner.node in nodes)
         return has_seats(votes, replicas // 2 + 1, len({one.host for one in cluster.view.holders[partition]}), replicas)

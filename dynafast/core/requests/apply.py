@@ -12,14 +12,14 @@ A key that cannot be written now is reported as such, and the client sends it ag
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from dynafast._ext.data.atomic import Register, register_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import split_item
-from dynafast._ext.request.settle import settle
+from dynafast._ext.request.settle import merge_records, settle
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import Level
@@ -27,7 +27,6 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.standby import Standby, Votes, has_seats
 from dynafast.core.repair.answers import ABSENT, follow_refusal
-from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.requests import loaded
 from dynafast.core.requests.feed_polls import RETRY, FeedPolls
 from dynafast.core.requests.loaded import AGE_MAX, Row, Writer, rows_of
@@ -41,12 +40,13 @@ from dynafast.errors import (
     RequestError,
     StoreError,
 )
-from dynafast.protocol import APPENDS, ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, RESERVED_PREFIX, Op, is_uint
+from dynafast.protocol import APPENDS, ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, RESERVED_PREFIX, Op
 from dynafast.storage.interface import object_key
 
 REQUESTS_MAX = 16  # that a node leads at once
 ANSWER_MS = 4000
 FINAL = ("standby", "superseded")  # refusals of one seat that end a request
+_SEATS = range(1, 256)  # as bits
 
 Done = Callable[[Any, DynafastError | None], None]
 
@@ -57,7 +57,7 @@ class _Key:
 
     Attributes:
         key: the object key.
-        holders: the nodes that serve it.
+        holders, hosts: the nodes that serve it, and on how many hosts they run.
         seen: of an ordinary key, the contexts that were read; with versions where the new record needs them.
         arrived: of an ordinary key, the records that have seen this request or a later one.
         version: of an atomic key, the highest version that was read.
@@ -68,10 +68,11 @@ class _Key:
     row: Row
     key: bytes
     holders: tuple[Peer, ...]
+    hosts: int
     seen: Record = ABSENT
     arrived: Record | None = None
     version: int = 0
-    votes: Votes = field(default_factory=dict)
+    votes: Votes = ()
     is_done: bool = False
 
 
@@ -153,7 +154,7 @@ class Applying(BackgroundTask):
             self.runner.call(peer, Op.LOAD, fields, ANSWER_MS, heard)
             return
         try:
-            self._load(peer.id, fields, lambda results: heard(results, None))
+            self._load(fields, lambda results: heard(results, None))
         except (RequestError, StoreError) as error:
             heard(None, self.cluster.refusal(error) if isinstance(error, StoreError) else error)
 
@@ -162,11 +163,11 @@ class Applying(BackgroundTask):
     def _on_load(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """LOAD [step, writer, round, rows] -> [round, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
         try:
-            self.runner.admission.charge(partial(self._load, connection.peer, fields, partial(connection.reply, id)))
+            self.runner.admission.charge(partial(self._load, fields, partial(connection.reply, id)))
         except (TypeError, ValueError) as error:
             raise PeerProtocolError(f"malformed LOAD: {error}") from error
 
-    def _load(self, sender: bytes, fields: list[Any], done: Callable[[list[Any]], None]) -> None:
+    def _load(self, fields: list[Any], done: Callable[[list[Any]], None]) -> None:
         step, writer, epoch, rows = fields[0], Writer.from_wire(fields[1]), fields[2], fields[3]
         replica, requests = self.cluster.replica, self.runner.requests
         if requests.starting:
@@ -181,7 +182,8 @@ class Applying(BackgroundTask):
         elif step == "write":
             if epoch < replica.round:
                 raise RefusedError("garbage collection has run meanwhile", {"round": replica.round}, code="stale-round")
-            results = [self._write(sender, key, Record.decode(record)) for key, record in rows]
+            results = [[self._seats(key), None] for key, _ in rows]
+            merge_records(requests, [row for row, (seats, _) in zip(rows, results, strict=True) if seats])
             self.runner.after_flush(partial(done, [epoch, results]))
         elif step == "agree" and rows:
             self._agree(writer, [(key, seen, *rows_of([row])) for key, (seen, row) in rows], done)
@@ -193,20 +195,17 @@ class Applying(BackgroundTask):
 
     def _read(self, writer: Writer, key: bytes, *, whole: bool) -> list[Any]:
         """Return the seats, and an atomic key's version, or another key's record or only its context."""
-        with suppress(StoreError):  # a record that cannot be read is no response
-            record = self.cluster.replica.read(key) or ABSENT
+        try:
+            record = self.cluster.replica.read(key)
+            if record is None:
+                return [self._seats(key), None]
             if key.startswith(ATOMIC_PREFIX, 8):
                 return [self._seats(key), register_of(record).version]
-            if whole or loaded.has_arrived(writer, record):
-                return [self._seats(key), record.encode()]
-            return [self._seats(key), [record.last, *map(list, record.context)]]
-        return [0, None]
-
-    def _write(self, sender: bytes, key: bytes, record: Record) -> list[Any]:
-        seats = self._seats(key)
-        if seats and not self.runner.task(TombstoneCollection).reaped(sender, key, record):
-            self.cluster.replica.merge(key, record)
-        return [seats, None]
+        except StoreError:  # a record that cannot be read is no response
+            return [0, None]
+        if whole or loaded.has_arrived(writer, record):
+            return [self._seats(key), record.encode()]
+        return [self._seats(key), [record.last, *map(list, record.context)]]
 
     def _agree(self, writer: Writer, rows: list[tuple[Any, ...]], done: Callable[[list[Any]], None]) -> None:
         """Run an agreement about each key. Its result says whether the key has this state or a later one."""
@@ -260,7 +259,8 @@ class _Request:
         self._epoch = cluster.replica.round
         for row in self._rows:
             key = object_key(self._task.runner.requests.position(row.key), row.key)
-            self._keys.append(_Key(row, key, cluster.view.holders[cluster.partition_of(key)]))
+            holders = cluster.view.holders[cluster.partition_of(key)]
+            self._keys.append(_Key(row, key, holders, len({peer.host for peer in holders})))
         asks = [("read", peer, one, bool(one.row.flags & APPENDS)) for one in self._keys for peer in one.holders]
         self._begin("read", self._keys, asks)
 
@@ -268,7 +268,7 @@ class _Request:
         asks: list[tuple[str, Peer, _Key, object]] = []
         ready = [one for one in self._keys if one.is_done]
         for one in ready:
-            one.votes, one.is_done = {}, False
+            one.votes, one.is_done = (), False
             if one.row.is_atomic:
                 leaders = [peer for peer in one.holders if peer.me or peer.usable][:1]
                 asks += [("agree", peer, one, [one.version, list(one.row)]) for peer in leaders]
@@ -293,18 +293,19 @@ class _Request:
             return
         if error is not None and not (isinstance(self._problem, RequestError) and self._problem.code in FINAL):
             self._problem = error
+        wanted, replicas = self._wanted[step], self._cluster.facts.replicas
         with suppress(TypeError, ValueError):  # a response that is missing or malformed does not count
             epoch, results = response
             for one, (seats, result) in zip(keys, results, strict=True):
                 if step == "write" and one.row.is_atomic:
                     one.is_done = result is True
-                elif seats and is_uint(seats) and seats < 256:
-                    if step == "read":
+                elif seats in _SEATS:
+                    if step == "read" and result is not None:
                         self._epoch = min(self._epoch, epoch)
                         self._take(one, result)
-                    one.votes[peer.host] = one.votes.get(peer.host, 0) | seats
-                    hosts = len({holder.host for holder in one.holders})
-                    one.is_done = has_seats(one.votes, self._wanted[step], hosts, self._cluster.facts.replicas)
+                    if not one.is_done:
+                        one.votes += ((peer.host, seats),)
+                        one.is_done = has_seats(one.votes, wanted, one.hosts, replicas)
         self._advance(step)
 
     def _take(self, one: _Key, result: Any) -> None:
@@ -315,7 +316,7 @@ class _Request:
             if loaded.has_arrived(self._writer, record):
                 one.arrived = record.merge(one.arrived or ABSENT)
             one.seen = one.seen.merge(record)
-        elif len(result) > 1:
+        else:
             one.seen = one.seen.merge(Record(result[1:], (), result[0]))
 
     def _advance(self, step: str) -> None:

@@ -1,0 +1,1 @@
+"""A source, its standby and the shipped mirror in the simulator."""

@@ -1,0 +1,424 @@
+"""Scenarios of standbys and of APPLY, one for each safeguard."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.record import Record
+from dynafast.client.calls import Call
+from dynafast.client.calls.apply import State
+from dynafast.client.results import Version
+from dynafast.core.members.standby import Standby
+from dynafast.core.requests import apply
+from dynafast.core.requests.apply import Applying
+from dynafast.errors import DynafastError
+from dynafast.protocol import Op
+from dynafast.sim import invariants
+from dynafast.sim.feed.run import AMPLE
+from dynafast.sim.feed.scenarios import FeedStage
+from dynafast.sim.history import ViolationError
+from dynafast.sim.host import Host
+from dynafast.sim.operators import ask, told
+from dynafast.sim.run import LIVENESS_NS, Simulation
+from dynafast.sim.standby.bugs import injected
+from dynafast.sim.standby.sites import Begin, Caller, MirrorProcess, SecondSite, check_equal, mirror_once, state_of
+from dynafast.sim.world import MS, SECOND, US
+from dynafast.standby import ClusterRole
+
+KEY = b"key"
+Scenario = Callable[["Pair"], None]
+SCENARIOS: dict[str, Scenario] = {}
+
+
+class Pair(FeedStage):
+    """Two clusters of three nodes. The steps of a `FeedStage` concern the one that `at` has chosen."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.source = self.sim
+        self.target: Simulation = SecondSite(self.sim.seed, replace(self.sim.options, partitions=4), self.world)
+        self.target.plan.feed = AMPLE
+        self.target.set_up()
+
+    def at(self, site: Simulation) -> "Pair":
+        """Choose a cluster."""
+        self.sim = site
+        return self
+
+    def call(self, site: Simulation, begin: Begin) -> Any:
+        """Run one call of a new client."""
+        caller = Caller(site, f"caller.{self.world.events}")
+        try:
+            return caller.call(begin)
+        finally:
+            caller.kill()
+
+    def fails(self, site: Simulation, begin: Begin, what: str) -> None:
+        """Expect a call to fail."""
+        try:
+            self.call(site, begin)
+        except DynafastError:
+            return
+        self.expect(False, f"{what} fails")
+
+    def write(self, site: Simulation, value: bytes, key: bytes = KEY, **options: Any) -> None:
+        """Overwrite an ordinary key."""
+        self.call(site, lambda call: call.put(key, value, overwrite=True, **options))
+
+    def change(self, site: Simulation, value: bytes | None, key: bytes = KEY, **options: int) -> list[Any]:
+        """Set an atomic key, or read it if *value* is None. Return the response."""
+        id = None if value is None else self.world.events.to_bytes(16, "big")
+        return ask(site, site.hosts[0], Op.CHANGE, key, "set" if id else "get", value, id, options) or []
+
+    def has(self, site: Simulation, values: list[bytes], key: bytes = KEY) -> None:
+        """Expect exactly these values under an ordinary key, on all replicas together."""
+        found = [value for value, _ in state_of(site, key, site.hosts[0].node.coordinator.time)[0]]
+        self.expect(found == values, f"{key!r} has {values}, not {found}")
+
+    def mirror(self) -> MirrorProcess:
+        """Let a mirror catch up, and compare the clusters."""
+        process = mirror_once(self.source, self.target)
+        self.expect(process.error is None, f"the mirror succeeds: {process.error}")
+        self.compare()
+        return process
+
+    def compare(self) -> None:
+        """Check that the standby equals the source."""
+        check_equal(self.source, self.target, max(host.node.coordinator.time for host in self.source.hosts))
+
+    def promote(self) -> None:
+        """Promote the standby."""
+        role, _ = self.call(self.target, partial(Call.begin_promotion, accept_loss=False))
+        self.call(self.target, partial(Call.end_promotion, role=role))
+
+    def plant(self, host: Host, key: bytes) -> None:
+        """Give one replica a write that no other has."""
+        host.node.cluster.replica.merge(self.stored(key), Record([(7, 2, 1)], [(7, 2, 1, bytes(16), b"stray")]))
+
+    def open_gap(self) -> None:
+        """Trim all logs of the source."""
+        for host in self.source.hosts:
+            self.trim(host)
+
+    def send_again(self, requests: list[tuple[Any, ...]]) -> None:
+        """Let the standby receive the requests that `recorded` has seen once more, as if copies had been delayed."""
+        self.expect(requests, "the mirror has sent a request")
+        for _, writer, rows, _ in requests:
+            ask(self.target, self.target.hosts[0], Op.APPLY, list(writer), [list(row) for row in rows])
+        self.wait(1)
+
+
+@contextmanager
+def recorded() -> Iterator[list[tuple[Any, ...]]]:
+    """Record the arguments of every APPLY that a node begins."""
+    requests: list[tuple[Any, ...]] = []
+    make = apply._Request
+
+    def record(*given: Any) -> object:
+        requests.append(given)
+        return make(*given)
+
+    with patch.object(apply, "_Request", record):
+        yield requests
+
+
+@contextmanager
+def stalled(owner: object, name: str) -> Iterator[list[Callable[[], object]]]:
+    """Put off every call of a method, as a pause of its node would. Yield the calls, to be made later."""
+    calls: list[Callable[[], object]] = []
+    method = getattr(owner, name)
+    with patch.object(owner, name, lambda *given: calls.append(partial(method, *given))):
+        yield calls
+
+
+def scenario(function: Scenario) -> Scenario:
+    """Register a scenario."""
+    SCENARIOS[function.__name__.replace("_", "-")] = function
+    return function
+
+
+def play(name: str, bugs: frozenset[str] = frozenset()) -> ViolationError | None:
+    """Play a scenario; return the violation that ended it, or None."""
+    try:
+        with injected(bugs):
+            SCENARIOS[name](Pair())
+    except ViolationError as violation:
+        return violation
+    return None
+
+
+def _restore(value: bytes) -> Begin:
+    return partial(Call.apply_states, states=[State(KEY, [Version(0, 0, 0, b"", value)])], timeout=2)
+
+
+@scenario
+def failback(pair: Pair) -> None:
+    """A former primary has values that were never copied, some at one replica only. None of them remains."""
+    keys = [b"key-%d" % number for number in range(3)]
+    for key in keys:
+        pair.write(pair.source, b"new", key)
+        pair.write(pair.target, b"old", key)
+    pair.write(pair.target, b"old", b"lost")
+    pair.expect(mirror_once(pair.source, pair.target).error, "a cluster with data is refused")
+    pair.call(pair.target, Call.demote)
+    for key, host in zip(keys, pair.target.hosts, strict=True):
+        pair.plant(host, key)
+    pair.mirror()
+
+
+@scenario
+def state_has_expired(pair: Pair) -> None:
+    """A value is replaced by one that expires before the mirror reads it. The old value goes."""
+    pair.write(pair.source, b"lasting")
+    pair.mirror()
+    pair.write(pair.source, b"brief", ttl=0.1)
+    pair.wait(0.5)
+    pair.mirror()
+
+
+def _follow(pair: Pair, write: Callable[[], object]) -> list[tuple[Any, ...]]:
+    """Write at the source while a mirror runs. Return the mirror's requests."""
+    with recorded() as requests:
+        write()
+        pair.wait(0.5)
+    return requests
+
+
+@scenario
+def request_arrives_again(pair: Pair) -> None:
+    """Copies of a running mirror's requests arrive after later ones. They change nothing."""
+
+    def write(value: bytes) -> None:
+        pair.write(pair.source, value)
+        pair.change(pair.source, value)
+
+    MirrorProcess(pair.source, pair.target)
+    requests = _follow(pair, partial(write, b"one"))
+    _follow(pair, partial(write, b"two"))
+    pair.send_again(requests)
+    pair.compare()
+
+
+@scenario
+def request_arrives_after_gc(pair: Pair) -> None:
+    """A copy of a request arrives after its key was deleted and collected. The key stays deleted."""
+    MirrorProcess(pair.source, pair.target)
+    requests = _follow(pair, partial(pair.write, pair.source, b"value"))
+    pair.call(pair.source, lambda call: call.delete_many([KEY], {}))
+    pair.until(lambda: invariants.merged_record(pair.target, KEY) is None, "the tombstone is collected", 50 * SECOND)
+    pair.send_again(requests)
+    pair.compare()
+
+
+@scenario
+def restore_arrives_again(pair: Pair) -> None:
+    """A copy of a restore's request arrives after a user has written the key. Those writes stay."""
+    with recorded() as requests:
+        pair.call(pair.target, _restore(b"restored"))
+    pair.write(pair.target, b"later")
+    pair.call(pair.target, lambda call: call.put(KEY, b"sibling"))
+    pair.send_again(requests)
+    pair.has(pair.target, [b"later", b"sibling"])
+
+
+@scenario
+def restore_without_majority(pair: Pair) -> None:
+    """Two of three replicas are down. No state counts as applied."""
+    for host in pair.target.hosts[1:]:
+        host.kill()
+    pair.fails(pair.target, _restore(b"value"), "a restore to one replica")
+
+
+@scenario
+def power_cut_after_a_restore(pair: Pair) -> None:
+    """All nodes lose power as soon as a state is applied. It survives."""
+    pair.target.plan.flush_ns = 300 * MS
+    pair.call(pair.target, _restore(b"value"))
+    pair.at(pair.target).cut_power()
+    pair.has(pair.target, [b"value"])
+
+
+@scenario
+def mirror_is_replaced(pair: Pair) -> None:
+    """A second mirror starts, and the standby is promoted. A request of the first one deletes nothing after that."""
+    first = MirrorProcess(pair.source, pair.target)
+    with stalled(Applying, "_load"):
+        requests = _follow(pair, partial(pair.write, pair.source, b"old"))
+    second = MirrorProcess(pair.source, pair.target)
+    second_requests = _follow(pair, lambda: None)
+    pair.until(lambda: first.is_over, "the first mirror ends")
+    second.kill()
+    pair.promote()
+    pair.write(pair.target, b"new", b"other")
+    for _, writer, rows, _ in (*requests, *second_requests):
+        pair.send_again([(None, writer, [rows[0]._replace(key=b"other")], None)])
+    pair.has(pair.target, [b"new"], b"other")
+
+
+def _span_promotion(pair: Pair, owner: object, name: str, write: Callable[[Simulation, bytes], object]) -> None:
+    """Stall a step of a mirror's request until the standby has been promoted and written."""
+    process = MirrorProcess(pair.source, pair.target)
+    pair.wait(2)
+    with stalled(owner, name) as calls:
+        write(pair.source, b"old")
+        pair.until(lambda: calls, "the request arrives")
+        process.kill()
+    pair.promote()
+    write(pair.target, b"new")
+    for call in calls:
+        call()
+    pair.wait(1)
+
+
+@scenario
+def request_spans_promotion(pair: Pair) -> None:
+    """A node has checked a killed mirror's request, and pauses. A write after the promotion stays."""
+    _span_promotion(pair, apply._Request, "begin", pair.write)
+    pair.has(pair.target, [b"new"])
+
+
+@scenario
+def agreement_spans_promotion(pair: Pair) -> None:
+    """A node pauses just before the agreement about a mirrored atomic key. A change after the promotion stays."""
+    _span_promotion(pair, Applying, "_agree", pair.change)
+    pair.expect(pair.change(pair.target, None)[2][0] == b"new", "the later change stays")
+
+
+@scenario
+def standby_restarts_and_grows(pair: Pair) -> None:
+    """A cluster loses power as soon as it is a standby, and then a node joins. No node takes a write."""
+    pair.at(pair.target).target.plan.flush_ns = 300 * MS
+    pair.call(pair.target, Call.demote)
+    pair.cut_power()
+    pair.wait(1)
+    pair.join()
+    pair.settle()
+    for number, host in enumerate(pair.hosts * 4):
+        answer = pair.ask(host, Op.PUT, b"key-%d" % number, b"value", None, number.to_bytes(16, "big"), None)
+        pair.expect(told(answer) == "standby", f"{host.name} refuses a put: {answer}")
+    pair.expect(told(pair.change(pair.target, b"value")) == "standby", "a change is refused")
+
+
+@scenario
+def promotion_without_majority(pair: Pair) -> None:
+    """One node of three is cut off. It cannot be promoted, since the mirror could go on writing to the others."""
+    pair.mirror()
+    one, *others = pair.at(pair.target).hosts
+    pair.part([one], others)
+    role = one.node.runner.task(Standby).role._replace(phase=2)
+    pair.expect(told(pair.ask(one, Op.STANDBY, "majority", role._asdict())) != "ok", "a minority does not accept")
+
+
+@scenario
+def promotion_in_steps(pair: Pair) -> None:
+    """While tables are repaired, only the promotion writes. A mirror that has started meanwhile does not undo it."""
+    pair.mirror()
+    before: ClusterRole = pair.call(pair.target, Call.exchange_role)[0]
+    admin = Caller(pair.target, "promote")
+    role, _ = admin.call(partial(Call.begin_promotion, accept_loss=False))
+    pair.fails(pair.target, lambda call: call.put(KEY, b"janitor"), "a put during the promotion")
+    admin.call(partial(Call.admit, role=role))
+    admin.call(lambda call: call.put(KEY, b"repaired"))
+    admin.call(partial(Call.end_promotion, role=role))
+    restarted = before._replace(generation=before.generation + 5)
+    pair.fails(pair.target, lambda call: call.exchange_role(restarted), "the start of a mirror")
+    pair.write(pair.target, b"user")
+
+
+@scenario
+def failover_from_a_fast_clock(pair: Pair) -> None:
+    """The source's clocks step a day ahead, and the mirror dies. Versions and fencing tokens keep rising."""
+    process = MirrorProcess(pair.source, pair.target)
+    pair.wait(2)
+    for host in pair.source.hosts:
+        host.set_clock(86_400_000)
+    pair.target.clocks.allow(86_401 * SECOND)
+    pair.wait(5)
+    pair.change(pair.source, b"guarded", fence=7)
+    token = pair.change(pair.source, b"holder", b"lock")[2][1]
+    while pair.change(pair.target, None, b"lock")[2][0] is None:
+        pair.world.run(pair.world.now + 100 * US)
+    process.kill()
+    pair.promote()
+    pair.expect(pair.change(pair.target, None, b"lock")[2][1] == token, "the version is the source's")
+    pair.expect(told(pair.change(pair.target, b"stale", fence=6)) == "fenced", "an older token is refused")
+    later = pair.change(pair.target, b"holder", b"other lock")[2][1]
+    pair.expect(token < later < token + from_ms(60_000), f"a new token is just above {token}: {later}")
+
+
+@scenario
+def mirror_dies_before_applying(pair: Pair) -> None:
+    """A mirror is killed between reading a change and applying it. The next one applies it."""
+    pair.mirror()
+    pair.write(pair.source, b"value")
+    with stalled(apply._Request, "begin") as calls:
+        process = MirrorProcess(pair.source, pair.target)
+        pair.until(lambda: calls, "the request arrives")
+        process.kill()
+    with stalled(apply._Request, "begin") as calls:  # now the other logs too have been read
+        process = MirrorProcess(pair.source, pair.target)
+        pair.wait(1)
+        process.kill()
+    pair.mirror()
+
+
+@scenario
+def gap(pair: Pair) -> None:
+    """Keys are deleted and changed within a gap. The mirror finds out, and until then the standby is not promoted."""
+    keys = [b"key-%d" % number for number in range(300)]
+    pair.call(pair.source, lambda call: call.put_many([(key, b"value") for key in keys], {}))
+    pair.mirror()
+    pair.call(pair.source, lambda call: call.delete_many(keys[20:], {}))
+    pair.write(pair.source, b"changed", keys[0])
+    pair.wait(1)
+    pair.open_gap()
+    with stalled(apply._Request, "begin") as calls:
+        process = MirrorProcess(pair.source, pair.target)
+        pair.until(lambda: calls, "the copy begins")
+        process.kill()
+    pair.fails(pair.target, partial(Call.begin_promotion, accept_loss=False), "the promotion of half a copy")
+    pair.mirror()
+
+
+@scenario
+def gap_while_a_replica_is_away(pair: Pair) -> None:
+    """Only a replica that is down has a key that the source deletes in a gap. It goes when the replica is back."""
+    pair.mirror()
+    away = pair.at(pair.target).hosts[2]
+    pair.plant(away, KEY)
+    away.kill()
+    pair.write(pair.source, b"value", b"other")
+    pair.wait(1)
+    pair.open_gap()
+    pair.expect("gap" in " ".join(mirror_once(pair.source, pair.target).said), "the mirror meets a gap")
+    away.start()
+    pair.target.wait(lambda: pair.target.unrest() or invariants.unrest_of_data(pair.target), LIVENESS_NS, "story")
+    pair.mirror()
+
+
+@scenario
+def cycles(pair: Pair) -> None:
+    """No cluster is mirrored into itself, or back into its source."""
+    mirror_once(pair.source, pair.source)
+    pair.expect(not pair.call(pair.source, Call.exchange_role)[0].term, "a mirror into its source changes nothing")
+    pair.mirror()
+    pair.call(pair.source, Call.demote)
+    pair.expect(mirror_once(pair.target, pair.source).error, "a mirror in the opposite direction is refused")
+
+
+@scenario
+def slow_link(pair: Pair) -> None:
+    """A round trip to the source takes a second and a half. The mirror keeps up, and its lag is never understated."""
+    pair.source.network.distance_ns = lambda *places: 750 * MS * ("clients" in places)
+    pair.mirror()
+    MirrorProcess(pair.source, pair.target)
+    standby = pair.target.hosts[0].node.runner.task(Standby)
+    for number in range(10):
+        pair.write(pair.source, b"%d" % number)
+        written = max(host.node.coordinator.time for host in pair.source.hosts)
+        pair.until(lambda written=written: standby.role.synced > written, "the lag passes the write", 60 * SECOND)
+        pair.has(pair.target, [b"%d" % number])
