@@ -1,16 +1,19 @@
 """DynamoDB Streams through the API, on a store in memory."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
 
 from dynafast.dynamodb import catalog, envelope, integrity, janitor, keys, layout
+from dynafast.dynamodb.envelope import Lock
 from dynafast.dynamodb.repair import repair_tables
 from dynafast.dynamodb.restore import Mode, Restore
 from dynafast.dynamodb.saved import SavedTables
 from dynafast.dynamodb.steps import Address, Write
 from dynafast.dynamodb.streams import appender, batches, outbox
 from dynafast.dynamodb.streams.publisher import Publisher
+from dynafast.dynamodb.streams.redaction import without_records
 from dynafast.dynamodb.streams.requests import ITERATOR_S
 from dynafast.limits import VALUE_MAX
 from dynafast.sim.dynamodb.workload import few_shards
@@ -340,6 +343,18 @@ def test_an_import_makes_records_and_a_restored_table_gets_a_new_empty_stream(se
     service.arn = service.call("DescribeTable")["Table"]["LatestStreamArn"]
     service.put(2)
     assert (service.describe()["StreamStatus"], service.numbers()) == ("ENABLED", [2])
+
+
+def test_redaction_leaves_the_items_and_no_record(service):
+    for note in ("secret", "public"):
+        service.call("PutItem", Item=A | item(n=0, note=note))
+    (state,) = (envelope.decode(value) for value in service.memory.contents().values() if value.startswith(b"DS2"))
+    bare, key = replace(state, outbox=()), service.streams()[-1].items.key(0)
+    register = Address(b"register", b"name")
+    for held, wanted in ((state, bare), (Lock(register, "id", state, state), Lock(register, "id", bare, bare))):
+        assert b"secret" in envelope.encode(held)
+        assert without_records(key, envelope.encode(held)) == envelope.encode(wanted)
+    assert without_records(b"other", envelope.encode(state)) == envelope.encode(state)
 
 
 def test_a_repaired_copy_gets_a_new_stream_and_loses_its_outboxes(service):

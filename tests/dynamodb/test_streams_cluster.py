@@ -8,6 +8,10 @@ import pytest
 from botocore.config import Config
 
 from dynafast.access import Level
+from dynafast.cli.backups.directory import Directory
+from dynafast.cli.backups.files import read_states
+from dynafast.cli.main import main
+from dynafast.client.archive import ArchiveReader
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
 from tests.dynamodb.test_gateway import KEY, STREAM, create, refused
@@ -77,6 +81,24 @@ def test_a_token_reads_only_the_streams_of_its_tables_and_needs_write_rights_to_
         connect("dynamodb", first, **report).update_table(
             TableName="shop-carts", StreamSpecification={"StreamEnabled": False}
         )
+
+
+def test_exports_and_backups_leave_out_what_only_the_stream_has(cluster, first, connect, tmp_path):
+    create(client := connect("dynamodb", first), "notes", StreamSpecification=STREAM)
+    for note in ("overwritten", "current"):
+        client.put_item(TableName="notes", Item=KEY | {"note": {"S": note}})
+    Reader(connect("dynamodbstreams", first), "notes").wait_for(2)
+    access = first.boto3_options
+    options = [
+        f"--at=tls://{cluster.addresses[0]}",
+        f"--ca={access['verify']}",
+        f"--token={access['aws_access_key_id']}",
+    ]
+    assert main(["export", str(tmp_path / "all.dyn"), *options]) == main(["backup", str(tmp_path / "b"), *options]) == 0
+    with (tmp_path / "all.dyn").open("rb") as file:
+        exported = repr(list(ArchiveReader(file).pages()))
+    for saved in (exported, repr(list(read_states(Directory(tmp_path / "b").file(1))))):
+        assert ("current" in saved, "overwritten" in saved) == (True, False)
 
 
 def test_each_change_arrives_once_and_in_order_while_a_node_and_the_publisher_are_killed(cluster, first, connect):

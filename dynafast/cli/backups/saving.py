@@ -10,7 +10,7 @@ from dynafast import Client, RefusedError, Version
 from dynafast._ext.keys import item_key
 from dynafast.cli.backups.directory import Directory
 from dynafast.cli.backups.files import BackupError, Summary, Writer, WrongDirectoryError
-from dynafast.cli.exporting import key_count
+from dynafast.cli.exporting import key_count, redacted
 from dynafast.cli.output import progress
 from dynafast.client.calls.apply import State
 from dynafast.client.feed import Change
@@ -128,7 +128,7 @@ def _write(directory: Directory, summary: Summary, pages: Pages, total: int | No
         while True:
             try:
                 for page, following in pages(cursor):
-                    yield from (state for state in page if not state.stored_key.startswith(JANITOR_ITEMS))
+                    yield from _worth_saving(page)
                     cursor, count, failures = following, count + len(page), 0 if page else failures
                     show(count, min(0.99, count / total) if total else None)
             except _TRANSIENT:
@@ -144,6 +144,13 @@ def _write(directory: Directory, summary: Summary, pages: Pages, total: int | No
         summary = writer.finish(summary._replace(cursor=cursor))
     directory.set_range(directory.first, summary.number)
     return summary
+
+
+def _worth_saving(page: Iterable[State | Change]) -> Iterator[State | Change]:
+    for state in page:
+        versions = redacted(state.stored_key, state.versions)
+        if versions is not None and not state.stored_key.startswith(JANITOR_ITEMS):
+            yield state if versions is state.versions else state._replace(versions=tuple(versions))
 
 
 def _feed_pages(
