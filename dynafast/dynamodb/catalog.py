@@ -102,12 +102,12 @@ def leased(context: Context, name: str, moment: float) -> Table | None:
     return cached.table if cached is not None and cached.settled <= moment < cached.until else None
 
 
-def is_leased(context: Context, table: Table) -> bool:
-    """Whether no rewrite for a later epoch than that of a definition can have begun."""
+def is_recent(context: Context, table: Table) -> bool:
+    """Whether no rewrite for a stream that is newer than a definition can have begun. That calls `outlast_readers`."""
     cached: _Cached | None = context.tables.get(table.name)
     if cached is None or cached.table is None:
         return False
-    return cached.table.epoch == table.epoch and context.monotonic() < cached.until
+    return cached.table.epoch == table.epoch and context.monotonic() < cached.until + READS_S
 
 
 def find_index(context: Context, name: str, index: str) -> Operation[Table | None]:

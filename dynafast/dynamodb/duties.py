@@ -23,9 +23,9 @@ class Lease:
         self._address, self._seconds = address, seconds
         self._holder = context.random.randbytes(8)
 
-    def keep(self, who: str) -> Operation[None]:
+    def keep(self) -> Operation[None]:
         """Take the lease whenever it is free, and renew it. Never returns."""
-        return repeat(who, self._renew, self._seconds / 4)
+        return repeat(self._renew, self._seconds / 4)
 
     def _renew(self) -> Operation[None]:
         holder, version = yield Read(self._address)
@@ -34,9 +34,9 @@ class Lease:
 
 
 def repeat(
-    who: str, work: Callable[[], Operation[None]], pause_s: float, is_wanted: Callable[[], bool] = lambda: True
+    work: Callable[[], Operation[None]], pause_s: float, is_wanted: Callable[[], bool] = lambda: True
 ) -> Operation[None]:
-    """Do some work again and again while it is wanted, whatever it raises. *who* begins the names of log events."""
+    """Do some work again and again while it is wanted, whatever it raises."""
     failing = False  # a lasting failure is logged once, not every second
     while is_wanted():
         try:
@@ -44,15 +44,13 @@ def repeat(
             failing = False
         except Exception as error:  # noqa: BLE001 - the work continues, whatever happens
             if not failing:
-                report(who, error)
+                report(error)
             failing = True
         if is_wanted():
             yield Pause(pause_s)
 
 
-def persist(
-    who: str, work: Callable[[], Operation[None]], pause_s: float, is_wanted: Callable[[], bool]
-) -> Operation[None]:
+def persist(work: Callable[[], Operation[None]], pause_s: float, is_wanted: Callable[[], bool]) -> Operation[None]:
     """Do as `repeat`, until the work has succeeded once."""
     done = False
 
@@ -61,12 +59,12 @@ def persist(
         yield from work()
         done = True
 
-    return repeat(who, once, pause_s, lambda: not done and is_wanted())
+    return repeat(once, pause_s, lambda: not done and is_wanted())
 
 
-def report(who: str, error: Exception) -> None:
+def report(error: Exception) -> None:
     """Log an error after which the work continues."""
     if isinstance(error, DynafastError | ApiError):
-        log.warning(f"{who}.retrying", error=str(error))
+        log.warning("janitor.retrying", error=str(error))
     else:
-        log.error(f"{who}.failed", exc_info=error)
+        log.error("janitor.failed", exc_info=error)

@@ -24,7 +24,6 @@ from dynafast.dynamodb.schema import Index, Space, Table
 from dynafast.dynamodb.steps import Address, Context, Operation, Read, Together, Write, perform, together
 from dynafast.dynamodb.streams import lifecycle
 
-WHO = "janitor"
 LEASE = Address(layout.JANITOR_KEY, b"lease")
 SWEEP = Address(layout.JANITOR_KEY, b"sweep")  # a bookmark, or `SWEPT` until the next sweep is due
 SWEPT = b"swept"
@@ -46,8 +45,8 @@ def run(context: Context) -> Operation[None]:
         if lease.held:
             yield from work(context)
 
-    loops = (duties.repeat(WHO, partial(if_held, work), CHORES_S) for work in (rewrite, close, purge, sweep_if_due))
-    yield Together([lease.keep(WHO), *loops])
+    loops = (duties.repeat(partial(if_held, work), CHORES_S) for work in (rewrite, close, purge, sweep_if_due))
+    yield Together([lease.keep(), *loops])
 
 
 def _each(chores: list[Operation[None]]) -> Operation[None]:
@@ -83,6 +82,8 @@ def rewrite_table(context: Context, table: Table, bookmark: Bookmark) -> Operati
         if record.table is not None and record.table["description"]["TableId"] == table.id:
             record.table["applied"] = max(record.table["applied"], table.epoch)
 
+    if table.is_enabling:
+        yield from catalog.outlast_readers()
     bookmark.turn_to(table)
     yield from passes.run(context, table.space, each_row(partial(_refresh, context, table, {})), bookmark)
     yield from catalog.update(context, table.name, done)
@@ -207,7 +208,7 @@ def sweep_if_due(context: Context) -> Operation[None]:
                 yield from _sweep_table(context, table, bookmark)
         except Exception as error:  # noqa: BLE001 - malformed data can cause any
             yield Read(SWEEP)  # in an outage this fails too, and the sweep continues later from its bookmark
-            duties.report(WHO, error)
+            duties.report(error)
     yield Write(SWEEP, SWEPT, None, SWEEPS_S)
 
 

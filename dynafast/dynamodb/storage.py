@@ -126,12 +126,12 @@ def _contended() -> Throttling:
 def needs_reload(context: Context, table: Table, old: State) -> bool:
     """Whether a writer needs the current definition to replace a state that it has just read.
 
-    It would drop the marks and records of a later epoch. And once its lease is over, a stream may have been enabled
+    It would drop the marks and records of a later epoch. And after a stall, a stream may have been enabled
     whose readers have seen the item.
     """
     if old.epoch > table.epoch:
         return True
-    return old.item is not None and (not catalog.is_leased(context, table) or outbox.is_undecided(table, old))
+    return old.item is not None and (not catalog.is_recent(context, table) or outbox.is_undecided(table, old))
 
 
 def reloaded(context: Context, table: Table) -> Operation[Table]:

@@ -10,9 +10,8 @@ from dataclasses import replace
 from heapq import merge
 from itertools import islice
 
-from dynafast.dynamodb import envelope, keys, locks, passes
+from dynafast.dynamodb import duties, envelope, keys, locks, passes
 from dynafast.dynamodb.backoff import Backoff
-from dynafast.dynamodb.duties import report
 from dynafast.dynamodb.envelope import Lock, State
 from dynafast.dynamodb.errors import InternalServerError, Throttling
 from dynafast.dynamodb.integrity import MALFORMED
@@ -105,7 +104,7 @@ class Appender:
         try:
             return (yield from unlocked(self._context, address))
         except (InternalServerError, *MALFORMED) as error:  # it must not hold up the other items
-            report("publisher", InternalServerError(f"An item of {self._stream.arn} cannot be read: {error}"))
+            duties.report(InternalServerError(f"An item of {self._stream.arn} cannot be read: {error}"))
             return State(), 0
 
     def _append(self, last: Batch, batch: Batch, seen: Seen) -> Operation[bool]:

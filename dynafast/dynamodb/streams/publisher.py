@@ -21,7 +21,6 @@ from dynafast.dynamodb.streams import appender, outbox
 from dynafast.dynamodb.streams.appender import Appender, Appenders
 from dynafast.errors import BadCursorError, FeedGapError
 
-WHO = "publisher"
 LEASE = Address(layout.JANITOR_KEY, b"publisher")
 LEASE_S = 5.0
 LOOK_S = 0.5  # pause between two looks at the catalog
@@ -40,7 +39,7 @@ CHORES_MAX_COUNT = 64  # that are done together
 def run(context: Context) -> Operation[None]:
     """Publish all streams whenever this gateway has the lease. Never returns."""
     lease = duties.Lease(context, LEASE, LEASE_S)
-    yield from together([lease.keep(WHO), supervise(context, lambda: lease.held)])
+    yield from together([lease.keep(), supervise(context, lambda: lease.held)])
 
 
 def supervise(context: Context, is_wanted: Callable[[], bool]) -> Operation[None]:
@@ -56,7 +55,7 @@ def supervise(context: Context, is_wanted: Callable[[], bool]) -> Operation[None
             if name not in running and (yield Start((publisher := Publisher(context, stream)).run())):
                 running[name] = publisher
 
-    return duties.repeat(WHO, look, LOOK_S)
+    return duties.repeat(look, LOOK_S)
 
 
 class Publisher:
@@ -84,7 +83,7 @@ class Publisher:
     def run(self) -> Operation[None]:
         """Publish for as long as that is wanted."""
         loops = ((self._keep_following, RETRY_S), (self._keep_up, CHORES_S))
-        yield from together(duties.repeat(WHO, work, pause_s, lambda: self.wanted) for work, pause_s in loops)
+        yield from together(duties.repeat(work, pause_s, lambda: self.wanted) for work, pause_s in loops)
 
     def _keep_following(self) -> Operation[None]:
         while self.wanted:
@@ -160,7 +159,7 @@ class Publisher:
         def is_needed() -> bool:
             return self.wanted and self._scan is bookmark
 
-        return later(duties.persist(WHO, scan, RETRY_S, is_needed))
+        return later(duties.persist(scan, RETRY_S, is_needed))
 
     def _note(self, address: Address, value: bytes | None, *, is_rewriting: bool = False) -> None:
         """Note what a state of an item calls for. *is_rewriting*: the janitor brings it to the stream's epoch."""
@@ -207,7 +206,7 @@ class Publisher:
         for one in self._appenders:
             if (one.pending or all_shards) and one not in self._busy:
                 self._busy.add(one)
-                yield from later(duties.persist(WHO, partial(self._publish, one), RETRY_S, lambda: self.wanted))
+                yield from later(duties.persist(partial(self._publish, one), RETRY_S, lambda: self.wanted))
 
     def _publish(self, one: Appender) -> Operation[None]:
         yield from one.publish()
