@@ -1,4 +1,4 @@
-"""Generated requests against moto and dynalite: where those two agree, so must we. Only moto has PartiQL.
+"""Generated requests against moto and dynalite: where those two agree, so must we. Only moto has PartiQL and Streams.
 
 DYNAFAST_DIFFERENTIAL sets the number of cases. `make test-slow` installs both.
 """
@@ -20,9 +20,11 @@ from typing import Any
 import orjson
 import pytest
 
+from dynafast.dynamodb.streams.requests import OPERATIONS as STREAM_OPERATIONS
 from tests.dynamodb import generator
 from tests.dynamodb.service import TABLE, Json, Service, item, key_schema
 from tests.dynamodb.test_partiql import entry
+from tests.dynamodb.test_streams import Streamed, on
 
 CASES = int(os.environ.get("DYNAFAST_DIFFERENTIAL", "300"))
 DYNALITE = Path(sys.prefix) / "dynalite/node_modules/dynalite/cli.js"
@@ -51,9 +53,10 @@ Send = Callable[[str, Json], Json]
 
 
 def post(port: int, operation: str, request: Json) -> Json:
+    service = "DynamoDBStreams" if operation in STREAM_OPERATIONS else "DynamoDB"
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request(
-            "POST", "/", orjson.dumps(request), HEADERS | {"X-Amz-Target": f"DynamoDB_20120810.{operation}"}
+            "POST", "/", orjson.dumps(request), HEADERS | {"X-Amz-Target": f"{service}_20120810.{operation}"}
         )
         response = connection.getresponse()
         body = response.read()
@@ -161,6 +164,52 @@ def test_statements_agree_with_moto(peers: list[Send]) -> None:
         assert ours == theirs, request
         rows += len(ours.get("Items", ()))
     assert rows > CASES / 6
+
+
+def changes(random: Random, table: str) -> Iterator[tuple[str, Json]]:
+    """Writes that moto gets right. It records one that changes nothing, and an update that creates twice."""
+    live: set[str] = set()
+    for number in range(CASES // 10):
+        pk = f"k{random.randrange(4)}"
+        key, named = item(pk=pk), {"TableName": table}
+        put, delete = {"Item": key | item(n=number, tags={"b", pk})}, {"Key": key}
+        update = {"Key": key, "UpdateExpression": "SET n = :n", "ExpressionAttributeValues": {":n": {"N": str(number)}}}
+        writes = [("Put", put), *[("Update", update), ("Delete", delete)] * (pk in live)]
+        verb, write = random.choice(writes)
+        (live.discard if verb == "Delete" else live.add)(pk)
+        forms = [(f"{verb}Item", named | write), ("TransactWriteItems", {"TransactItems": [{verb: named | write}]})]
+        if verb != "Update":
+            forms.append(("BatchWriteItem", {"RequestItems": {table: [{f"{verb}Request": write}]}}))
+        yield random.choice(forms)
+
+
+def stream_of(send: Send, table: str) -> tuple[Json, list[Json]]:
+    """What a table's stream says of itself, and its records by item, without ids, times and sizes."""
+    (listed,) = send("ListStreams", {"TableName": table})["Streams"]
+    arn = {"StreamArn": listed["StreamArn"]}
+    described, records = send("DescribeStream", arn)["StreamDescription"], []
+    for shard in described["Shards"]:
+        start = send("GetShardIterator", {**arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"})
+        for record in send("GetRecords", start)["Records"]:
+            change = record["dynamodb"]
+            images = {
+                name: change[name] for name in ("Keys", "OldImage", "NewImage", "StreamViewType") if change.get(name)
+            }
+            records.append(images | {name: record[name] for name in ("eventName", "eventSource", "awsRegion")})
+    about = {name: described[name] for name in ("StreamStatus", "StreamViewType", "TableName", "KeySchema")}
+    return about, comparable(sorted(records, key=lambda record: record["Keys"]["pk"]["S"]))
+
+
+@pytest.mark.parametrize("view", ["KEYS_ONLY", "NEW_IMAGE", "OLD_IMAGE", "NEW_AND_OLD_IMAGES"])
+def test_streams_agree_with_moto(peers: list[Send], view: str) -> None:
+    service, table = Streamed(), f"streamed-{view}"
+    requests = [("CreateTable", FLAT | {"TableName": table} | on(view)), *changes(Random(view), table)]
+    for operation, request in requests:
+        assert all("__type" not in send(operation, request) for send in (service.send, peers[1])), request
+    service.publish(table)
+    ours = stream_of(service.send, table)
+    assert ours == stream_of(peers[1], table)
+    assert len(ours[1]) == len(requests) - 1
 
 
 def test_we_agree_where_moto_and_dynalite_do(peers: list[Send]) -> None:

@@ -26,6 +26,10 @@ def test_injected_bug_is_caught(name: str) -> None:
         "transactions-progress",
         "restored",
         "swept",
+        "stream-once",
+        "stream-chained",
+        "stream-replays",
+        "outbox-bounded",
     )
 
 

@@ -25,7 +25,7 @@ from dynafast.dynamodb.passes import Bookmark
 from dynafast.dynamodb.saved import SavedTables
 from dynafast.dynamodb.schema import Definition
 from dynafast.dynamodb.steps import Address, Operation, Read, Write, perform
-from dynafast.sim.dynamodb import restore_scenarios  # noqa: F401 - registers them
+from dynafast.sim.dynamodb import restore_scenarios, stream_bugs  # noqa: F401 - the first registers scenarios
 from dynafast.sim.dynamodb.scenarios import play
 from dynafast.sim.history import ViolationError
 
@@ -185,6 +185,7 @@ BUGS = {
     "sweeps-start-over": Bug("short-lived-janitors", Bookmark, "save_if_due", _skipped()),
     "record-is-trusted": Bug("forged-record", integrity, "check_record", lambda *_: None),
     "register-is-trusted": Bug("forged-register", locks, "decides", lambda _, attempt, lock: lock.attempt == attempt),
+    **{name: Bug(*row) for name, row in stream_bugs.ROWS.items()},
 }
 
 

@@ -8,19 +8,21 @@ from unittest.mock import patch
 
 from dynafast.dynamodb import janitor
 from dynafast.sim.draw import APART, draw, sometimes_distant
-from dynafast.sim.dynamodb import workload
+from dynafast.sim.dynamodb import streams, workload
 from dynafast.sim.dynamodb.bugs import injected
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Task
 from dynafast.sim.dynamodb.history import ITEMS
 from dynafast.sim.dynamodb.restores import Operator
 from dynafast.sim.dynamodb.workload import Request, Workload
 from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
+from dynafast.sim.feed.run import LIMITS
 from dynafast.sim.film import Film
 from dynafast.sim.history import ViolationError
 from dynafast.sim.run import LIVENESS_NS, Result, Simulation, seldom_collected
 from dynafast.sim.world import EPOCH_MS, MS, SECOND, Sink, World
 
 USERS_COUNT = 5
+STREAMED = 0.5  # share of the seeds in which the table gets a stream
 EVENTS_MAX_COUNT = 40  # of a group, after which users move on
 RESENDS_MAX_COUNT = 3
 PATIENCE_S = (0.01, 0.3, 2.5)  # with a stalled gateway, after which an SDK resends to another one
@@ -147,20 +149,27 @@ def _complete(sim: Simulation, name: str, request: Request) -> None:
 
 def _run(sim: Simulation) -> None:
     load = Workload(EPOCH_MS / 1000)
+    random, subscriber = sim.world.random("feed"), streams.Subscriber(load)
+    sim.plan.feed = random.choice(LIMITS) if random.random() < STREAMED else None
     sim.set_up()
     _complete(sim, "setup", workload.create_table)
+    streaming = streams.Streaming(sim, subscriber) if sim.plan.feed else None
     users = [User(sim, load, f"u{number}") for number in range(USERS_COUNT)]
     operator = Operator(sim, load)
     sim.safety()
     sim.end_faults()
+    everybody = [operator, *users, *filter(None, [streaming])]
     sim.wait(
-        lambda: sim.unrest() if operator.done and all(user.done for user in users) else "users are busy",
+        lambda: sim.unrest() if all(one.done for one in everybody) else "users are busy",
         LIVENESS_NS,
         "comes-to-rest",
     )
     sim.read_damaged()
     sim.world.run(sim.world.now + int(STALL_MAX_S * SECOND))
     _complete(sim, "restore", operator.finish)
+    if streaming is not None:
+        _complete(sim, "subscriber", streaming.finish)
+        sim.outcomes["stream record"] = subscriber.count
     _complete(sim, "audit", load.audit)
     if load.unchecked:
         sim.outcomes["history unchecked"] = load.unchecked
@@ -190,7 +199,7 @@ def simulate(
         film.watch(sim)
     violation = None
     hurried = patch.object(janitor, "SWEEP_REST", 1)  # or a sweep would rest for minutes after each stall
-    with injected(broken_rules), workload.few_shards(), hurried:
+    with injected(broken_rules), workload.few_shards(), hurried, streams.strict(), streams.scaled_down():
         try:
             _run(sim)
         except ViolationError as error:

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from itertools import count
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 from unittest.mock import patch
 
 from dynafast.dynamodb import catalog, definitions, envelope, janitor, locks, queries, storage, tables, transactions
@@ -213,7 +213,8 @@ def scan_index(context: Context) -> Operation[None]:
     _by_item((yield from queries.scan(context, table, table.indexes[INDEX])))
 
 
-def _stored(space: Space) -> Operation[list[bytes]]:
+def stored(space: Space) -> Operation[list[bytes]]:
+    """Return all values in a space."""
     values = []
     for shard in range(space.shards):
         step = ReadRange(space.key(shard), b"", None, queries.ROWS_MAX_COUNT)
@@ -223,6 +224,21 @@ def _stored(space: Space) -> Operation[list[bytes]]:
             if step.cursor is None:
                 break
     return values
+
+
+class Made(NamedTuple):
+    """A change of an item that the request *id* is known to have made: it deleted the value *deleted*, or appended."""
+
+    group: str
+    item: int
+    id: str
+    deleted: str | None
+    began: int
+    ended: int
+
+    def matches(self, old: str, new: str) -> bool:
+        """Whether it is the change between two values."""
+        return f",{new}".endswith(f",{self.id},") if self.deleted is None else (old, new) == (self.deleted, "")
 
 
 class Workload:
@@ -235,9 +251,14 @@ class Workload:
     def __init__(self, now: float) -> None:
         self.groups: list[Group] = []
         self.acknowledged: set[str] = set()
+        self.made: list[Made] = []
         self.unchecked = 0
         self._until = {"N": str(int(now) + LIFETIME_S)}
         self._ticks = count()
+
+    def now(self) -> int:
+        """Return the time of the histories."""
+        return next(self._ticks)
 
     def new_group(self, *, deleting: bool, volatile: bool = False) -> Group:
         """Begin to use other items."""
@@ -266,13 +287,13 @@ class Workload:
             group.observed(group.now(), "the end", lambda values: values[-1] != DOOMED)
             self.unchecked += not group.check()
         yield from janitor.sweep(context)
-        held = [envelope.decode(value) for value in (yield from _stored(table.space))]
-        registers = [locks.Register.decode(value) for value in (yield from _stored(table.registers))]
+        held = [envelope.decode(value) for value in (yield from stored(table.space))]
+        registers = [locks.Register.decode(value) for value in (yield from stored(table.registers))]
         if any(isinstance(one, envelope.Lock) for one in held) or any(register.locked for register in registers):
             raise ViolationError("swept", "a lock or an unfinished transaction is left")
         items = sum(isinstance(one, envelope.State) and one.item is not None for one in held)
         for index in table.indexes.values():
-            if (entries := len((yield from _stored(index.space)))) != items:
+            if (entries := len((yield from stored(index.space)))) != items:
                 raise ViolationError("swept", f"index {index.name} has {entries} entries for {items} items")
 
     def _check_backfill(self, values: dict[int, str], color: int, indexed: dict[int, str]) -> None:

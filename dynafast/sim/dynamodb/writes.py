@@ -15,7 +15,7 @@ from dynafast.dynamodb.schema import Sized
 from dynafast.dynamodb.steps import Context, Operation
 from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.history import DOOMED, GONE, ITEMS, Event, Group, Values, exists, is_gone
-from dynafast.sim.dynamodb.workload import Workload
+from dynafast.sim.dynamodb.workload import Made, Workload
 
 # By item: "append", "delete", "toggle" creates or deletes, "create" needs an absent item, "require" a present one.
 Actions = dict[int, str]
@@ -154,6 +154,12 @@ class Write(Resendable):
         assert isinstance(told, dict)
         self._old = told
         self._load.acknowledged.add(self.id)
+        for item, action in () if self.group.volatile else self._actions.items():
+            old = told.get(item)
+            appends = action in ("append", "create") or (action == "toggle" and old == "")
+            if appends or (old and action != "require"):
+                times = self._events[0].began, self.group.now()
+                self._load.made.append(Made(self.group.name, item, self.id, None if appends else old, *times))
 
     def _refused(self, error: ApiError, began: int) -> None:
         def fails(item: int, values: Values) -> bool:

@@ -1,0 +1,296 @@
+"""A simulated subscriber, who switches the stream of a table on and off, reads it, and checks it against the table."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import NamedTuple
+from unittest.mock import patch
+
+import orjson
+
+from dynafast.dynamodb import catalog, duties, envelope, janitor, operations, queries, storage
+from dynafast.dynamodb.errors import ApiError, InternalServerError
+from dynafast.dynamodb.schema import Sized, Table
+from dynafast.dynamodb.steps import Context, Operation, Pause, Start
+from dynafast.dynamodb.streams import lifecycle, outbox, publisher
+from dynafast.dynamodb.table_rules import Json
+from dynafast.dynamodb.values import Item
+from dynafast.errors import DynafastError
+from dynafast.sim.atomic import FOREVER
+from dynafast.sim.dynamodb import workload
+from dynafast.sim.dynamodb.gateways import Gateway, Task
+from dynafast.sim.dynamodb.workload import TABLE, Request, Workload
+from dynafast.sim.history import ViolationError
+from dynafast.sim.run import Simulation
+from dynafast.sim.world import EPOCH_MS, MS
+
+MORTAL: Item = {"group": {"S": "mortal"}, "item": {"N": "0"}}  # the key of an item that is written already expired
+PUBLISHERS_COUNT = 2  # that run at once, without a lease
+DRAINS_S = 30  # within which one publisher empties all outboxes of a healthy cluster
+
+Key = tuple[str, int]  # a group, and an item of it
+
+
+class Change(NamedTuple):
+    """A stream record, with values as the history has them."""
+
+    id: str
+    event: str
+    old: str
+    new: str
+    by_ttl: bool
+
+
+@dataclass(slots=True)
+class Period:
+    """One stream of the table, and what has been read from it.
+
+    Attributes:
+        began: the history's time once it was enabled; *ended* is that before it was disabled.
+        scanned: the table by a Scan, after the stream was reported as enabled.
+        read_to: the last sequence number of each shard.
+    """
+
+    arn: str
+    began: int
+    ended: int = FOREVER
+    scanned: dict[Key, str] | None = None
+    read_to: dict[str, str] = field(default_factory=dict)
+    changes: dict[Key, list[Change]] = field(default_factory=lambda: defaultdict(list))
+
+
+def _key(attributes: Item) -> Key:
+    return attributes["group"]["S"], int(attributes["item"]["N"])
+
+
+def _call(context: Context, operation: str, **request: object) -> Operation[Json]:
+    response: Json = orjson.loads(orjson.dumps((yield from operations.perform(context, operation, request))))
+    return response
+
+
+def _table(context: Context) -> Operation[Table]:
+    table = yield from catalog.load(context, TABLE)
+    assert table is not None
+    return table
+
+
+def _scan(context: Context) -> Operation[dict[Key, str]]:
+    page = yield from queries.scan(context, (yield from _table(context)), None)
+    return {_key(item.attributes): workload.value_of(item) for item in page.items}
+
+
+def strict() -> AbstractContextManager[object]:
+    """For a ``with`` block, let background work raise what it would only log, unless the cluster has failed it."""
+
+    def report(error: Exception) -> None:
+        if isinstance(error, InternalServerError) or not isinstance(error, DynafastError | ApiError):
+            raise ViolationError("core-raises-nothing", f"background work has raised {error!r}") from error
+
+    return patch.object(duties, "report", report)
+
+
+@contextmanager
+def scaled_down() -> Iterator[None]:
+    """For a ``with`` block, give streams few shards, and let publishers poll seldom and save checkpoints often."""
+    with (
+        patch.multiple(publisher, SAVE_S=1.0, LOOK_S=2.0, GATHER_S=0.1),
+        patch.object(lifecycle, "ON_DEMAND_SHARDS", workload.SHARDS),
+    ):
+        yield
+
+
+def write_mortal(context: Context) -> Operation[None]:
+    """Write the item `MORTAL`."""
+    until, value = {"N": str(EPOCH_MS // 1000 - 100)}, {"S": str(context.random.random())}
+    item = Sized({**MORTAL, "color": {"S": "none"}, "until": until, "value": value}, 1)
+    yield from storage.change(context, (yield from _table(context)), MORTAL, lambda _: (item, {}))
+
+
+def delete_mortal(context: Context) -> Operation[None]:
+    """Delete it, so that it does not expire during the audit."""
+    yield from storage.change(context, (yield from _table(context)), MORTAL, lambda _: (None, {}))
+
+
+class Subscriber:
+    """Its methods are requests, which are sent one at a time, and may be repeated until they succeed."""
+
+    def __init__(self, load: Workload) -> None:
+        self.periods: list[Period] = []
+        self._load = load
+
+    @property
+    def count(self) -> int:
+        """How many records have been read."""
+        return sum(len(changes) for period in self.periods for changes in period.changes.values())
+
+    def enable(self, context: Context) -> Operation[None]:
+        """Switch a stream on."""
+        if (yield from _table(context)).stream is None:
+            wanted = {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}
+            yield from _call(context, "UpdateTable", TableName=TABLE, StreamSpecification=wanted)
+        else:
+            yield from catalog.outlast_leases()
+        stream = (yield from _table(context)).stream
+        assert stream is not None
+        self.periods.append(Period(stream.arn, self._load.now()))
+
+    def disable(self, context: Context) -> Operation[None]:
+        """Switch it off."""
+        self.periods[-1].ended = min(self.periods[-1].ended, self._load.now())
+        if (yield from _table(context)).stream is not None:
+            yield from _call(context, "UpdateTable", TableName=TABLE, StreamSpecification={"StreamEnabled": False})
+
+    def scan(self, context: Context) -> Operation[None]:
+        """Scan the table once its stream is enabled, as a new consumer does."""
+        period = self.periods[-1]
+        described = yield from _call(context, "DescribeStream", StreamArn=period.arn)
+        if described["StreamDescription"]["StreamStatus"] == "ENABLED" and period.scanned is None:
+            period.scanned = yield from _scan(context)
+
+    def read(self, context: Context, period: Period | None = None) -> Operation[None]:
+        """Read the latest stream to its present end."""
+        period = period or self.periods[-1]
+        described = yield from _call(context, "DescribeStream", StreamArn=period.arn)
+        for shard in (one["ShardId"] for one in described["StreamDescription"]["Shards"]):
+            start = {"ShardIteratorType": "TRIM_HORIZON"}
+            if shard in period.read_to:
+                start = {"ShardIteratorType": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": period.read_to[shard]}
+            page = yield from _call(context, "GetShardIterator", StreamArn=period.arn, ShardId=shard, **start)
+            iterator = page["ShardIterator"]
+            while iterator and (page := (yield from _call(context, "GetRecords", ShardIterator=iterator)))["Records"]:
+                iterator = page.get("NextShardIterator")
+                for record in page["Records"]:
+                    body = record["dynamodb"]
+                    old, new = (body[name]["value"]["S"] if name in body else "" for name in ("OldImage", "NewImage"))
+                    change = Change(record["eventID"], record["eventName"], old, new, "userIdentity" in record)
+                    period.changes[_key(body["Keys"])].append(change)
+                    period.read_to[shard] = body["SequenceNumber"]
+
+    def check(self, context: Context) -> Operation[None]:
+        """Once nobody writes, and everything should be published: read all streams, and check them."""
+        for period in self.periods:
+            yield from self.read(context, period)
+            _check_order(period)
+            self._check_writes(period)
+            _check_replay(period, (yield from _scan(context)) if period.ended == FOREVER else None)
+
+    def _check_writes(self, period: Period) -> None:
+        for made in self._load.made:
+            if period.began < made.began and made.ended < period.ended:
+                changes = period.changes.get((made.group, made.item), [])
+                if sum(made.matches(change.old, change.new) for change in changes) != 1:
+                    raise ViolationError("stream-once", f"{made} does not have one record among {changes}")
+
+    def finish(self, context: Context) -> Operation[None]:
+        """Once users have stopped: let a new publisher empty the outboxes, without a sweep, and check the streams."""
+        yield from janitor.rewrite(context)
+        yield from janitor.close(context)
+        yield from delete_mortal(context)
+        table = yield from _table(context)
+        if table.stream is not None:
+            yield Start(publisher.Publisher(context, table.stream).run())
+            yield from _drained(table)
+        yield from self.check(context)
+
+
+def _drained(table: Table) -> Operation[None]:
+    """Wait for the publisher. It may leave an item of an earlier epoch to the sweep, if a consumer's scan has it."""
+    for _ in range(DRAINS_S):
+        yield Pause(1.0)
+        held = [envelope.decode(value) for value in (yield from workload.stored(table.space))]
+        left = [one for one in held if _is_unpublished(table, one)]
+        if not left and not any(isinstance(one, envelope.State) and outbox.predates(table, one) for one in held):
+            return
+    if left:
+        raise ViolationError("stream-drains", f"the publisher leaves {left}")
+
+
+def _is_unpublished(table: Table, held: envelope.State | envelope.Lock) -> bool:
+    return isinstance(held, envelope.Lock) or any(record.stream in table.open_streams for record in held.outbox)
+
+
+def _check_order(period: Period) -> None:
+    ids = [change.id for changes in period.changes.values() for change in changes]
+    if len(set(ids)) < len(ids):
+        raise ViolationError("stream-once", f"a record is doubled: {dict(period.changes)}")
+    for key, changes in period.changes.items():
+        for change in changes:
+            event = "INSERT" if not change.old else "REMOVE" if not change.new else "MODIFY"
+            if change.old == change.new or change.event != event or (change.by_ttl and key != _key(MORTAL)):
+                raise ViolationError("stream-once", f"{key} has a record of what did not happen: {change}")
+        if any(earlier.new != later.old for earlier, later in pairwise(changes)):
+            raise ViolationError("stream-chained", f"an old image of {key} is not the previous new one: {changes}")
+
+
+def _check_replay(period: Period, table: dict[Key, str] | None) -> None:
+    """Check that the records lead from the subscriber's scan to the *table*; None: the stream has ended."""
+    for key in sorted({*period.changes, *(period.scanned or ()), *(table or ())}):
+        changes = period.changes.get(key, [])
+        scanned = None if period.scanned is None else period.scanned.get(key, "")
+        if changes and scanned not in (None, changes[0].old, *(change.new for change in changes)):
+            raise ViolationError("stream-replays", f"{key} was scanned as {scanned!r}, but has the records {changes}")
+        replayed = changes[-1].new if changes else scanned
+        if table is not None and replayed not in (None, table.get(key, "")):
+            raise ViolationError(
+                "stream-replays", f"{key} is {table.get(key)!r}, but replays as {replayed!r}: {changes}"
+            )
+
+
+class Streaming:
+    """The processes of a seeded run: the subscriber, and publishers. Each is replaced when it dies."""
+
+    def __init__(self, sim: Simulation, subscriber: Subscriber) -> None:
+        self.done = False
+        self._sim, self._subscriber = sim, subscriber
+        self._random = sim.world.random("streams")
+        self._requests = self._rounds()
+        self._request = next(self._requests)
+        self._gateways: dict[str, Gateway] = {}
+        self._task: Task | None = None
+        self._starts = 0
+        for number in range(PUBLISHERS_COUNT):
+            self._publish(f"publisher{number}")
+        self._ended()
+
+    def _rounds(self) -> Iterator[Request]:
+        subscriber = self._subscriber
+        while True:
+            if not subscriber.periods or subscriber.periods[-1].ended != FOREVER:
+                yield subscriber.enable
+            chores: list[Request] = [janitor.rewrite, janitor.close, subscriber.scan, subscriber.read, write_mortal]
+            yield from self._random.sample(chores, len(chores))
+            if self._random.random() < 0.3:
+                yield subscriber.disable
+
+    def _publish(self, role: str) -> None:
+        def died() -> None:
+            self._sim.world.after(int(self._random.uniform(0, 3000) * MS), self._publish, role)
+
+        if not self.done:
+            self._starts += 1
+            gateway = self._gateways[role] = Gateway(self._sim, f"{role}.{self._starts}", died)
+            gateway.start(publisher.supervise(gateway.context(), lambda: True))
+
+    def _send(self) -> None:
+        gateway = self._gateways.get("subscriber")
+        if not self._sim.may_go_on():
+            self.done = True
+            for one in self._gateways.values():
+                one.stop()
+            return
+        if gateway is None or not gateway.alive:
+            self._starts += 1
+            gateway = self._gateways["subscriber"] = Gateway(self._sim, f"subscriber.{self._starts}", self._ended)
+        self._task = gateway.start(self._request(gateway.context()), self._ended)
+
+    def _ended(self) -> None:
+        if self._task is not None and self._task.done and self._task.error is None:
+            self._request = next(self._requests)
+        self._sim.world.after(int(self._random.uniform(1, 500) * MS), self._send)
+
+    def finish(self, context: Context) -> Operation[None]:
+        """Once it is `done`: complete the last request, and check the streams."""
+        yield from self._request(context)
+        yield from self._subscriber.finish(context)
