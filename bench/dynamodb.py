@@ -4,6 +4,7 @@ Each system gets a table of 1,000 items of about 300 bytes, ten under each parti
 requests then runs on 16 connections, and checks every response. boto3 is not used: it needs more CPU time for a request
 than the servers do. The node has its default settings, and syncs every write; the other two keep their data in memory.
 The systems take turns, and ratios are taken within a round. `make test-slow` installs dynalite and moto.
+Then PutItem is measured with the change feed and with a stream, and so is the delay of stream records.
 """
 
 import argparse
@@ -63,7 +64,8 @@ class Request(NamedTuple):
     times: int = 1
 
 
-def _request(operation: str, body: object, expected: str, times: int = 1) -> Request:
+def request(operation: str, body: object, expected: str, times: int = 1) -> Request:
+    """Return the HTTP request for an operation."""
     content = json.dumps(body)
     head = (
         f"POST / HTTP/1.1\r\nHost: 127.0.0.1\r\nX-Amz-Target: DynamoDB_20120810.{operation}\r\n"
@@ -81,13 +83,13 @@ def _loads() -> dict[str, list[Request]]:
     for partition in range(PARTITIONS):
         user, note = {"S": f"user-{partition}"}, f"note-{partition}-".ljust(200, "x")
         query = {"KeyConditionExpression": "pk = :user", "ExpressionAttributeValues": {":user": user}}
-        loads["Query"].append(_request("Query", {"TableName": "bench", **query}, note, PER_PARTITION))
+        loads["Query"].append(request("Query", {"TableName": "bench", **query}, note, PER_PARTITION))
         for number in range(PER_PARTITION):
             key = {"pk": user, "sk": {"N": str(number)}}
             item = {**key, "note": {"S": note}, "total": {"N": "19.95"}, "tags": {"SS": ["new", "paid"]}}
             item["address"] = {"M": {"city": {"S": "Oslo"}, "verified": {"BOOL": True}}}
-            loads["PutItem"].append(_request("PutItem", {"TableName": "bench", "Item": item}, "{"))
-            loads["GetItem"].append(_request("GetItem", {"TableName": "bench", "Key": key}, note))
+            loads["PutItem"].append(request("PutItem", {"TableName": "bench", "Item": item}, "{"))
+            loads["GetItem"].append(request("GetItem", {"TableName": "bench", "Key": key}, note))
     for requests in loads.values():
         random.Random(0).shuffle(requests)
     return loads
@@ -141,8 +143,8 @@ def send_all(port: int, requests: Iterator[Request], until: float = float("inf")
     poller, done = select.poll(), 0
     try:
         while True:
-            while idle and time.monotonic() < until and (request := next(requests, None)):
-                number = idle[-1].send(request)
+            while idle and time.monotonic() < until and (following := next(requests, None)):
+                number = idle[-1].send(following)
                 busy[number] = idle.pop()
                 poller.register(number, select.POLLIN)
             if not busy:
@@ -160,8 +162,9 @@ def send_all(port: int, requests: Iterator[Request], until: float = float("inf")
 
 
 @contextmanager
-def _dynafast() -> Iterator[Server]:
-    with Cluster(1) as cluster:
+def ours(*options: str) -> Iterator[Server]:
+    """Run a gateway, and a node with these options."""
+    with Cluster(1, options=options) as cluster:
         gateway = cluster.dynamodb()
         yield Server(parse_address(gateway.address).port, [gateway.pid or 0, cluster.nodes[0].pid or 0])
 
@@ -171,13 +174,13 @@ def _other(*command: object) -> Iterator[Server]:
     with ExitStack() as stack:
         processes, [port] = Processes(stack), free_ports(1)
         processes.start(*command, "--host", "127.0.0.1", "--port", port)
-        processes.wait(lambda: send_all(port, iter([_request("ListTables", {}, "TableNames")])), str(command[1]))
+        processes.wait(lambda: send_all(port, iter([request("ListTables", {}, "TableNames")])), str(command[1]))
         yield Server(port, processes.pids)
 
 
 def _start(stack: ExitStack, names: Sequence[str]) -> tuple[dict[str, Server], list[str]]:
     """Start dynafast and those of the other systems that are installed; also return their versions."""
-    servers, versions = {OURS: stack.enter_context(_dynafast())}, []
+    servers, versions = {OURS: stack.enter_context(ours())}, []
     for name in names:
         if name == "dynalite" and DYNALITE.exists():
             command: list[object] = ["node", DYNALITE / "cli.js", "--createTableMs", 0]
@@ -192,9 +195,10 @@ def _start(stack: ExitStack, names: Sequence[str]) -> tuple[dict[str, Server], l
     return servers, versions
 
 
-def _fill(server: Server, puts: Sequence[Request]) -> None:
-    definition = {
-        "TableName": "bench",
+def definition(name: str) -> dict[str, Any]:
+    """Return the CreateTable request."""
+    return {
+        "TableName": name,
         "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": "sk", "KeyType": "RANGE"}],
         "AttributeDefinitions": [
             {"AttributeName": "pk", "AttributeType": "S"},
@@ -202,14 +206,18 @@ def _fill(server: Server, puts: Sequence[Request]) -> None:
         ],
         "BillingMode": "PAY_PER_REQUEST",
     }
-    send_all(server.port, iter([_request("CreateTable", definition, "TableDescription")]))
+
+
+def _fill(server: Server, puts: Sequence[Request]) -> None:
+    send_all(server.port, iter([request("CreateTable", definition("bench"), "TableDescription")]))
     time.sleep(0.2)  # dynalite activates a table by a timer
     send_all(server.port, iter(puts))
 
 
-def _measure(server: Server, requests: Sequence[Request], seconds: float) -> Sample:
+def measure(server: Server, requests: Iterator[Request], seconds: float) -> Sample:
+    """Run a load for some time."""
     begun, own, used = time.monotonic(), time.process_time(), cpu_s(server.pids)
-    done = send_all(server.port, cycle(requests), begun + seconds)
+    done = send_all(server.port, requests, begun + seconds)
     took = time.monotonic() - begun
     return {
         "rate": done / took,
@@ -218,10 +226,12 @@ def _measure(server: Server, requests: Sequence[Request], seconds: float) -> Sam
     }
 
 
-def _text(samples: Mapping[str, Mapping[str, Sequence[Sample]]], memory: Mapping[str, Sequence[float]]) -> str:
-    def cell(rounds: Sequence[Sample]) -> str:
-        return f"{median(one['rate'] for one in rounds):,.0f} ({median(one['server_us'] for one in rounds):,.0f} µs)"
+def cell(rounds: Sequence[Sample]) -> str:
+    """Return the median rate and CPU time of some rounds."""
+    return f"{median(one['rate'] for one in rounds):,.0f} ({median(one['server_us'] for one in rounds):,.0f} µs)"
 
+
+def _text(samples: Mapping[str, Mapping[str, Sequence[Sample]]], memory: Mapping[str, Sequence[float]]) -> str:
     rows = [[operation, *(cell(system[operation]) for system in samples.values())] for operation in TARGETS]
     rows.append(["peak memory, MB", *(" + ".join(f"{mb:.0f}" for mb in each) for each in memory.values())])
     cores = max(one["client_cores"] for system in samples.values() for rounds in system.values() for one in rounds)
@@ -245,6 +255,8 @@ def targets(samples: Mapping[str, Mapping[str, Sequence[Sample]]], gateway_mb: f
 
 def run(arguments: Sequence[str]) -> int:
     """Run the command; its status is 1 if a target is missed."""
+    from bench import dynamodb_streams  # which imports this module
+
     parser = argparse.ArgumentParser(prog="python -m bench dynamodb", description=__doc__)
     parser.add_argument("--against", nargs="*", choices=["dynalite", "moto"], default=["dynalite", "moto"])
     parser.add_argument("--rounds", type=int, default=5)
@@ -263,14 +275,16 @@ def run(arguments: Sequence[str]) -> int:
             for _ in range(rounds):
                 for operation, requests in loads.items():
                     for name, server in servers.items():
-                        _measure(server, requests, seconds / 4)  # warms up caches, and the JIT of Node.js
-                        samples[name][operation].append(_measure(server, requests, seconds))
+                        measure(server, cycle(requests), seconds / 4)  # warms up caches, and the JIT of Node.js
+                        samples[name][operation].append(measure(server, cycle(requests), seconds))
             memory = {name: [peak_mb(pid) for pid in server.pids] for name, server in servers.items()}
+            streams = dynamodb_streams.measure(servers[OURS], rounds, seconds)
     except DynafastError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
     text = _text(samples, memory) + (f" Versions: {', '.join(versions)}." if versions else "")
-    verdicts = targets(samples, memory[OURS][0])
+    text += f"\n\n{dynamodb_streams.text(streams)}"
+    verdicts = targets(samples, memory[OURS][0]) + dynamodb_streams.targets(streams, timed=not options.quick)
     print(text, table(["", "measured", "target", ""], verdicts), sep="\n\n")
-    save(options.json, "dynamodb", arguments, samples=samples, memory_mb=memory, text=text)
+    save(options.json, "dynamodb", arguments, samples=samples, memory_mb=memory, streams=streams, text=text)
     return int(any(row[3] == "missed" for row in verdicts))

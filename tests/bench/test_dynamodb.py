@@ -13,6 +13,7 @@ def test_every_operation_is_measured(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert dynamodb.run(["--quick", "--against", "--json", str(file)]) == 0
     found = json.loads(file.read_text())
     assert {name for name, [sample] in found["samples"]["dynafast"].items() if sample["rate"]} == set(dynamodb.TARGETS)
+    assert found["streams"]["delays"]["max_s"] > 0
     assert found["text"] in capsys.readouterr().out
 
 
