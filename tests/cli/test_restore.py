@@ -16,7 +16,7 @@ import boto3
 import pytest
 import redis
 
-from dynafast import RefusedError
+from dynafast import Client, RefusedError
 from dynafast._ext.keys import split_item
 from dynafast.access import Level
 from dynafast.cli.backups.directory import Directory
@@ -196,6 +196,16 @@ def test_without_the_feed_every_backup_is_full(run, source, target, tmp_path):
     assert run("restore", str(tmp_path), "--at", source.at).status == 0
     assert source.client.atomic.get(b"plain/fenced") == target.client.atomic.get(b"plain/fenced")
     assert_fenced(source.client, b"plain/fenced", 9)
+
+
+def test_nodes_without_the_feeds_read_are_backed_up_by_a_scan(run, source, target, history, tmp_path, monkeypatch):
+    def refuse(*_, **__):
+        raise RefusedError("a node runs a release without the change feed", code="no-feed")
+
+    monkeypatch.setattr(Client, "change_pages", refuse), monkeypatch.setattr(Client, "state_pages", refuse)
+    assert run("backup", str(tmp_path), "--at", source.at).status == 0
+    assert run("restore", str(tmp_path), "--exact", "--at", target.at).status == 0
+    assert contents(target) == contents(source)
 
 
 def test_a_cluster_is_rolled_back_and_its_increments_continue(run, source, tmp_path):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from dynafast import AccessDeniedError, Client, DynafastError
+from dynafast import AccessDeniedError, Client, DynafastError, RefusedError
 from dynafast.cli.backups import loading
 from dynafast.cli.backups.directory import Directory, Entry
 from dynafast.cli.backups.files import BackupError, Summary, WrongDirectoryError
@@ -259,7 +259,9 @@ def _restore(
             counts |= loading.restore_keys(client, saved, scope)
             counts["deleted"] += loading.delete_others(client, saved, scope.prefix) if scope.exact else 0
         return counts, [] if tables is None else tables.restore()
-    except (DynafastError, KeyboardInterrupt):
+    except (DynafastError, KeyboardInterrupt) as error:
+        if isinstance(error, RefusedError) and error.code == "unknown-op":
+            raise BackupError("a node runs an earlier release, which cannot restore: upgrade all nodes") from error
         option = "--exact" if scope.exact else "--overwrite"
         warn(f"the restore may have written some keys: to finish it, run it again with {option}")
         raise
