@@ -224,6 +224,21 @@ def test_error_about_no_request_ends_the_connection_with_its_code() -> None:
     assert caught.value.code == "stopping"
 
 
+@pytest.mark.parametrize(
+    ("told", "sent"),
+    [({}, Op.CHANGE), ({"ops": [7]}, Op.CHANGE), ({"ops": 62}, Op.CHANGE), ({"ops": [[], 62]}, Op.GET_FOR_UPDATE)],
+)
+def test_a_newer_operation_goes_only_to_a_node_that_lists_it(told: dict, sent: Op) -> None:
+    link = Link("n:1", cluster=None, now=0.0)
+    link.connected(0.0)
+    link.output(0.0, time=0)
+    request = Request(Op.CHANGE, (b"key", "get", None, None), {})
+    request.preferred = Request(Op.GET_FOR_UPDATE, (b"key",), {})
+    send(link, request)
+    link.receive(pack([0, 0, {"version": 1, "cluster": CLUSTER, **told}]), 0.0)
+    assert [frame[0] for frame in frames(link.output(0.0, time=0))] == [sent]
+
+
 @pytest.mark.parametrize("op", [Op.GET, Op.PUT, Op.CHANGE, Op.RANGE])
 def test_items_are_never_sent_to_a_node_that_would_take_them_for_plain_keys(op: Op) -> None:
     link = Link("n:1", cluster=None, now=0.0)

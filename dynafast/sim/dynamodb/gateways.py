@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from dynafast._ext.client.exchange import Wait, advance
@@ -98,9 +99,11 @@ class Gateway:
     def _now(self) -> float:
         return self._world.now / SECOND
 
-    def start(self, operation: Operation[Any], ended: Callable[[], None] = lambda: None) -> Task:
-        """Begin an operation."""
-        task = Task(interpret(operation, self._perform), ended)
+    def start(
+        self, operation: Operation[Any], ended: Callable[[], None] = lambda: None, *, background: bool = False
+    ) -> Task:
+        """Begin an operation. No user waits for one in the *background*, so none resends when it stalls."""
+        task = Task(interpret(operation, partial(self._perform, background=background)), ended)
         self._world.after(0, self._resume, task, 0)
         return task
 
@@ -148,15 +151,17 @@ class Gateway:
         self._world.trace(f"fault {fault}")
         return True
 
-    def _perform(self, step: Step) -> Script:
+    def _perform(self, step: Step, *, background: bool) -> Script:
         # These steps store nothing, and renewals have so many that no gateway would live to see its next request.
         idle = isinstance(step, Pause | Start) or (isinstance(step, Read) and step.address.key == CATALOG_KEY)
-        if not idle and self._strikes("gateway_dies", DEATHS):
+        if not (background and idle) and self._strikes("gateway_dies", DEATHS):
             self.stop()
             self._died()
             yield []
         if self._strikes("gateway_stalls", STALLS):
-            self._stalled(seconds := self._random.uniform(0, STALL_MAX_S))
+            seconds = self._random.uniform(0, STALL_MAX_S)
+            if not background:
+                self._stalled(seconds)
             yield Sleep(int(seconds * SECOND))
         if self._strikes("gateway_clock_steps", CLOCK_STEPS):
             self._clock_error_s = self._random.choice(CLOCK_ERRORS_S) * self._random.choice((-1, 1))
@@ -164,12 +169,12 @@ class Gateway:
             case Pause(seconds):
                 return (yield Sleep(int(seconds * SECOND) + 1))
             case InTurn(_, operation):  # without a queue, which must not matter
-                return (yield from interpret(operation, self._perform))
+                return (yield from interpret(operation, partial(self._perform, background=background)))
             case Start(operation):
-                self.start(operation)
+                self.start(operation, background=True)
                 return True
             case Together(operations):
-                yield (tasks := [self.start(operation) for operation in operations])
+                yield (tasks := [self.start(operation, background=background) for operation in operations])
                 for task in tasks:
                     if task.error is not None:
                         raise task.error
