@@ -16,6 +16,9 @@ MIB = 1024 * 1024
 MEMTABLES = 3  # one takes writes, one is being flushed, and one absorbs bursts while writers are throttled
 MEMTABLE_MAX = 64 * MIB  # larger ones slow down inserts and recovery
 PROCESS_BYTES = 100 * MIB  # what a node needs outside the budget: code, connections, requests in flight
+LEVEL0_TRIGGER = 4  # files at which RocksDB merges level 0 by default
+LEVEL0_MAX = 384 * MIB  # a merge of more might not fit into the reserve
+LARGE_DISK = 32 * 1024 * MIB
 
 _M_ARENA_MAX = -8  # a parameter of glibc's mallopt
 
@@ -48,6 +51,17 @@ class Budget:
     def small_memtable(self) -> int:
         """The size of one memtable of each other column family."""
         return min(4 * MIB, self.memtable // 2)
+
+    @property
+    def level0_trigger(self) -> int:
+        """The number of files at which level 0 is merged.
+
+        Each merge rewrites the whole level below, so twice the files nearly halve that work. A lookup checks a filter
+        for each file, which costs much less.
+        """
+        if self.disk is None or self.disk < LARGE_DISK:
+            return LEVEL0_TRIGGER
+        return min(2 * LEVEL0_TRIGGER, LEVEL0_MAX // self.memtable)
 
     @property
     def block_cache(self) -> int:

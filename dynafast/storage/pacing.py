@@ -26,7 +26,7 @@ if sys.platform == "linux":
 SHARE_MIN = 1 / 8
 FULL_RATE = 8 * MIB  # bytes per second of writes that earn compaction all of the time
 # Where the share begins to grow with each measure of the backlog, and where it reaches 1.
-LEVEL0_FILES = (4, 8)
+LEVEL0_FILES = (0, 4)  # beyond the trigger
 MEMTABLES = (1.25, 1.75)
 DEBT_SHARES = (0.35, 0.7)  # of the debt at which writers are slowed
 AVERAGE_S = 2.0  # over which the write rate is averaged
@@ -36,7 +36,7 @@ IDLE_S = 1.0  # a store without lookups and writes for this long is not paced
 def share_for(backlog: Backlog, rate: float) -> float:
     """Return the share of the time that compaction needs, at a write *rate* in bytes per second."""
     measures = (
-        (backlog.level0_files, LEVEL0_FILES),
+        (backlog.level0_files - backlog.level0_trigger, LEVEL0_FILES),
         (backlog.memtables, MEMTABLES),
         (backlog.debt / backlog.debt_limit, DEBT_SHARES),
     )

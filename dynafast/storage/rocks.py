@@ -34,7 +34,6 @@ if sys.platform == "linux":
 
 RESERVE_S = 0.25  # between two looks at the disk's free space
 START_BYTES = 256 * 1024  # what a node may write however short of space it is: enough to start and to serve reads
-LEVEL0_TRIGGER = 4  # files at which RocksDB merges level 0
 
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
 _SIZES = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
@@ -281,7 +280,7 @@ class RocksStore(Database):
             return
         self._watched, self._cramped = (now, self._level0_files), False
         self.reserve.grow(lambda: self.usage()[1])
-        if self._level0_files > LEVEL0_TRIGGER and (free := self.reserve.free()) < PLENTY:
+        if self._level0_files > self.budget.level0_trigger and (free := self.reserve.free()) < PLENTY:
             tables = self.tables(Family.OBJECTS)
             below = min((table.level for table in tables if table.level), default=0)
             merge = sum(table.size for table in tables if table.level <= below)
@@ -292,6 +291,7 @@ class RocksStore(Database):
         """Return the work that RocksDB has yet to do for the records. Raises StoreError."""
         return Backlog(
             level0_files=self.number("num-files-at-level0"),
+            level0_trigger=self.budget.level0_trigger,
             debt=self.number("estimate-pending-compaction-bytes"),
             size=self.number("live-sst-files-size"),
             memtables=self.number("cur-size-all-mem-tables") / self.budget.memtable,

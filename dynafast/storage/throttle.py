@@ -9,11 +9,11 @@ only read are not delayed.
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from dynafast.storage.budget import MEMTABLES, MIB
+from dynafast.storage.budget import LEVEL0_TRIGGER, MEMTABLES, MIB
 
 RATE_MAX = 256 * MIB  # bytes per second
 RATE_MIN = 1 * MIB
-LEVEL0_FILES = (10, 26)  # where the pressure begins to rise, and where it reaches 1
+LEVEL0_FILES = (6, 22)  # beyond the trigger: where the pressure begins to rise, and where it reaches 1
 DEBT_BYTES = 4096 * MIB  # it begins at this debt plus half of the store's size, and reaches 1 at twice that
 DELAY_MIN_NS = 1_000_000  # shorter delays accumulate
 DELAY_MAX_NS = 500_000_000  # well below the timeouts of requests and heartbeats
@@ -25,12 +25,14 @@ class Backlog:
 
     Attributes:
         level0_files: SST files in level 0.
+        level0_trigger: their number at which RocksDB merges them.
         debt: the bytes that compactions must rewrite until every level is within its target size.
         size: the bytes of all SST files.
         memtables: the unflushed data, in full memtables.
     """
 
     level0_files: int
+    level0_trigger: int = LEVEL0_TRIGGER
     debt: int
     size: int
     memtables: float
@@ -44,7 +46,7 @@ class Backlog:
     def pressure(self) -> float:
         """0 while RocksDB keeps up, and up to 1 as it falls behind."""
         low, high = LEVEL0_FILES
-        level0 = (self.level0_files - low) / (high - low)
+        level0 = (self.level0_files - self.level0_trigger - low) / (high - low)
         debt = self.debt / self.debt_limit - 1
         return min(1.0, max(0.0, level0, debt, self.memtables - (MEMTABLES - 1)))
 

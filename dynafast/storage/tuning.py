@@ -89,6 +89,7 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_memtable_prefix_bloom_ratio(0.02)
     # Keys are hashed, so each merge of level 0 rewrites all of the level below. Up to this size that is the only level.
     options.set_max_bytes_for_level_base(budget.within_disk(16 * budget.memtable, 32))
+    options.set_level_zero_file_num_compaction_trigger(budget.level0_trigger)
     options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))  # a compaction takes up to 25
     # Values of some KB are written once, to files of their own, and compaction moves only keys and pointers. At 2000
     # puts of 20 KB a second, the p99.9 of a put was 4 ms instead of 24 ms (2 cores, 0.7 GB of objects).

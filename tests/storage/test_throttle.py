@@ -3,7 +3,7 @@
 from itertools import pairwise
 from pathlib import Path
 
-from dynafast.storage.budget import MIB
+from dynafast.storage.budget import LARGE_DISK, MIB, Budget
 from dynafast.storage.rocks import RocksStore
 from dynafast.storage.throttle import DEBT_BYTES, DELAY_MAX_NS, RATE_MIN, Backlog, Throttle
 from tests.client.server import wait_until
@@ -49,4 +49,18 @@ def test_the_rate_falls_gradually_without_a_stall_and_recovers(tmp_path: Path) -
     assert (store.stats()["write_limit"], store.stats()["level0_files"], store.pauses) == (RATE_MIN, 28, False)
     store._objects.set_options({"level0_file_num_compaction_trigger": "4"})
     wait_until(lambda: store.tick() or not store.throttled, "compaction has caught up")
+    store.close()
+
+
+def test_a_large_disk_gathers_more_of_level_0_before_it_merges_or_slows_writers(tmp_path: Path) -> None:
+    assert [Budget(disk=disk).level0_trigger for disk in (None, LARGE_DISK - 1, LARGE_DISK)] == [4, 4, 8]
+    assert Budget(8192 * MIB, 0, LARGE_DISK).level0_trigger == 6  # of larger memtables
+    assert Backlog(level0_files=14, level0_trigger=8, debt=0, size=0, memtables=0).pressure == 0
+    store = RocksStore(tmp_path, Budget(disk=LARGE_DISK))
+    for number in range(8):
+        assert (store.backlog().level0_files, store.number("compaction-pending")) == (number, 0)
+        store.put(b"key", b"%d" % number)
+        store._objects.flush()
+    wait_until(lambda: store.backlog().level0_files == 0, "level 0 is merged")
+    assert store.backlog().level0_trigger == 8
     store.close()
