@@ -70,12 +70,7 @@ class Skipped(NamedTuple):
     reason: str
 
 
-class _Key(NamedTuple):
-    """A key whose value is yet to be read, with about how many bytes that is."""
-
-    name: bytes
-    reader: _Reader
-    size: int
+_Key = tuple[bytes, _Reader, int]  # a key whose value is yet to be read, with about how many bytes that is
 
 
 class RedisSource:
@@ -147,7 +142,7 @@ class RedisSource:
                     yield key
                     continue
                 keys.append(key)
-                size += key.size
+                size += key[2]
                 if size >= FETCH_SIZE:
                     yield from self._fetch(database, keys)
                     keys, size = [], 0
@@ -158,14 +153,14 @@ class RedisSource:
     def _measure(self, database: int, names: Sequence[bytes]) -> Iterator[_Key | Skipped]:
         """Yield each key with its size, or with the reason why it cannot move. Leave out those that are gone."""
         typed = []
+        most = _name_max(database)
         for name, kind in zip(names, self._pipeline([("TYPE", name) for name in names]), strict=True):
-            if isinstance(kind, redis.ResponseError):
+            if kind in _READERS and 0 < len(name) <= most and (database or not name.startswith(RESERVED_PREFIX)):
+                typed.append((name, _READERS[kind]))
+            elif isinstance(kind, redis.ResponseError):
                 yield Skipped(database, name, _refused(kind))
             elif kind != b"none":
-                if reason := _bad_name(database, name) or _bad_type(kind):
-                    yield Skipped(database, name, reason)
-                else:
-                    typed.append((name, _READERS[kind]))
+                yield Skipped(database, name, _bad_name(database, name) or _bad_type(kind))
         lengths = self._pipeline([(reader.length, name) for name, reader in typed])
         memories = iter(
             self._pipeline(
@@ -179,7 +174,7 @@ class RedisSource:
             elif reader.kind is None and length > VALUE_MAX:
                 yield Skipped(database, name, f"a string of {length:,} bytes; the limit is {VALUE_MAX:,}")
             elif reader.kind is None:
-                yield _Key(name, reader, length)
+                yield name, reader, length
             elif length > MEMBERS_MAX_COUNT:
                 yield Skipped(
                     database, name, f"a {reader.kind.name} of {length:,} members; the limit is {MEMBERS_MAX_COUNT:,}"
@@ -187,7 +182,7 @@ class RedisSource:
             elif isinstance(memory, int) and memory > MEMORY_MAX:
                 yield Skipped(database, name, f"a {reader.kind.name} {_TOO_LARGE}")
             else:  # managed services may refuse MEMORY
-                yield _Key(name, reader, memory if isinstance(memory, int) else COLLECTION_MAX)
+                yield name, reader, memory if isinstance(memory, int) else COLLECTION_MAX
 
     def _fetch(self, database: int, keys: Sequence[_Key]) -> Iterator[Entry | Skipped]:
         """Yield the values of *keys*. Leave out those that are gone."""
@@ -196,9 +191,11 @@ class RedisSource:
             commands += (reader.content, name, *reader.arguments), ("PTTL", name)
         asked = time.monotonic()
         replies = self._pipeline(commands)
-        found = list(zip(keys, replies[::2], replies[1::2], strict=True))
-        expiring = self._with_field_ttls([(key.name, content) for key, content, _ in found if key.reader.kind is HASH])
-        for (name, reader, _), content, ttl_ms in found:
+        contents = replies[::2]
+        expiring = self._with_field_ttls(
+            [(name, content) for (name, reader, _), content in zip(keys, contents, strict=True) if reader.kind is HASH]
+        )
+        for (name, reader, _), content, ttl_ms in zip(keys, contents, replies[1::2], strict=True):
             expiry = asked + ttl_ms / 1000 if isinstance(ttl_ms, int) and ttl_ms >= 0 else None
             if isinstance(error := content, redis.ResponseError) or isinstance(error := ttl_ms, redis.ResponseError):
                 yield Skipped(database, name, _refused(error))
@@ -257,7 +254,8 @@ class RedisSource:
 
     def _exchange(self, commands: Sequence[Command]) -> list[Any]:
         """Send *commands* and parse the replies with hiredis alone: redis-py takes ten times as long for each."""
-        self._connection.send_packed_command([b"".join(map(hiredis.pack_command, commands))])
+        packed = b"".join(map(hiredis.pack_command, commands))  # type: ignore[arg-type]
+        self._connection.send_packed_command([packed])
         replies: list[Any] = []
         incomplete = object()
         parser = hiredis.Reader(replyError=_reply_error, notEnoughData=incomplete)
@@ -271,16 +269,21 @@ class RedisSource:
 
 def _reply_error(text: str) -> redis.ResponseError:
     """Return the error in a reply. Raise one that concerns the connection or the server, and not the command."""
-    error: Exception = DefaultParser.parse_error(text)
+    error: Exception = DefaultParser.parse_error(text)  # type: ignore[no-untyped-call]
     if not isinstance(error, redis.ResponseError):
         raise error
     return error
 
 
+def _name_max(database: int) -> int:
+    """Return how many bytes a key may have; 0 in a database that dynafast lacks."""
+    return KEY_MAX - len(ATOMIC_PREFIX) - len(database_prefix(database)) if database < DATABASES_COUNT else 0
+
+
 def _bad_name(database: int, name: bytes) -> str | None:
     if database >= DATABASES_COUNT:
         return f"dynafast has only the databases 0 to {DATABASES_COUNT - 1}"
-    most = KEY_MAX - len(ATOMIC_PREFIX) - len(database_prefix(database))
+    most = _name_max(database)
     if not 0 < len(name) <= most:
         return f"a key of {len(name):,} bytes; it must have 1 to {most:,}"
     return (
@@ -290,9 +293,7 @@ def _bad_name(database: int, name: bytes) -> str | None:
     )
 
 
-def _bad_type(kind: bytes) -> str | None:
-    if kind in _READERS:
-        return None
+def _bad_type(kind: bytes) -> str:
     if kind == b"stream":
         return "a stream; dynafast has no streams"
     return f"of the module type {kind.decode('ascii', 'replace')!r}; dynafast has no modules"

@@ -6,7 +6,7 @@ from typing_extensions import disjoint_base
 
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.exchange import Batch, Exchange
-from dynafast._ext.client.messages import Answer, Found, Written
+from dynafast._ext.client.messages import Answer, Done, Found, Written
 
 __all__ = ["Caller"]
 
@@ -32,4 +32,7 @@ class Caller:
         options: dict[str, object],
         id: bytes | None,
     ) -> Exchange[_W]: ...
+    def _changing(
+        self, key: bytes | str, action: str, argument: object, options: dict[str, object], id: bytes | None = None
+    ) -> Exchange[Done]: ...
     def _together(self, begin: Callable[..., Exchange[_A]], requests: Iterable[tuple[Any, ...]]) -> Batch[_A]: ...

@@ -4,11 +4,12 @@ May not: touch a socket, a clock or a random source other than those of the core
 """
 
 from dynafast.errors import DynafastError
+from dynafast.protocol import ATOMIC_PREFIX
 
 from dynafast._ext.client.arguments cimport as_key, as_seconds, as_value, check_context
 from dynafast._ext.client.core cimport check_timeout
 from dynafast._ext.client.exchange cimport Batch
-from dynafast._ext.client.messages cimport GET, ID_SIZE, PUT, Request
+from dynafast._ext.client.messages cimport CHANGE, GET, ID_SIZE, PUT, Done, Request
 
 __all__ = ["Caller"]
 
@@ -66,6 +67,21 @@ cdef class Caller:
         exchange.effect = True
         return exchange
 
+    def _changing(self, key, str action, argument, dict options, id=None):
+        """Begin a change of an atomic key, or with the action ``get`` a read. *id*: as for `_writing`."""
+        cdef Request request = Request.__new__(Request)
+        cdef Exchange exchange
+        key = as_key(key)
+        id = None if action == "get" else id or self._core.random.randbytes(ID_SIZE)
+        request.op = CHANGE
+        request.fields = (key, action, argument, id)
+        request.options = options
+        request.timed = True
+        request.result = Done
+        exchange = self.exchange(request, ATOMIC_PREFIX + key)
+        exchange.effect = id is not None
+        return exchange
+
     cdef Exchange exchange(self, Request request, key):
         cdef Exchange exchange = Exchange.__new__(Exchange)
         exchange.core = self._core
@@ -76,7 +92,7 @@ cdef class Caller:
         return exchange
 
     def _together(self, begin, requests):
-        """Begin several requests. *begin* is `_reading` or `_writing`; *requests* lists the arguments for each."""
+        """Begin several requests. *begin* is one of the methods above; *requests* lists the arguments for each."""
         cdef list exchanges = []
         for arguments in requests:
             try:

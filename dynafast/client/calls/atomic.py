@@ -78,15 +78,6 @@ class AtomicCalls(BaseCalls):
         )
         return [answer if isinstance(answer, DynafastError) else self._changed_to(answer) for answer in found]
 
-    def _changing(
-        self, key: bytes | str, action: str, argument: object, options: dict[str, object], id: bytes | None = None
-    ) -> "Exchange[Done]":
-        key = as_key(key)
-        id = None if action == "get" else id or self._core.random.randbytes(16)
-        request = Request(Op.CHANGE, (key, action, argument, id), options, timed=True)
-        where = ATOMIC_PREFIX + key
-        return Exchange(self._core, request, self._deadline, self._owner, key=where, effect=id is not None)
-
     def _changed_to(self, answer: Done) -> list[Any]:
         match answer.result:
             case [_, version, end, time] if is_uint(version) and is_uint(end) and is_uint(time):

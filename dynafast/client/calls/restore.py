@@ -23,6 +23,8 @@ from dynafast.errors import (
 from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, RESERVED_PREFIX, Op
 
+_ATOMIC_RESERVED = ATOMIC_PREFIX + RESERVED_PREFIX
+
 
 class RestoreCalls(BulkCalls, AtomicCalls):
     """The import of one batch of keys."""
@@ -124,7 +126,7 @@ class RestoreCalls(BulkCalls, AtomicCalls):
         drawn = BytesIO(self._core.random.randbytes(16 * len(wanted)))  # at once, as in `_restore`
         for stored, version in wanted.items():
             options: dict[str, object] = {} if replace else {"version": 0}
-            if stored.startswith(ATOMIC_PREFIX + RESERVED_PREFIX) and not item_start(stored):
+            if stored.startswith(_ATOMIC_RESERVED) and not item_start(stored):
                 # A cluster refuses this before its format switch.
                 kind = b"collection" if stored.startswith(COLLECTION_PREFIX) else b"string"
                 load = [b"LOAD", kind, version.value, b"%d" % to_ms(version.end)]
@@ -132,11 +134,11 @@ class RestoreCalls(BulkCalls, AtomicCalls):
                 continue
             if version.end:
                 options["ttl"] = min(max(1, to_ms(version.end - self._core.time)), TTL_MAX_MS)
-            asked.append((_atomic_name(stored), "set", version.value, options, drawn.read(16)))
+            asked.append((stored.removeprefix(ATOMIC_PREFIX), "set", version.value, options, drawn.read(16)))
         self._limit_anew(None)
         for key, answer in zip(wanted, (yield from self._together(self._changing, asked)), strict=True):
             if not isinstance(answer, DynafastError):
-                result = self._changed_to(answer)[0]
+                result: Any = self._changed_to(answer)[0] if key.startswith(_ATOMIC_RESERVED) else None  # of LOAD
                 refused = isinstance(result, list) and result != ["OK"]
                 outcomes[key] = BadRequestError(str(result[0]).removeprefix("-ERR ")) if refused else "written"
             elif not isinstance(answer, RefusedError) or answer.code != "conflict":  # else somebody was faster
