@@ -354,7 +354,7 @@ def _by_peer(pairs: Iterable[tuple[Peer, _Key]]) -> dict[Peer, list[_Key]]:
     return {peer: keys for peer, keys in groups.items() if peer.me or peer.usable}
 
 
-def _confirmations(response: object, count: int) -> tuple[int, list[list[Any]]]:
+def _confirmations(response: Any, count: int) -> tuple[int, list[list[Any]]]:
     """Return GC epoch and rows of a response to CONFIRM; no rows if it is missing or malformed."""
     match response:
         case [epoch, [*rows]] if is_uint(epoch) and len(rows) == count and all(map(_is_confirmation, rows)):
