@@ -325,18 +325,25 @@ def answer(context: Context, name: str, edit: Callable[[Record], Response]) -> O
 
 
 def records(
-    start: bytes = b"", *, tables_max: int | None = None, malformed: list[integrity.Malformed] | None = None
+    start: bytes = b"",
+    *,
+    tables_max: int | None = None,
+    malformed: list[integrity.Malformed] | None = None,
+    with_streams: bool = False,
 ) -> Operation[dict[str, Record]]:
     """Return the records in the order of their names from *start* on, until *tables_max* of them have a table.
 
-    Malformed records are left out, and their errors are added to *malformed*.
+    Malformed records are left out, and their errors are added to *malformed*. *with_streams*: only those that have
+    streams; the others are not parsed.
     """
     found: dict[str, Record] = {}
     step, tables = ReadRange(KEY, start, None, PAGE_COUNT), 0
     while True:
         rows, step.cursor = yield step
         for stored, value, _ in rows:
-            if not value.startswith(FORMATS):  # other programs may use the empty key too
+            if not value.startswith(
+                STREAMS_FORMAT if with_streams else FORMATS
+            ):  # other programs may use the empty key too
                 continue
             name = stored.decode(errors="replace")
             try:

@@ -121,7 +121,7 @@ def contradicts(context: Context, table: Table, state: State) -> bool:
 
 def close(context: Context) -> Operation[None]:
     """Publish the last records of streams that have ended, and delete those that have ended a day ago."""
-    records = yield from catalog.records()
+    records = yield from catalog.records(with_streams=True)
     yield from _each([chore for name, record in records.items() for chore in lifecycle.chores(context, name, record)])
 
 

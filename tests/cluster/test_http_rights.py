@@ -40,6 +40,7 @@ TABLE = {
 }
 NEVER = {"ConditionExpression": "attribute_exists(nothing)"}
 MODEL = botocore.session.Session().get_service_model("dynamodb")
+STREAMS_MODEL = botocore.session.Session().get_service_model("dynamodbstreams")
 
 
 @pytest.fixture(scope="module")
@@ -128,6 +129,10 @@ def test_the_client_refuses_a_read_tokens_write_that_would_change_nothing(cluste
     assert outcomes("read") == ["forbidden"] * 5
 
 
+def model_of(operation: str) -> Any:
+    return STREAMS_MODEL if operation in STREAMS_MODEL.operation_names else MODEL
+
+
 def request_for(operation: str, table: str) -> dict[str, Any]:
     """Return a valid request that changes nothing, if the operation has one. Only rights can make it fail then."""
     about = {"TableName": table, "Key": KEY}
@@ -138,6 +143,10 @@ def request_for(operation: str, table: str) -> dict[str, Any]:
         "TransactStatements": [statement],
         "PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": False},
         "Item": KEY,
+        "StreamArn": f"{ARN}{table}/stream/missing",
+        "ShardId": "shardId-" + "0" * 29,
+        "ShardIteratorType": "LATEST",
+        "ShardIterator": f"{ARN}{table}/stream/missing|{'0' * 12}|0|0|0|0",
         "ResourceArn": ARN + table,
         "Tags": [{"Key": "a", "Value": "b"}],
         "TagKeys": ["missing"],
@@ -146,7 +155,7 @@ def request_for(operation: str, table: str) -> dict[str, Any]:
         "RequestItems": {table: {"Keys": [KEY]} if "Get" in operation else [{"DeleteRequest": {"Key": KEY}}]},
         "TransactItems": [{"Get": about} if "Get" in operation else {"ConditionCheck": about | NEVER}],
     }
-    shape = MODEL.operation_model(operation).input_shape
+    shape = model_of(operation).operation_model(operation).input_shape
     return {name: members[name] for name in {*shape.required_members, *(members.keys() & shape.members.keys())}}
 
 
@@ -156,7 +165,7 @@ def gateway(cluster: Cluster, tokens: dict[str, str]) -> Iterator[Any]:
 
         def ask(name: str, operation: str, request: dict[str, Any]) -> tuple[str, str]:
             headers = {
-                "X-Amz-Target": f"DynamoDB_20120810.{operation}",
+                "X-Amz-Target": f"{model_of(operation).metadata['targetPrefix']}.{operation}",
                 "Authorization": f"AWS4-HMAC-SHA256 Credential={tokens[name]}/20260101/us-east-1/dynamodb/aws4_request",
             }
             response = client.post("/", json=request, headers=headers)

@@ -47,7 +47,7 @@ def supervise(context: Context, is_wanted: Callable[[], bool]) -> Operation[None
     running: dict[str, Publisher] = {}
 
     def look() -> Operation[None]:
-        records = (yield from catalog.records()) if is_wanted() else {}
+        records = (yield from catalog.records(with_streams=True)) if is_wanted() else {}
         streams = {one.space.prefix: one for record in records.values() for one in record.streams() if not one.ends}
         for name in [name for name in running if name not in streams]:
             running.pop(name).wanted = False

@@ -93,7 +93,7 @@ def list_streams(context: Context, request: Json) -> Operation[Json]:
     limit, start = _limit(request, LISTED_MAX_COUNT), request.get("ExclusiveStartStreamArn")
     after = ("", "") if start is None else _parts(start)
     if (name := request.get("TableName")) is None:
-        records = yield from catalog.records(after[0].encode())
+        records = yield from catalog.records(after[0].encode(), with_streams=True)
     else:
         records = {name: (yield from catalog.current(context, name))}
         if records[name].table is None and not records[name].retired:

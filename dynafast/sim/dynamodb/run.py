@@ -158,7 +158,7 @@ def _run(sim: Simulation) -> None:
     operator = Operator(sim, load)
     sim.safety()
     sim.end_faults()
-    everybody = [operator, *users, *filter(None, [streaming])]
+    everybody: list[Operator | User | streams.Streaming] = [operator, *users, *filter(None, [streaming])]
     sim.wait(
         lambda: sim.unrest() if all(one.done for one in everybody) else "users are busy",
         LIVENESS_NS,
