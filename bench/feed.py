@@ -18,7 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from bench import feed_backup, instructions
+from bench import feed_backup, feed_mirror, instructions
 from bench.load import LoadError
 from bench.machine import cpu_s, peak_mb
 from bench.output import save, table
@@ -27,6 +27,7 @@ from dynafast.core.background.admission import p99
 from dynafast.testing import Cluster
 
 FEED = ("--feed", "24h")
+KEYS = 1_000_000
 VALUE = bytes(100)
 RATE = 1000  # puts a second, while the delay is measured
 WRITERS = 16  # threads that share them
@@ -169,11 +170,19 @@ def _write_steadily(client: Client, prefix: bytes, count: int) -> dict[bytes, fl
 def back_up(cluster: Cluster, keys: int) -> Iterator[Row]:
     """Compare an increment with a full backup."""
     found = feed_backup.measure(cluster, keys)
+    limit = 2 if keys >= KEYS else None  # the number of changes is fixed
     yield Row("a full backup, s", found["full_seconds"])
-    yield Row("... its peak memory, MB", found["full_peak_mb"])
     yield Row(f"a backup after {feed_backup.CHANGES:,} changes, s", found["increment_seconds"])
-    yield Row("... its bytes, % of the full one", found["bytes_percent"], 2)
-    yield Row("... its records read, % of the full one", found["records_percent"], 2)
+    yield Row("... its bytes, % of the full one", found["bytes_percent"], limit)
+    yield Row("... its records read, % of the full one", found["records_percent"], limit)
+
+
+def mirror(cluster: Cluster, keys: int) -> Iterator[Row]:
+    """Copy the keys into a standby."""
+    found = feed_mirror.measure(cluster, keys)
+    yield Row("a mirror that fills a standby, keys/s", found["keys_per_s"])
+    yield Row("... keys copied meanwhile", found["keys_copied"])
+    yield Row("... its peak memory, MB", found["peak_mb"], 150)
 
 
 def replace_node(cluster: Cluster, client: Client, keys: int) -> Iterator[Row]:
@@ -200,6 +209,7 @@ def measure(keys: int, seconds: int) -> Iterator[Row]:
     with Cluster(3, options=FEED) as cluster, cluster.client(timeout=30) as client:
         yield from load_and_catch_up(cluster, client, keys)
         yield from back_up(cluster, keys)
+        yield from mirror(cluster, keys)
         yield from delay(cluster, client, seconds, kill=False)
         yield from delay(cluster, client, seconds, kill=True)
         yield from replace_node(cluster, client, keys)
@@ -215,7 +225,7 @@ def run(arguments: Sequence[str]) -> int:
     parser.add_argument("--quick", action="store_true", help="20,000 keys, 3 seconds, and --no-instructions")
     parser.add_argument("--json", type=Path, metavar="FILE")
     options = parser.parse_args(arguments)
-    keys = options.keys if options.keys is not None else 20_000 if options.quick else 1_000_000
+    keys = options.keys if options.keys is not None else 20_000 if options.quick else KEYS
     seconds = options.seconds if options.seconds is not None else 3 if options.quick else 10
     if keys < 1000 or seconds < 1:
         parser.error("--keys must be at least 1000, and --seconds at least 1")

@@ -6,7 +6,7 @@ size (2) and the key. All numbers are big-endian.
 
 A *tag* tells two states of one key apart: see `tag_of`.
 
-May not: read or trim the log, which `dynafast.core.requests.feed_log` does.
+May not: read or trim the log, which `dynafast.core.cluster.feed_log` does.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -32,7 +32,7 @@ cdef enum:
 LOG_PREFIX = b"\xff" * 5 + b"f"     # above the range that a reset of the journal deletes
 cdef bytes _PREFIX = LOG_PREFIX
 
-__all__ = ["LOG_PREFIX", "LogWriter", "LoggedReplica", "is_decided", "read_entry", "register_tag", "tag_of"]
+__all__ = ["LOG_PREFIX", "LogWriter", "LoggedReplica", "is_decided", "read_entry", "recalls", "register_tag", "tag_of"]
 
 
 cpdef uint64_t register_tag(Register register) noexcept:
@@ -50,6 +50,11 @@ cpdef uint64_t tag_of(bytes object_key, Record record) except? 0:
 def is_decided(Record record not None):
     """Whether the state of an atomic key is chosen if a majority has this record: it has no higher promise."""
     return promised(record) == promise_of(accepted(record))
+
+
+def recalls(Replica replica not None, bytes object_key not None, uint64_t digest):
+    """Whether the digest cache knows that a key's record has *digest*, which saves reading it."""
+    return replica.keeps_digests() and replica.recall(object_key, digest, False) is not None
 
 
 def read_entry(bytes entry not None, tuple prefixes not None, dict tags not None):

@@ -468,5 +468,6 @@ def change_of(stored: bytes, state: list[Any], cursor: bytes) -> Change:
         found = [Version(*row) for row in rows]
     except (TypeError, ValueError) as error:
         raise PeerProtocolError(f"the state of {stored!r} is malformed") from error
-    found.sort(key=lambda version: (version.time, version.actor, version.counter))
+    if len(found) > 1:
+        found.sort(key=lambda version: (version.time, version.actor, version.counter))
     return Change(key, item, False, 0, tuple(found), context, 0, 0, False, stored, cursor)

@@ -18,7 +18,7 @@ from functools import lru_cache, partial
 from typing import Any
 
 from dynafast._ext.data.atomic import Register, is_atomic_key, register_of
-from dynafast._ext.data.feed import is_decided, register_tag, tag_of
+from dynafast._ext.data.feed import is_decided, recalls, register_tag, tag_of
 from dynafast._ext.data.record import Record, seal_context
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer, distinct_seats
@@ -140,6 +140,7 @@ class FeedReads(BackgroundTask):
             is_uint(epoch)
             and isinstance(rows, list)
             and all(isinstance(row, list) and len(row) == 2 for row in rows)
+            and all(isinstance(given, bytes) or is_uint(given) for _, given in rows)
             and _are_keys([row[0] for row in rows], 8)
         ):
             raise PeerProtocolError("CONFIRM must be [round, [[object key, digest or record], ...]]")
@@ -164,16 +165,20 @@ class FeedReads(BackgroundTask):
         for key, given in rows:
             seats = 0 if self.runner.requests.starting else cluster.view.own[cluster.partition_of(key)]
             result: bool | bytes = False
-            with suppress(StoreError, ValueError):  # a record that cannot be read or written is no response
+            try:
                 if seats and isinstance(given, bytes):
                     record = Record.decode(given)
                     if not self.runner.task(TombstoneCollection).reaped(sender, key, record):
                         replica.merge(key, record)
                     result = True
+                elif seats and recalls(replica, key, given):
+                    result = True
                 elif seats and size < SIZE_MAX:
                     record = replica.read(key) or ABSENT
                     result = record.digest() == given or (not is_atomic_key(key) and record.encode())
                     size += 0 if result is True else record.size()
+            except (StoreError, ValueError):  # a record that cannot be read or written is no response
+                result = False
             found.append([seats, result])
         self.after_sync(partial(done, [replica.round, found], None))
 
