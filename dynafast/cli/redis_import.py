@@ -20,6 +20,7 @@ from dynafast.protocol import ATOMIC_PREFIX, COLLECTION_PREFIX, database_prefix
 from dynafast.redis_source import END_MAX, Entry, RedisSource, Skipped
 
 BATCHES_MAX = 4  # in flight at once
+QUEUED_MAX = 12  # batches that are read and not yet written: enough for the time that the next page takes to read
 FAILURES_MAX = 100  # failed writes after which the import gives up
 STALE_S = 0.05  # the client turns an expiry into a TTL by the last time that a node has told it
 GC_COUNT = 100_000  # above the number of objects in flight: visiting those would take a quarter of the time
@@ -118,6 +119,7 @@ class _Writer:
 
     def __init__(self, client: Client) -> None:
         self._client = client
+        self._failures: list[bytes] = []  # the keys whose writes have failed; threads append to it
         self._has_new_format = client.status().get("format", 0) >= ITEMS_FORMAT
         self._offset = self._cluster_time() - time.monotonic()  # so this machine's wall clock does not matter
 
@@ -129,11 +131,11 @@ class _Writer:
 
     def write(self, entries: Iterable[Entry], report: _Report) -> None:
         """Replace the cluster's values by *entries*. Stop early after `FAILURES_MAX` failed writes."""
-        in_flight: deque[tuple[list[Entry], Future[list[str | DynafastError]]]] = deque()
+        queued: deque[tuple[list[Entry], Future[list[str | DynafastError]]]] = deque()
 
         def finish_oldest() -> None:
-            batch, outcomes = in_flight.popleft()
-            for entry, outcome in zip(batch, outcomes.result(), strict=True):
+            batch, outcomes = queued.popleft()
+            for entry, outcome in zip(batch, outcomes.result(), strict=False):
                 if isinstance(outcome, DynafastError):
                     report.fail(entry, outcome)
                 elif outcome == "written":
@@ -144,17 +146,21 @@ class _Writer:
         with ThreadPoolExecutor(BATCHES_MAX) as threads:
             try:
                 for batch, _ in batches(entries, lambda entry: [entry.data]):
-                    if len(in_flight) == BATCHES_MAX:
+                    if len(queued) == QUEUED_MAX:
                         finish_oldest()
                     if report.failed >= FAILURES_MAX:
-                        warn(f"giving up after {FAILURES_MAX} failed writes: fix their cause, and run the import again")
                         break
-                    in_flight.append((batch, threads.submit(self._write_batch, batch)))
+                    queued.append((batch, threads.submit(self._write_batch, batch)))
             finally:
-                while in_flight:
+                while queued:
                     finish_oldest()
+        if report.failed >= FAILURES_MAX:
+            warn(f"giving up after {FAILURES_MAX} failed writes: fix their cause, and run the import again")
 
     def _write_batch(self, batch: list[Entry]) -> list[str | DynafastError]:
+        """Return what became of each entry; nothing if too many writes have failed to try these."""
+        if len(self._failures) >= FAILURES_MAX:
+            return []
         rows = []
         for database, key, data, is_collection, expiry in batch:
             end = 0 if expiry is None else from_ms(min(round((expiry + self._offset) * 1000), END_MAX))
@@ -165,6 +171,7 @@ class _Writer:
         outcomes = dict(self._client.restore_many(rows, replace=True))
         if failed := [row for row in rows if isinstance(outcomes[row[0]], DynafastError)]:
             outcomes.update(self._client.restore_many(failed, replace=True))  # one stall should not fail a long import
+            self._failures += [name for name, _ in failed if isinstance(outcomes[name], DynafastError)]
         return [outcomes[name] for name, _ in rows]
 
     def _cluster_time(self) -> float:
