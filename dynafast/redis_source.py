@@ -253,7 +253,7 @@ class RedisSource:
             ) from error
 
     def _exchange(self, commands: Sequence[Command]) -> list[Any]:
-        """Send *commands* and parse the replies with hiredis alone: redis-py takes ten times as long for each."""
+        """Send *commands* and parse the replies with hiredis alone: redis-py takes microseconds for each."""
         packed = b"".join(map(hiredis.pack_command, commands))  # type: ignore[arg-type]
         self._connection.send_packed_command([packed])
         replies: list[Any] = []
