@@ -89,7 +89,18 @@ class Mirror:
 
     def run(self) -> Legs[None]:
         """Mirror until an error that only an operator can mend, such as a promotion; with *once*, until caught up."""
-        yield from self._attach()
+        while True:
+            try:
+                yield from self._attach()
+                return (yield from self._follow())
+            except RefusedError as error:
+                if not error.details.get(
+                    "tie"
+                ):  # else some nodes have heard of another mirror first, which may be dead
+                    raise
+            self._consumer = None
+
+    def _follow(self) -> Legs[None]:
         while True:
             try:
                 page, source_time = yield from self._of_source(self._next_page)
@@ -152,17 +163,18 @@ class Mirror:
             cursor, timeout_s = self._role.cursor or None, self._timeout_s / SLOWNESS_MIN
             consumer = Consumer(b"", cursor, existing=True, timeout=timeout_s, slowness=self._slowness)
             self._marked_at = self._clock()
+        page = None
         try:
             page = last = yield from consumer.page(call)
-        except UnavailableError:  # the link may be too slow for a large value
-            self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
-            raise
-        try:
             while not last.caught_up and len(last.changes) >= BACKLOG_COUNT and _has_room(page.changes):
                 last = yield from consumer.page(call)
                 page = last._replace(changes=page.changes + last.changes)
-        except DynafastError:  # the next call meets the error again; these may be the source's last changes
-            consumer = None
+        except DynafastError as error:
+            if isinstance(error, UnavailableError):  # the link may be too slow for a large value
+                self._slowness = min(SLOWNESS_MAX, 2 * self._slowness)
+            if page is None:
+                raise
+            consumer = None  # apply what has arrived: it may be the last that the source ever sends
         if page.caught_up and self._slowness > SLOWNESS_MIN and not page.changes:
             self._slowness, consumer = self._slowness // 2, None
         self._consumer = consumer

@@ -132,9 +132,8 @@ class ApplyCalls(BaseCalls):
 
 
 def _row(state: HasState, now: int) -> Row:
-    values = [[version.value, version.end] for version in state.versions]
-    if all(0 < end <= now for _, end in values):
-        values = []
+    has_expired = all(0 < version.end <= now for version in state.versions)
+    values = [] if has_expired else [[version.value, version.end] for version in state.versions]
     is_collection = state.collection and state.stored_key.startswith(ATOMIC_PREFIX)
     return [state.stored_key, values, state.version, state.fence, IS_COLLECTION if is_collection else 0]
 

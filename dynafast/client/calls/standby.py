@@ -23,7 +23,8 @@ class StandbyCalls(AdminCalls):
         """Return the cluster's role and time, after a majority of its seats, or *everybody*, has accepted *wanted*.
 
         Raises:
-            RefusedError: with the code ``superseded``, somebody else has changed the role.
+            RefusedError: with the code ``superseded``, somebody else has changed the role. ``details["tie"]`` says
+                whether that was only another mirror asking for the same generation.
         """
         self._limit_anew(None)
         request = Request(Op.STANDBY, ("all" if everybody else "majority", wanted and wanted._asdict()))
@@ -38,7 +39,8 @@ class StandbyCalls(AdminCalls):
         if not is_uint(time):
             raise PeerProtocolError("a response to STANDBY must have the time")
         if response.get("accepted") is not True:
-            raise RefusedError(_SUPERSEDED[role.phase], code="superseded")
+            is_tie = wanted is not None and wanted.rank == role.rank
+            raise RefusedError(_SUPERSEDED[role.phase], {"tie": is_tie}, code="superseded")
         return role, time
 
     def demote(self) -> Generator[Step, Any, ClusterRole]:

@@ -34,7 +34,7 @@ class Writer(NamedTuple):
     time: int
 
     @classmethod
-    def from_wire(cls, fields: object) -> Self:
+    def from_wire(cls, fields: Any) -> Self:
         """Check the field ``writer`` of a request. Raises BadRequestError."""
         match fields:
             case [None | [_, _] as mirror, actor, counter, time] if is_uint(actor) and actor and counter:

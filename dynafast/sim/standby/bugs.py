@@ -115,6 +115,7 @@ BUGS = {
     "cursor-before-states": Bug("mirror-dies-before-applying", around(Mirror, "_next_page", _early_cursor)),
     "skip-sweep": Bug("gap", instead(Mirror, "_sweep", _returning(None))),
     "sweep-once": Bug("gap-while-a-replica-is-away", around(Mirror, "_sweep", _sweep_once)),
+    "stay-impatient": Bug("slow-value", instead(mirror, "SLOWNESS_MAX", mirror.SLOWNESS_MIN)),
     "mirror-both-ways": Bug("cycles", around(mirror, "_source_id", _any_source)),
     "mirror-into-itself": Bug("cycles", around(mirror, "_role_and_id", _any_target)),
 }

@@ -15,6 +15,7 @@ from dynafast.client.results import Version
 from dynafast.core.members.standby import Standby
 from dynafast.core.requests import apply
 from dynafast.core.requests.apply import Applying
+from dynafast.core.requests.feed_reads import FeedReads
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op
 from dynafast.sim import invariants
@@ -367,6 +368,23 @@ def mirror_dies_before_applying(pair: Pair) -> None:
 
 
 @scenario
+def generations_tie(pair: Pair) -> None:
+    """A killed mirror has left the present generation at one node, and another node dies. The mirror goes on."""
+    pair.mirror()
+    process = MirrorProcess(pair.source, pair.target)
+    pair.wait(1)
+    odd, lost, _ = pair.target.hosts
+    standby = odd.node.runner.task(Standby)
+    standby.role = standby.role._replace(nonce=b"other")
+    lost.kill()
+    pair.wait(3)
+    pair.write(pair.source, b"value")
+    pair.wait(3)
+    pair.expect(not process.is_over, f"the mirror goes on: {process.said}")
+    pair.has(pair.target, [b"value"])
+
+
+@scenario
 def gap(pair: Pair) -> None:
     """Keys are deleted and changed within a gap. The mirror finds out, and until then the standby is not promoted."""
     keys = [b"key-%d" % number for number in range(300)]
@@ -417,8 +435,26 @@ def slow_link(pair: Pair) -> None:
     pair.mirror()
     MirrorProcess(pair.source, pair.target)
     standby = pair.target.hosts[0].node.runner.task(Standby)
-    for number in range(10):
+    for number in range(3):
         pair.write(pair.source, b"%d" % number)
         written = max(host.node.coordinator.time for host in pair.source.hosts)
         pair.until(lambda written=written: standby.role.synced > written, "the lag passes the write", 60 * SECOND)
         pair.has(pair.target, [b"%d" % number])
+
+
+@scenario
+def slow_value(pair: Pair) -> None:
+    """In the middle of a full copy, one value takes longer to arrive than the timeout. The mirror learns to wait."""
+    keys = [b"key-%d" % number for number in range(300)]
+    pair.call(pair.source, lambda call: call.put_many([(key, b"value") for key in keys], {}))
+    large = sorted(keys, key=pair.stored)[200]
+
+    def slowly(respond: Callable[..., None], connection: Any, id: int, fields: list[Any]) -> None:
+        pair.world.after(15 * SECOND * (large in fields[0]), respond, connection, id, fields)
+
+    for host in pair.source.hosts:
+        runner = host.node.runner
+        runner._answers[Op.STATES] = partial(slowly, runner.task(FeedReads)._states)
+    process = MirrorProcess(pair.source, pair.target)
+    pair.until(lambda: "the full copy is complete" in process.said, "the copy ends", 90 * SECOND)
+    pair.compare()

@@ -1,0 +1,64 @@
+"""APPLY and STANDBY at a node: malformed requests, rights, and members of earlier releases."""
+
+import pytest
+
+from dynafast.access import Level
+from dynafast.core.cluster.formats import Stage
+from dynafast.limits import APPLY_MAX_COUNT
+from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, Role
+from dynafast.standby import ClusterRole, Phase
+from tests.core.harness import Cluster, Pipe
+from tests.core.test_operations import Caller, connect
+
+WRITER = [None, 7, 2, 0]
+STATE = [b"key", [[b"value", 0]], 0, 0, 0]
+STANDBY = ClusterRole(1, Phase.STANDBY.value)._asdict()
+
+
+@pytest.mark.parametrize(
+    ("writer", "states"),
+    [
+        ([None, 7, 0, 0], [STATE]),
+        ([None, 7, 2**63, 0], [STATE]),
+        ([["term", 1], 7, 2, 0], [STATE]),
+        (WRITER, [STATE, STATE]),
+        (WRITER, [[b"%d" % number, *STATE[1:]] for number in range(APPLY_MAX_COUNT + 1)]),
+        (WRITER, [[b"", *STATE[1:]]]),
+        (WRITER, [[RESERVED_PREFIX + b"x", *STATE[1:]]]),
+        (WRITER, [[b"key", [["text", 0]], 0, 0, 0]]),
+        (WRITER, [[b"key", [[b"value", 2**63]], 0, 0, 0]]),
+        (WRITER, [[b"key", [], 0, 0, 1]]),
+        (WRITER, [[ATOMIC_PREFIX + b"key", [[b"one", 0], [b"two", 0]], 0, 0, 0]]),
+    ],
+)
+def test_a_malformed_apply_is_refused(writer, states):
+    assert connect(Caller(Role.CLIENT, Level.ADMIN)).ask(Op.APPLY, writer, states)[2] == "bad-request"
+
+
+@pytest.mark.parametrize("role", [{}, {**STANDBY, "phase": 3}, {**STANDBY, "cursor": 1}, {**STANDBY, "term": True}])
+def test_a_malformed_role_is_refused(role):
+    assert connect(Caller(Role.CLIENT, Level.ADMIN)).ask(Op.STANDBY, "all", role)[2] == "bad-request"
+
+
+def test_only_an_admin_may_write_as_a_mirror_or_give_a_version_from_the_future():
+    pipe = connect(Caller(Role.CLIENT, Level.WRITE))
+    assert pipe.ask(Op.APPLY, [[1, 1], 7, 2, 0], [STATE])[2] == "forbidden"
+    assert pipe.ask(Op.APPLY, WRITER, [[ATOMIC_PREFIX + b"key", [], 2**61, 0, 0]])[2] == "forbidden"
+
+
+def test_a_cluster_with_a_member_of_an_earlier_release_does_not_become_a_standby():
+    cluster = Cluster(3, stage=Stage.ENABLED)
+    state = cluster.members[0].node.cluster
+    state.peer_ops[cluster.members[1].node.cluster.own.id] -= {Op.STANDBY, Op.LOAD}
+    client = cluster.client(0)
+    assert client.ask(Op.STANDBY, "all", STANDBY)[2] == "version-mismatch"
+    assert client.ask(Op.APPLY, WRITER, [STATE])[2] == "unknown-op"
+    assert "standby" not in client.ask(Op.STATUS, None)[2]
+
+
+def test_a_standby_refuses_a_peer_of_an_earlier_release():
+    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    assert cluster.client(0).ask(Op.STANDBY, "all", STANDBY)[2]["accepted"]
+    hello = {"role": "peer", "node": b"stranger", "generation": 1, "cluster": cluster.facts.cluster, "formats": 3}
+    assert Pipe(cluster.members[0]).hello(**hello)[2] == "version-mismatch"
+    assert Pipe(cluster.members[0]).hello(**hello, ops=[int(Op.STANDBY)])[0] == Op.HELLO
