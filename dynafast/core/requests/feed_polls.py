@@ -128,7 +128,11 @@ class FeedPolls(BackgroundTask):
             raise OverloadedError(f"{POLLS_MAX} polls of the feed are in progress at this node", RETRY)
         self._count += 1
         until_ns = self.runner.now_ns + wait_ms * 1_000_000
-        self._after_sync(log, _Poll(connection, id, position, self.prefixes(prefix), until_ns))
+        poll = _Poll(connection, id, position, self.prefixes(prefix), until_ns)
+        if wait_ms and position is not None:  # until the next tick at least, so that a steady load comes in batches
+            self._waiting.append(poll)
+        else:
+            self._after_sync(log, poll)
 
     def _is_over(self, poll: _Poll) -> bool:
         return self.runner.now_ns >= poll.until_ns or poll.connection.lost or self.runner.requests.draining
