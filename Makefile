@@ -115,7 +115,7 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures and regenerates the published results: about an hour, on an idle machine. QUICK=--quick takes minutes.
+# Measures and regenerates the published results: about two hours, on an idle machine. QUICK=--quick takes minutes.
 # A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
@@ -131,6 +131,8 @@ bench: build
 	-$(BENCH) items $(QUICK) --json $(RESULTS)/items.json
 	-$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
 	-$(BENCH) dynamodb $(QUICK) --json $(RESULTS)/dynamodb.json
+	-$(BENCH) redis-import --json $(RESULTS)/import-redis.json
+	-$(BENCH) dynamodb-files $(QUICK) --json $(RESULTS)/import-dynamodb.json
 	$(BENCH) report
 
 bench-paper: build

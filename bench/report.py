@@ -10,8 +10,8 @@ import json
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from pathlib import Path
-from statistics import median
 from typing import Any
 
 from bench import cold
@@ -41,7 +41,8 @@ def _sustained(found: Found) -> str:
     return (
         f"{table(head, rows)}\n\n{found['records']:,} records, {found['disk_mb']:,.0f} MB on disk per node; "
         f"{sum(found['fill']['errors'].values()):,} writes failed while loading them. "
-        f"Capacity: {found['capacity']:,.0f} requests/s. Peak memory of a node: {found['peak_mb']:,.0f} MB."
+        f"Capacity: {found['capacity']:,.0f} requests/s, at {found['capacity_us']:,.0f} µs of CPU time each on all "
+        f"nodes together. Peak memory of a node: {found['peak_mb']:,.0f} MB."
     )
 
 
@@ -67,17 +68,15 @@ def _paper(found: Found) -> str:
     return "\n\n".join(parts)
 
 
-# Benchmark -> its results as Markdown, without targets and without rows for each minute or hour.
+# Benchmark -> its results as Markdown, without targets and without rows for each minute or hour. The results of
+# other benchmarks include that text.
 RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "peers": lambda found: peers.tables(found, targets=False),
     "sustained": _sustained,
     "failover": lambda found: failover.tables(found["rows"]),
-    "maintenance": lambda found: str(found["text"]),
-    "dynamodb": lambda found: str(found["text"]),
     "sla": _sla,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
     "instructions": lambda found: table(["request", "instructions, all nodes"], list(found["found"].items())),
-    "items": lambda found: str(found["text"]),
     "cold": lambda found: cold.tables(found["found"]),
     "paper": _paper,
 }
@@ -89,41 +88,52 @@ def _read(name: str, results: Path) -> list[Found]:
     return sorted(found, key=lambda one: [list(paper.EXPERIMENTS).index(name) for name in one.get("experiments", ())])
 
 
+def _code(port: str) -> str:
+    return f"`{port}`" if port.startswith("--") else port
+
+
 def _throughput(found: Found) -> str:
-    """Return one row for each headline load: dynafast, and a store that promises the same durability."""
+    """Return one row for each headline load: dynafast, and the stores that ran beside it."""
 
-    def cell(label: str, measure: str) -> str | None:
-        rounds = [one for one in found["systems"].get(label, {}).get(measure, ()) if one]
-        if not rounds:
-            return None
-        rate, cpu_us, client = (median(one[name] for one in rounds) for name in ("rate", "server_us", "client_cores"))
-        return f"{rate:,.0f}{'*' if client >= peers.BUSY else ''} ({cpu_us:,.0f} µs)"
+    def cell(system: systems.System, keys: int, measure: str) -> str:
+        rounds = [one for one in found["systems"].get(system.label(keys), {}).get(measure, ()) if one]
+        return f"{peers.marked_rate(rounds)} ({peers.middle(rounds, 'server_us'):,.0f} µs)" if rounds else "failed"
 
-    largest, few = max(found["sizes"]), systems.WORKLOAD.records
-    commands = {"resp-set": "SET", "resp-get": "GET"}
-    single = systems.sized(systems.ONE, largest), "Valkey", systems.sized(systems.VALKEY, largest)
+    def beside(ours: systems.System, theirs: systems.System, keys: int, measure: str) -> str:
+        lax = "" if theirs.durability == ours.durability else f", {theirs.durability},"
+        return f"{theirs.name.partition(',')[0]}{lax} {cell(theirs, keys, measure)}"
+
+    keys, largest = found["keys"], max(found["sizes"])
     setups = [
-        ("one node, `--redis`, fsync", few, commands, (systems.ONE_HASHES, "", "")),
-        ("one node, `--resp`, fsync once a second", largest, commands | {"resp-get-16": "GET, pipeline 16"}, single),
-        ("three nodes, native, fsync", few, {"put": "put", "get": "get"}, (systems.THREE_SYNCED, "etcd", systems.ETCD)),
-        ("three nodes, native, fsync", few, {"put": "atomic put"}, (systems.ATOMIC, "etcd", systems.ETCD)),
+        (systems.ONE, keys, systems.STRINGS, (systems.KVROCKS, systems.VALKEY)),
+        (systems.THREE_REDIS, keys, ("put", "get"), (systems.ETCD,)),
+        (systems.THREE, keys, ("put", "get"), (systems.ETCD,)),
+        (systems.ATOMIC, keys, ("put",), (systems.ETCD,)),
+        (systems.ONE_LAX, largest, ("SET", "GET"), (systems.KVROCKS_LAX, systems.VALKEY_LAX)),
     ]
     rows = [
-        [setup, f"{keys:,}", load, cell(ours, measure) or "failed", f"{name} {other}" if other else None]
-        for setup, keys, loads, (ours, name, theirs) in setups
-        for measure, load in loads.items()
-        if measure in found["systems"].get(ours, {})
-        for other in [cell(theirs, measure)]
+        [
+            f"{ours.name.partition(', ')[2] or '1 node'}, {_code(ours.port)}",
+            ours.durability,
+            size,
+            measure,
+            cell(ours, size, measure),
+            "<br>".join(beside(ours, one, size, measure) for one in others if one.label(size) in found["setups"]),
+        ]
+        for ours, size, measures, others in setups
+        if ours.label(size) in found["setups"]
+        for measure in measures
     ]
-    head = ["port and durability", "keys", "load", "requests/s (CPU time each)", "with the same durability"]
-    return f"{table(head, rows)}\n\nA rate marked * may be limited by the client."
+    head = ["port", "durability", "keys", "load", "requests/s (CPU time each)", "others"]
+    return f"{table(head, rows)}\n\n{peers.MARKS}"
 
 
 def _latency(found: Found) -> str:
     loads = [one["all"] for one in found["loads"]]
     rates = " and ".join(f"{one['offered']:,.0f}" for one in found["loads"])
     return (
-        f"Data that exceeds memory is much slower. Three nodes with {found['disk_mb']:,.0f} MB each serve at most "
+        f"Data that exceeds memory is much slower. Three nodes with {found['records']:,} keys and "
+        f"{found['disk_mb']:,.0f} MB each (native port, fsync) serve at most "
         f"{found['capacity']:,.0f} requests/s, half of them writes. At {rates} requests/s, p99.9 was at most "
         f"{max(one['p99.9_ms'] for one in loads):,.0f} ms, and {sum(one['failed'] for one in loads):,} requests failed."
     )
@@ -160,7 +170,7 @@ def _paragraphs(name: str, results: Path) -> Sequence[str]:
         paragraph
         for found in _read(name, results)
         for paragraph in (
-            RENDERERS[found["benchmark"]](found),
+            RENDERERS.get(found["benchmark"], itemgetter("text"))(found),
             f"`{found['command']}`<br>{sentence(found['machine'])}.",
         )
     ]

@@ -48,7 +48,8 @@ def measure(records: int, seconds: float, rate: float) -> dict[str, Any]:
             "fill": {"seconds": filled.seconds, "errors": filled.errors, "stalls": stalls(cluster)},
             "loads": [_paced(cluster, workload, "fixed rate", rate, seconds)],
         }
-        found["capacity"] = load.run(load.native(cluster.addresses), workload, seconds=min(CAPACITY_S, seconds)).rate
+        full = load.run(load.native(cluster.addresses), workload, seconds=min(CAPACITY_S, seconds), pids=pids)
+        found["capacity"], found["capacity_us"] = full.rate, full.server_us
         found["loads"].append(_paced(cluster, workload, "half of capacity", max(1.0, found["capacity"] / 2), seconds))
         found["peak_mb"] = max(map(peak_mb, pids))
         found["disk_mb"] = min(_size(node.folder) for node in cluster.nodes) / 1e6

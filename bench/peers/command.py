@@ -6,32 +6,37 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from statistics import median
 from typing import Any
 
 from bench import load
-from bench.load import LoadError, Workload, fill
-from bench.machine import cpu_s, peak_mb, pin, resident_mb, settle
+from bench.load import LoadError, Target, Workload, fill
+from bench.machine import cpu_s, peak_mb, pin, settle
 from bench.output import save, table
 from bench.peers import redis_benchmark
 from bench.peers.servers import Running
-from bench.peers.systems import MEASURES, SIZES, SYSTEMS, Group, Measure, System, groups
+from bench.peers.systems import KEYS, MEASURES, SIZES, Group, Measure, groups
 from bench.peers.targets import Sample, ratios
 from dynafast.errors import DynafastError
 
 BUSY = 0.5  # cores; if the client uses more, it may be the client that limits the result
+NOISY = 0.25  # a rate whose rounds differ by more than this share of the median is marked
+MARKS = (
+    f"† The client used at least {BUSY:g} cores, and may have limited the rate. "
+    f"≈ Noisy: the rounds differ by more than {NOISY * 100:g} %."
+)
 COLUMNS = {
     "p50_ms": "p50 ms",
     "p99_ms": "p99",
     "p99.9_ms": "p99.9",
     "server_us": "CPU µs/request",
-    "resident_mb": "resident MB",
     "peak_mb": "peak MB",
 }
 FIELDS = ("rate", "per_cpu_s", "mean_ms", *COLUMNS, "client_cores")
 QUICK_KEYS = 10_000
+FILL_DEPTH, FILL_TIMEOUT_S = 64, 30.0
 SETTLE_S = 30.0  # the longest wait for the compactions that a load has caused
 
 
@@ -41,43 +46,43 @@ class Run:
 
     rounds: int
     seconds: float
+    setups: dict[str, list[object]] = field(default_factory=dict)  # label -> name, port, durability, keys
     samples: dict[str, dict[str, list[Sample]]] = field(default_factory=dict)
     failures: list[str] = field(default_factory=list)
 
     def compare(self, group: Group) -> None:
         """Start and fill the systems of a group once; then give each its loads in turn, round after round."""
         with ExitStack() as stack:
-            started: dict[str, Running] = {}
-            for label, system in group.items():
+            started: dict[str, tuple[Running, Target]] = {}
+            for system in group.systems:
+                label = system.label(group.keys)
+                self.setups[label] = [system.name, system.port, system.durability, group.keys]
                 print(f"{label}: filling", file=sys.stderr, flush=True)
                 try:
                     running = stack.enter_context(system.start())
-                    _prepare(running, system)
+                    started[label] = running, _prepare(running, group)
                 except DynafastError as error:
                     self._fail(label, error)
-                else:
-                    started[label] = running
             for number in range(self.rounds):
-                for label, running in started.items():
+                for label, (running, target) in started.items():
                     print(f"{label}: round {number + 1} of {self.rounds}", file=sys.stderr, flush=True)
-                    self._round(label, group[label], running)
+                    self._round(label, group, running, target)
 
-    def _round(self, label: str, system: System, running: Running) -> None:
-        for name in system.measures:
+    def _round(self, label: str, group: Group, running: Running, target: Target) -> None:
+        for name in group.measures:
             samples = self.samples.setdefault(label, {}).setdefault(name, [])
             measure = MEASURES[name]
             try:
-                if measure.client == "own":
-                    sample = _measure_own(running, measure, system.keys, self.seconds)
+                if measure.own:
+                    sample = _measure_own(running, target, measure, group.keys, self.seconds)
                 else:
                     rate = samples[-1].get("rate") if samples else None
-                    sample = _measure_resp(running, measure, system.keys, self.seconds, rate)
+                    sample = _measure_resp(running, measure, group.keys, self.seconds, rate)
             except DynafastError as error:
                 self._fail(f"{label}, {name}", error)
                 samples.append({})
                 continue
             sample["per_cpu_s"] = 1e6 / used_us if (used_us := sample["server_us"]) else None
-            sample["resident_mb"] = sum(map(resident_mb, running.pids))
             sample["peak_mb"] = sum(map(peak_mb, running.pids))
             samples.append(sample)
 
@@ -91,31 +96,40 @@ def run(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench peers", description=__doc__)
     parser.add_argument("--only", metavar="NAME", action="append", help="systems with this in their name; repeatable")
     parser.add_argument(
-        "--keys", type=int, action="append", help="keys of a single node; repeatable; default 100000 and 3000000"
+        "--keys",
+        type=int,
+        action="append",
+        help="keys of a single node without fsync; repeatable; default 100000 and 3000000",
     )
+    parser.add_argument("--records", type=int, help="keys of every other system; default 1000000")
     parser.add_argument("--rounds", "--turns", type=int, help="how often to measure each system; default 3")
     parser.add_argument("--seconds", type=float, help="length of each load; default 2")
     parser.add_argument("--quick", action="store_true", help="one short round with few keys: to see that it works")
     parser.add_argument("--json", type=Path, metavar="FILE")
     options = parser.parse_args(arguments)
     sizes = sorted(set(options.keys or ([QUICK_KEYS] if options.quick else SIZES)))
-    if sizes[0] < 1:
-        parser.error("--keys must be at least 1")
-    names = [name for name in SYSTEMS if not options.only or any(part in name for part in options.only)]
-    if not names:
-        parser.error(f"--only matches none of: {'; '.join(SYSTEMS)}")
-    skipped = [name for name in names if (program := SYSTEMS[name].program) and shutil.which(program) is None]
-    for name in skipped:
-        print(f"skipping {name}: {SYSTEMS[name].program} is not in PATH, see bench/peers/README.md", file=sys.stderr)
-    names = [name for name in names if name not in skipped]
+    keys = (QUICK_KEYS if options.quick else KEYS) if options.records is None else options.records
+    if sizes[0] < 1 or keys < 2:
+        parser.error("--keys must be at least 1, and --records at least 2")
+    every = {system.title: system for group in groups(keys, sizes) for system in group.systems}
+    parts = [part.lower() for part in options.only or [""]]
+    chosen = [system for title, system in every.items() if any(part in title.lower() for part in parts)]
+    if not chosen:
+        parser.error(f"--only matches none of: {'; '.join(every)}")
+    programs = dict.fromkeys(system.program for system in chosen if system.program)
+    skipped = [program for program in programs if shutil.which(program) is None]
+    for program in skipped:
+        print(f"skipping {program}, which is not in PATH: see bench/peers/README.md", file=sys.stderr)
     this = Run(options.rounds or (1 if options.quick else 3), options.seconds or (0.5 if options.quick else 2.0))
-    for group in groups(sizes, names.__contains__):
-        this.compare(group)
+    for group in groups(keys, sizes):
+        present = [system for system in group.systems if system in chosen and system.program not in skipped]
+        this.compare(replace(group, systems=present))
     found = {
+        "keys": keys,
         "sizes": sizes,
+        "setups": this.setups,
         "systems": this.samples,
-        "loses": {name: SYSTEMS[name].loses for name in names},
-        "versions": {program: _version(program) for name in names if (program := SYSTEMS[name].program)},
+        "versions": {program: _version(program) for program in programs if program not in skipped},
         "skipped": skipped,
         "failures": this.failures,
     }
@@ -129,17 +143,20 @@ def _version(program: str) -> str:
     return said.partition("\n")[0].partition(" sha=")[0].strip()
 
 
-def _prepare(running: Running, system: System) -> None:
-    """Write every key once, and wait for the compactions that this causes."""
-    if MEASURES[system.measures[0]].client == "own":
-        fill(running.target, Workload(records=system.keys), depth=16)
+def _prepare(running: Running, group: Group) -> Target:
+    """Write every key once, and wait for the compactions that this causes. Return the target of the load generator."""
+    workload = Workload(records=group.keys)
+    target = running.target(workload)
+    if MEASURES[group.measures[0]].own:
+        fill(target, workload, depth=FILL_DEPTH, timeout=FILL_TIMEOUT_S)
     else:
-        redis_benchmark.fill(_resp(running), system.keys)
-        if any(MEASURES[name].hashes for name in system.measures):
-            redis_benchmark.fill(_resp(running), system.keys, hashes=True)
+        redis_benchmark.fill(_resp(running), group.keys, mset=running.mset)
+        if "HGET" in group.measures:
+            redis_benchmark.fill(_resp(running), group.keys, hashes=True)
     settle(running.pids, SETTLE_S)
     if len(running.pids) == 1:
         pin(running.pids[0])
+    return target
 
 
 def _resp(running: Running) -> str:
@@ -148,9 +165,11 @@ def _resp(running: Running) -> str:
     return running.resp
 
 
-def _measure_own(running: Running, measure: Measure, keys: int, seconds: float) -> dict[str, float | None]:
+def _measure_own(
+    running: Running, target: Target, measure: Measure, keys: int, seconds: float
+) -> dict[str, float | None]:
     result = load.run(
-        running.target,
+        target,
         Workload(records=keys, reads=100 if measure.reads else 0, updates=0 if measure.reads else 100),
         connections=measure.connections,
         depth=measure.depth,
@@ -172,8 +191,7 @@ def _measure_resp(
     running: Running, measure: Measure, keys: int, seconds: float, rate: float | None
 ) -> dict[str, float | None]:
     """Run redis-benchmark for about so many *seconds*, given the *rate* of the previous round."""
-    test = "h" * measure.hashes + ("get" if measure.reads else "set")
-    shape = redis_benchmark.Shape(test, measure.connections, measure.depth, keys)
+    shape = redis_benchmark.Shape(measure.command, measure.connections, measure.depth, keys)
     requests = redis_benchmark.requests_for(_resp(running), shape, seconds, rate)
     used = cpu_s(running.pids)
     found = redis_benchmark.run(_resp(running), shape, requests)
@@ -191,22 +209,23 @@ def _measure_resp(
 
 
 def tables(found: Mapping[str, Any], *, targets: bool = True) -> str:
-    """Return the results as Markdown: the loads, what each system may lose, and the ratios."""
+    """Return the results as Markdown: the loads, and the ratios."""
     samples = found["systems"]
     columns = 5 if targets else 3
     rows = [
-        _row(name, measure, [sample for sample in rounds if sample])
-        for name, measures in samples.items()
+        [*found["setups"][label], measure, *_figures([sample for sample in rounds if sample])]
+        for label, measures in samples.items()
         for measure, rounds in measures.items()
         if any(rounds)
     ]
+    head = ["system", "port", "durability", "keys", "load", "requests/s", "lowest .. highest", *COLUMNS.values()]
+    compared = [ratio for ratio in ratios(found["keys"], found["sizes"]) if ratio.values(samples)]
     parts = [
-        table(["system", "load", "requests/s", "lowest .. highest", *COLUMNS.values(), "client cores"], rows),
-        f"A client that used {BUSY:g} cores or more is marked *: it may be what limits that row's rate.",
-        table(["system", "may lose"], list(found["loses"].items())),
+        table([*head, "client cores"], rows),
+        MARKS,
         table(
             ["ratio", "median", "lowest .. highest", "target", ""][:columns],
-            [ratio.row(samples)[:columns] for ratio in ratios(found.get("sizes", SIZES)) if ratio.values(samples)],
+            [ratio.row(samples)[:columns] for ratio in compared],
         ),
     ]
     if found.get("versions"):
@@ -216,13 +235,21 @@ def tables(found: Mapping[str, Any], *, targets: bool = True) -> str:
     return "\n\n".join(parts)
 
 
-def _row(name: str, measure: str, rounds: Sequence[Sample]) -> list[object]:
-    middle = {
-        key: median(values) if (values := [value for one in rounds if (value := one.get(key)) is not None]) else None
-        for key in FIELDS
-    }
+def middle(rounds: Sequence[Sample], name: str) -> float | None:
+    """Return the median of a field, over the rounds that have it."""
+    values = [value for one in rounds if (value := one.get(name)) is not None]
+    return median(values) if values else None
+
+
+def marked_rate(rounds: Sequence[Sample]) -> str:
+    """Return the median rate, with the marks that `MARKS` explains."""
     rates = [one["rate"] or 0.0 for one in rounds]
-    busy = middle["client_cores"] or 0.0
+    noisy = max(rates) - min(rates) > NOISY * median(rates)
+    limited = (middle(rounds, "client_cores") or 0.0) >= BUSY
+    return f"{'≈' * noisy}{median(rates):,.0f}{'†' * limited}"
+
+
+def _figures(rounds: Sequence[Sample]) -> list[object]:
+    rates = [one["rate"] or 0.0 for one in rounds]
     spread = f"{min(rates):,.0f} .. {max(rates):,.0f}"
-    numbers = [middle[key] for key in COLUMNS]
-    return [name, measure, middle["rate"], spread, *numbers, f"{busy:.2f}{' *' if busy >= BUSY else ''}"]
+    return [marked_rate(rounds), spread, *(middle(rounds, name) for name in (*COLUMNS, "client_cores"))]

@@ -9,6 +9,7 @@ import socket
 import subprocess
 import time
 from dataclasses import dataclass
+from itertools import chain
 
 from bench.load import LoadError
 
@@ -25,7 +26,7 @@ class Shape:
     """A load of redis-benchmark.
 
     Attributes:
-        test: "set", "get", "hset" or "hget".
+        test: "set", "get", "incr", "hset" or "hget".
         connections: the number of connections.
         depth: requests in flight on each connection.
         keys: the number of keys, from which each request draws one uniformly.
@@ -49,17 +50,24 @@ class Found:
     client_cores: float
 
 
-def _filling(number: int, *, hashes: bool) -> bytes:
-    """Return the command that writes the string, or the hash, with this number."""
-    words = [b"SET", b"key:%012d" % number, os.urandom(VALUE_SIZE)]
+def _filling(numbers: range, *, hashes: bool, mset: bool) -> list[bytes]:
+    """Return the commands that write the strings, or the hashes, with these numbers."""
     if hashes:
-        fields = [word for field in range(FIELDS_COUNT) for word in (b"field:%d" % field, os.urandom(FIELD_SIZE))]
-        words = [b"HMSET", b"hash:%012d" % number, *fields]
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+        commands = [[b"HMSET", b"hash:%012d" % number, *_fields()] for number in numbers]
+    else:
+        pairs = [(b"key:%012d" % number, os.urandom(VALUE_SIZE)) for number in numbers]
+        commands = [[b"MSET", *chain(*pairs)]] if mset else [[b"SET", *pair] for pair in pairs]
+    return [
+        b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words) for words in commands
+    ]
 
 
-def fill(address: str, keys: int, *, hashes: bool = False) -> None:
-    """Give each key that redis-benchmark can draw a random value, so that no GET misses.
+def _fields() -> list[bytes]:
+    return [word for field in range(FIELDS_COUNT) for word in (b"field:%d" % field, os.urandom(FIELD_SIZE))]
+
+
+def fill(address: str, keys: int, *, hashes: bool = False, mset: bool = False) -> None:
+    """Give each key that redis-benchmark can draw a random value, so that no GET misses; *mset*: in batches.
 
     Raises:
         LoadError: the connection broke, or the server refused a batch for `TIMEOUT_S`.
@@ -68,12 +76,11 @@ def fill(address: str, keys: int, *, hashes: bool = False) -> None:
     try:
         with socket.create_connection((host, int(port)), TIMEOUT_S) as link, link.makefile("rb") as replies:
             for first in range(0, keys, FILL_BATCH):
-                numbers = range(first, min(first + FILL_BATCH, keys))
-                batch = b"".join(_filling(number, hashes=hashes) for number in numbers)
+                batch = _filling(range(first, min(first + FILL_BATCH, keys)), hashes=hashes, mset=mset)
                 deadline = time.monotonic() + TIMEOUT_S
                 while True:
-                    link.sendall(batch)
-                    refusals = {replies.readline() for _ in numbers} - {b"+OK\r\n"}
+                    link.sendall(b"".join(batch))
+                    refusals = {replies.readline() for _ in batch} - {b"+OK\r\n"}
                     if not refusals:
                         break
                     if b"" in refusals or time.monotonic() > deadline:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.load import LoadError, Target, Workload, atomic, etcd, native, nats, resp
+from dynafast.config import ClusterConfig
 from dynafast.testing import Cluster
 
 START_S = 30.0
@@ -29,13 +30,15 @@ class Running:
 
     Attributes:
         pids: the ids of all its processes.
-        target: the store as the target of the load generator.
+        target: returns the store as the target of the load generator, for a workload.
         resp: HOST:PORT for redis-benchmark; None: the store cannot be measured with that.
+        mset: whether it takes an MSET of many keys, which fills it with fewer syncs.
     """
 
     pids: tuple[int, ...]
-    target: Target
+    target: Callable[[Workload], Target]
     resp: str | None = None
+    mset: bool = False
 
 
 class Processes:
@@ -96,27 +99,26 @@ def _get(url: str, body: dict[str, Any] | None = None) -> Any:
 
 
 @contextmanager
-def dynafast(*, nodes: int, replicas: int, durability: str, workload: Workload | None = None) -> Iterator[Running]:
-    """Run a dynafast cluster. R and W are a majority of N, and the nodes serve redis clients too.
+def dynafast(*, nodes: int, port: str, interval: bool) -> Iterator[Running]:
+    """Run a cluster with default settings, in which every node holds all data.
 
-    *workload*: measure atomic keys with that; None: the others.
+    Args:
+        nodes: its size.
+        port: what is measured: "--redis", "--resp", "native", or "native, atomic keys".
+        interval: whether to use ``--durability interval`` instead of the default.
     """
-    with Cluster(
-        nodes, replicas=replicas, durability=durability, partitions=256, options=["--resp", "127.0.0.1:0"]
-    ) as cluster:
-        yield Running(
-            pids=tuple(node.pid for node in cluster.nodes if node.pid),
-            target=atomic(cluster.addresses, workload) if workload else native(cluster.addresses),
-            resp=cluster.nodes[0].resp,
-        )
+    options = [port, "127.0.0.1:0"] if port.startswith("--") else []
+    durability = "interval" if interval else "group"
+    with Cluster(nodes, durability=durability, partitions=ClusterConfig().partitions, options=options) as cluster:
+        doors = [node.redis if port == "--redis" else node.resp for node in cluster.nodes] if options else []
 
+        def target(workload: Workload) -> Target:
+            if doors:
+                return resp(doors)
+            return native(cluster.addresses) if port == "native" else atomic(cluster.addresses, workload)
 
-@contextmanager
-def dynafast_atomic() -> Iterator[Running]:
-    """Run one node whose Redis clients use atomic keys."""
-    with Cluster(1, replicas=1, durability="interval", partitions=256, options=["--redis", "127.0.0.1:0"]) as cluster:
-        [node] = cluster.nodes
-        yield Running(pids=(node.pid,) if node.pid else (), target=native(cluster.addresses), resp=node.redis)
+        pids = tuple(node.pid for node in cluster.nodes if node.pid)
+        yield Running(pids=pids, target=target, resp=doors[0] if doors else None)
 
 
 # ---- Redis, Valkey and Kvrocks
@@ -155,20 +157,26 @@ def redis(*, fsync: str | None, replicas: int = 0, program: str = "redis-server"
         )
         address = f"127.0.0.1:{ports[0]}"
         wait = 1 if replicas else 0
-        yield Running(pids=tuple(processes.pids), target=resp([address], wait=wait), resp=None if replicas else address)
+        door = None if replicas else address
+        yield Running(pids=tuple(processes.pids), target=lambda _: resp([address], wait=wait), resp=door, mset=True)
 
 
 @contextmanager
-def kvrocks() -> Iterator[Running]:
-    """Run a Kvrocks server with one worker: it gets one core, on which the default of eight would compete."""
+def kvrocks(*, sync: bool) -> Iterator[Running]:
+    """Run a Kvrocks server for one core.
+
+    A worker waits for the fsync of its write, so with *sync* it has eight, which share one. Otherwise they would only
+    compete for the core, and it has one.
+    """
     with ExitStack() as stack:
         processes = Processes(stack)
         [port] = free_ports(1)
         where = ["--bind", "127.0.0.1", "--port", port, "--dir", processes.folder / "data"]
-        processes.start("kvrocks", *where, "--workers", 1)
+        settings = ["--workers", 8, "--rocksdb.write_options.sync", "yes"] if sync else ["--workers", 1]
+        processes.start("kvrocks", *where, *settings)
         processes.wait(lambda: _redis_says(port, b"PING") == b"+PONG\r\n", "kvrocks")
         address = f"127.0.0.1:{port}"
-        yield Running(pids=tuple(processes.pids), target=resp([address]), resp=address)
+        yield Running(pids=tuple(processes.pids), target=lambda _: resp([address]), resp=address, mset=True)
 
 
 # ---- etcd
@@ -191,7 +199,7 @@ def etcd_nodes(count: int) -> Iterator[Running]:
                 "etcd", "--name", name, "--data-dir", processes.folder / name, "--log-level", "error", *where
             )
         leader = processes.wait(lambda: _etcd_leader(clients), "etcd")
-        yield Running(pids=tuple(processes.pids), target=etcd([f"127.0.0.1:{leader}"]))
+        yield Running(pids=tuple(processes.pids), target=lambda _: etcd([f"127.0.0.1:{leader}"]))
 
 
 def _etcd_leader(ports: Sequence[int]) -> int | None:
@@ -224,7 +232,7 @@ def nats_nodes(count: int) -> Iterator[Running]:
             config.write_text(f'{listen}jetstream {{ store_dir: "{store}" }}\n{cluster}\n')
             processes.start("nats-server", "-c", config)
         leader = processes.wait(lambda: _nats_bucket(clients, count), "nats-server")
-        yield Running(pids=tuple(processes.pids), target=nats([f"127.0.0.1:{leader}"], bucket=BUCKET))
+        yield Running(pids=tuple(processes.pids), target=lambda _: nats([f"127.0.0.1:{leader}"], bucket=BUCKET))
 
 
 def _nats_bucket(ports: Sequence[int], replicas: int) -> int:

@@ -4,34 +4,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from bench.peers.systems import (
-    ALWAYS,
-    ATOMIC,
-    ETCD,
-    KVROCKS,
-    KVROCKS_HASHES,
-    NATS,
-    ONE,
-    ONE_HASHES,
-    ONE_SYNCED,
-    RESP,
-    THREE,
-    THREE_SYNCED,
-    VALKEY,
-    WAIT,
-    sized,
-)
+from bench.peers import systems
+from bench.peers.systems import System
 
 # The results of one load in one round: name -> number. Empty if the load failed.
 Sample = Mapping[str, float | None]
 # System -> measure -> one sample per round.
 Samples = Mapping[str, Mapping[str, Sequence[Sample]]]
 
-COMMANDS = dict(zip(RESP, ("SET", "GET", "SET, pipeline 16", "GET, pipeline 16"), strict=True))
 # Keys -> measure -> the least ratio to Kvrocks of the requests per CPU second.
-AGAINST_KVROCKS = {
-    100_000: dict(zip(RESP, (1.2, 1.2, 1.5, 2.5), strict=True)),
-    3_000_000: dict(zip(RESP, (0.7, 1.2, 0.7, 1.0), strict=True)),
+AGAINST_KVROCKS = {systems.KEYS: dict(zip(systems.COUNTERS, (2.0, 1.5, 3.0, 2.0, 2.0), strict=True))}
+AGAINST_KVROCKS_LAX = {
+    100_000: dict(zip(systems.STRINGS, (1.1, 1.2, 1.5, 2.5), strict=True)),
+    3_000_000: dict(zip(systems.STRINGS, (0.8, 1.2, 1.0, 1.0), strict=True)),
 }
 LARGE, HUGE = 3_000_000, 30_000_000
 
@@ -74,42 +59,51 @@ class Ratio:
     def row(self, samples: Samples) -> list[object]:
         """Return a row of the table of ratios: what, median, spread, target, verdict."""
         values = self.values(samples)
-        measured: list[object] = [self.what, f"{median(values):.2f}x", f"{min(values):.2f} .. {max(values):.2f}"]
+        spread = f"{min(values):.2f} .. {max(values):.2f}{' (noise)' if min(values) < 1 < max(values) else ''}"
+        measured: list[object] = [self.what, f"{median(values):.2f}x", spread]
         if self.target is None:
             return [*measured, "", ""]
         target = f"{'at least' if self.at_least else 'at most'} {self.target:g}x"
         return [*measured, target, "met" if self.met(samples) else "missed"]
 
 
-def ratios(sizes: Sequence[int]) -> Iterator[Ratio]:
-    """Yield all ratios of a run whose single nodes had these numbers of keys."""
-    for other, title in ((KVROCKS, "Kvrocks"), (VALKEY, "Valkey")):
-        for keys in sizes:
-            for measure, command in COMMANDS.items():
-                yield Ratio(
-                    f"{keys:,} keys, {command}: requests per CPU second against {title}",
-                    Side(sized(ONE, keys), measure, "per_cpu_s"),
-                    Side(sized(other, keys), measure, "per_cpu_s"),
-                    AGAINST_KVROCKS.get(keys, {}).get(measure) if other == KVROCKS else None,
-                )
-    if LARGE in sizes and HUGE in sizes:
-        for measure, command in COMMANDS.items():
-            huge, large = (Side(sized(ONE, keys), measure, "server_us") for keys in (HUGE, LARGE))
-            yield Ratio(f"{command}: CPU time with {HUGE:,} keys against {LARGE:,}", huge, large, 1.5, at_least=False)
-    for plain in ("set", "get"):
-        what, measure = f"H{plain.upper()} on a hash of 20 fields", f"resp-h{plain}"
-        field, string = (Side(ONE_HASHES, name, "server_us") for name in (measure, f"resp-{plain}"))
-        yield Ratio(f"{what}: CPU time against an atomic {plain.upper()}", field, string, 2.0, at_least=False)
-        ours, theirs = (Side(name, measure, "per_cpu_s") for name in (ONE_HASHES, KVROCKS_HASHES))
-        yield Ratio(f"{what}: requests per CPU second against Kvrocks", ours, theirs)
-    ours, theirs = (Side(sized(name, min(sizes)), "resp-set") for name in (ONE_SYNCED, ALWAYS))
-    yield Ratio("one node, group: SETs per second against Redis with appendfsync always", ours, theirs)
-    for what, our, their, measure, target in (
-        ("three nodes, group: puts per second against etcd", THREE_SYNCED, ETCD, "put", 4.0),
-        ("three nodes, group: puts per second against NATS", THREE_SYNCED, NATS, "put", 2.0),
-        ("three nodes: gets per second with R=2 against etcd", THREE_SYNCED, ETCD, "get", 8.0),
-        ("three nodes, interval: puts per second against Redis with WAIT 1", THREE, WAIT, "put", 0.9),
-        ("atomic keys: puts per second against etcd", ATOMIC, ETCD, "put", None),
-        ("atomic keys: gets per second against etcd", ATOMIC, ETCD, "get", None),
+def _against(ours: System, theirs: System, keys: int, measure: str, field: str, target: float | None = None) -> Ratio:
+    unit = "per second" if field == "rate" else "per CPU second"
+    what = f"{ours.label(keys)}: {measure}, {unit}, against {theirs.name.partition(',')[0]}"
+    return Ratio(what, Side(ours.label(keys), measure, field), Side(theirs.label(keys), measure, field), target)
+
+
+def _singles(
+    trio: tuple[System, System, System], keys: int, measures: Sequence[str], targets: Mapping[str, float]
+) -> Iterator[Ratio]:
+    ours, kvrocks, valkey = trio
+    yield from (_against(ours, kvrocks, keys, measure, "per_cpu_s", targets.get(measure)) for measure in measures)
+    yield from (_against(ours, valkey, keys, measure, "per_cpu_s") for measure in measures)
+
+
+def ratios(keys: int, sizes: Sequence[int]) -> Iterator[Ratio]:
+    """Yield all ratios of a run with these numbers of keys."""
+    synced = systems.ONE, systems.KVROCKS, systems.VALKEY
+    yield from _singles(synced, keys, systems.COUNTERS, AGAINST_KVROCKS.get(keys, {}))
+    for ours, targets in (
+        (systems.THREE_REDIS, (None, None)),
+        (systems.THREE, (3.5, 8.0)),
+        (systems.ATOMIC, (2.5, None)),
     ):
-        yield Ratio(what, Side(our, measure), Side(their, measure), target)
+        for measure, target in zip(("put", "get"), targets, strict=True):
+            yield _against(ours, systems.ETCD, keys, measure, "rate", target)
+    hashes = systems.hash_keys(keys)
+    label = systems.ONE.label(hashes)
+    for plain in ("SET", "GET"):
+        field, string = (Side(label, measure, "server_us") for measure in (f"H{plain}", plain))
+        yield Ratio(f"{label}: H{plain}, CPU time, against its own {plain}", field, string, 2.0, at_least=False)
+        yield _against(systems.ONE, systems.KVROCKS, hashes, f"H{plain}", "per_cpu_s")
+    lax = systems.ONE_LAX, systems.KVROCKS_LAX, systems.VALKEY_LAX
+    for size in sizes:
+        yield from _singles(lax, size, systems.STRINGS, AGAINST_KVROCKS_LAX.get(size, {}))
+    if LARGE in sizes and HUGE in sizes:
+        for measure in systems.STRINGS:
+            huge, large = (Side(systems.ONE_LAX.label(size), measure, "server_us") for size in (HUGE, LARGE))
+            yield Ratio(f"{huge.system}: {measure}, CPU time, against {LARGE:,} keys", huge, large, 1.5, at_least=False)
+    yield _against(systems.THREE_LAX, systems.WAIT, keys, "put", "rate", 0.9)
+    yield _against(systems.THREE_LAX, systems.NATS, keys, "put", "rate", 2.0)

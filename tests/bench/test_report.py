@@ -9,25 +9,30 @@ import pytest
 from bench import report
 from bench.load import Histogram
 from bench.machine import describe
-from bench.peers.systems import KVROCKS, ONE, VALKEY, sized
+from bench.peers.systems import KVROCKS, KVROCKS_LAX, ONE, ONE_LAX, VALKEY
 
 LATENCY = {"failed": 3, "p50_ms": 1.0, "p99_ms": 20.0, "p99.9_ms": 41.0, "max_ms": 90.0}
 SAMPLE = {"rate": 1000.0, "server_us": 20.0, "per_cpu_s": 50_000.0, "client_cores": 0.2}
+SYSTEMS = {
+    ONE: {"SET": [SAMPLE], "GET": [{}]},
+    KVROCKS: {"SET": [SAMPLE | {"rate": 4000.0, "per_cpu_s": 100_000.0}]},
+    VALKEY: {"SET": [SAMPLE | {"rate": 5000.0, "client_cores": 0.9}]},
+    ONE_LAX: {"SET": [SAMPLE, SAMPLE | {"rate": 3000.0}]},
+    KVROCKS_LAX: {"SET": [SAMPLE]},
+}
 RESULTS: dict[str, dict[str, object]] = {
     "peers": {
-        "sizes": [100_000],
-        "systems": {
-            sized(ONE, 100_000): {"resp-set": [SAMPLE], "resp-get": [{}]},
-            sized(KVROCKS, 100_000): {"resp-set": [SAMPLE | {"rate": 4000.0, "per_cpu_s": 100_000.0}]},
-            sized(VALKEY, 100_000): {"resp-set": [SAMPLE | {"rate": 5000.0, "client_cores": 0.9}]},
-        },
-        "loses": {ONE: "the last second"},
+        "keys": 7000,
+        "sizes": [7000],
+        "setups": {one.label(7000): [one.name, one.port, one.durability, 7000] for one in SYSTEMS},
+        "systems": {one.label(7000): measures for one, measures in SYSTEMS.items()},
     },
     "sustained": {
         "records": 5000,
         "disk_mb": 6.0,
         "peak_mb": 80.0,
         "capacity": 9000.0,
+        "capacity_us": 200.0,
         "fill": {"errors": {"timeout": 7}},
         "loads": [{"load": "fixed rate", "offered": 2000.0, "all": LATENCY, "unsent": 0, "stalls": 0}],
     },
@@ -84,9 +89,10 @@ def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
 
 def test_the_headline_shows_losses_and_failures_of_whichever_results_exist(tmp_path: Path) -> None:
     text, _ = filled("headline", tmp_path, "peers")
-    assert "`--resp`, fsync once a second | 100,000 | SET | 1,000 (20 µs) | Valkey 5,000* (20 µs) |" in text
-    assert "| 100,000 | GET | failed |" in text
-    assert "three nodes" not in text.lower()
+    assert "`--redis` | fsync | 7,000 | SET | 1,000 (20 µs) | Kvrocks 4,000 (20 µs)<br>Valkey 5,000† (20 µs) |" in text
+    assert "| 7,000 | GET | failed |" in text
+    assert "`--resp` | fsync every 1 s | 7,000 | SET | ≈2,000 (20 µs) | Kvrocks, no fsync, 1,000 (20 µs) |" in text
+    assert "3 nodes" not in text
     text, _ = filled("headline", tmp_path, "sustained", "failover")
     assert "at most 9,000 requests/s" in text
     assert "At 2,000 requests/s, p99.9 was at most 41 ms, and 3 requests failed" in text
@@ -104,4 +110,4 @@ def test_the_pages_are_what_the_results_say(page: Path) -> None:
 def test_every_benchmark_that_make_runs_has_a_section() -> None:
     names = {found["name"] for page in report.PAGES for found in report.SECTION.finditer(page.read_text("utf-8"))}
     measured = set(re.findall(r"\$\(RESULTS\)/([a-z]+)", (report.ROOT / "Makefile").read_text()))
-    assert names - {"headline"} == measured == report.RENDERERS.keys()
+    assert names - {"headline"} == measured >= report.RENDERERS.keys()
