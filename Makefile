@@ -131,6 +131,7 @@ bench: build
 	-$(BENCH) items $(QUICK) --json $(RESULTS)/items.json
 	-$(BENCH) cold $(QUICK) --json $(RESULTS)/cold.json
 	-$(BENCH) dynamodb $(QUICK) --json $(RESULTS)/dynamodb.json
+	-$(BENCH) feed $(QUICK) --json $(RESULTS)/feed.json
 	-$(BENCH) redis-import --json $(RESULTS)/import-redis.json
 	-$(BENCH) dynamodb-files $(QUICK) --json $(RESULTS)/import-dynamodb.json
 	$(BENCH) report

@@ -77,6 +77,7 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "sla": _sla,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
     "instructions": lambda found: table(["request", "instructions, all nodes"], list(found["found"].items())),
+    "feed": lambda found: table(["figure", "measured"], [row[:2] for row in found["rows"]]),
     "cold": lambda found: cold.tables(found["found"]),
     "paper": _paper,
 }
