@@ -94,9 +94,7 @@ class Mirror:
                 yield from self._attach()
                 return (yield from self._follow())
             except RefusedError as error:
-                if not error.details.get(
-                    "tie"
-                ):  # else some nodes have heard of another mirror first, which may be dead
+                if not error.details.get("tie"):  # the other mirror may be dead: take a higher generation
                     raise
             self._consumer = None
 
