@@ -30,7 +30,7 @@ from dynafast.dynamodb.values import ITEM_MAX, Item, item_size, normal_item
 from dynafast.errors import ExportFileError
 
 KEY_TEXT_MAX = 200  # bytes of a key that the check for duplicates keeps
-_LEFT_OUT = {"LatestStreamArn": "stream", "SSEDescription": "KMS key", "Replicas": "replicas in other regions"}
+_LEFT_OUT = {"SSEDescription": "KMS key", "Replicas": "replicas in other regions"}
 
 
 def _live(client: Client, name: str) -> Definition | None:
@@ -49,6 +49,9 @@ def read_description(path: Path, name: str) -> Blueprint:
             raise ValueError("it has no KeySchema")
         blueprint = Blueprint.described(description)
         blueprint.request.update(TableName=name, Tags=[*_own_tags(fields)])
+        if (stream := description.get("StreamSpecification") or {}).get("StreamEnabled"):
+            blueprint.request["StreamSpecification"] = stream  # only to have it checked
+            blueprint = replace(blueprint, view=stream.get("StreamViewType"))
         shapes.validate_table_request("CreateTable", blueprint.request)
         table_rules.check_create(blueprint.request)
         ttl = fields.get("TimeToLiveDescription", {})

@@ -14,6 +14,7 @@ from boto3.dynamodb.types import TypeDeserializer
 from dynafast import BadRequestError
 from dynafast.cli.formats import s3
 from dynafast.cli.formats.typed import TypedReader
+from dynafast.cli.table_files import read_description
 from dynafast.testing import Cluster
 from tests.cluster.command import run
 from tests.dynamodb.service import TABLE, item
@@ -167,6 +168,16 @@ def description(tmp_path):
     ttl = {"TimeToLiveDescription": {"TimeToLiveStatus": "ENABLED", "AttributeName": "until"}}
     (file := tmp_path / "table.json").write_text(json.dumps(DESCRIBED, indent=4) + json.dumps(ttl))
     return file
+
+
+def test_a_described_stream_is_kept_and_checked(description):
+    assert read_description(description, "things").view == "NEW_IMAGE"
+    described = description.read_text()
+    description.write_text(described.replace('"StreamEnabled": true', '"StreamEnabled": false'))
+    assert read_description(description, "things").view is None
+    description.write_text(described.replace("NEW_IMAGE", "SOME_IMAGE"))
+    with pytest.raises(BadRequestError, match="streamViewType"):
+        read_description(description, "things")
 
 
 def test_every_kind_of_value_survives_a_round_trip(cluster, db, description, tmp_path):

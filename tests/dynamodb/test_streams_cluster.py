@@ -46,6 +46,11 @@ def iterators(client, arn):
     return [client.get_shard_iterator(**start, ShardId=shard["ShardId"])["ShardIterator"] for shard in shards]
 
 
+def command_options(cluster, gateway):
+    access = gateway.boto3_options
+    return [f"--at=tls://{cluster.addresses[0]}", f"--ca={access['verify']}", f"--token={access['aws_access_key_id']}"]
+
+
 class Reader:
     def __init__(self, client, table):
         self.records = []
@@ -88,17 +93,24 @@ def test_exports_and_backups_leave_out_what_only_the_stream_has(cluster, first, 
     for note in ("overwritten", "current"):
         client.put_item(TableName="notes", Item=KEY | {"note": {"S": note}})
     Reader(connect("dynamodbstreams", first), "notes").wait_for(2)
-    access = first.boto3_options
-    options = [
-        f"--at=tls://{cluster.addresses[0]}",
-        f"--ca={access['verify']}",
-        f"--token={access['aws_access_key_id']}",
-    ]
+    options = command_options(cluster, first)
     assert main(["export", str(tmp_path / "all.dyn"), *options]) == main(["backup", str(tmp_path / "b"), *options]) == 0
     with (tmp_path / "all.dyn").open("rb") as file:
         exported = repr(list(ArchiveReader(file).pages()))
     for saved in (exported, repr(list(read_states(Directory(tmp_path / "b").file(1))))):
         assert ("current" in saved, "overwritten" in saved) == (True, False)
+
+
+def test_a_table_keeps_its_stream_through_amazons_files(cluster, first, connect, tmp_path):
+    create(client := connect("dynamodb", first), "original", StreamSpecification=STREAM)
+    client.put_item(TableName="original", Item=KEY)
+    files, options = str(tmp_path / "files"), command_options(cluster, first)
+    assert main(["export", files, "--table=original", *options]) == 0
+    assert main(["import", files, "--table=copy", *options]) == 0
+    assert client.describe_table(TableName="copy")["Table"]["StreamSpecification"] == STREAM
+    client.delete_item(TableName="copy", Key=KEY)
+    (reader := Reader(connect("dynamodbstreams", first), "copy")).wait_for(1)
+    assert [record["eventName"] for record in reader.records] == ["REMOVE"]
 
 
 def test_each_change_arrives_once_and_in_order_while_a_node_and_the_publisher_are_killed(cluster, first, connect):
