@@ -219,7 +219,7 @@ def test_a_stream_is_switched_off_and_another_one_on(service):
     first = service.arn
     service.call("PutItem", Item=A | item(n=0))
     assert "StreamSpecification" not in service.call("UpdateTable", **OFF)["TableDescription"]
-    assert "no stream" in service.refusal("UpdateTable", **OFF)
+    assert service.refusal("UpdateTable", **OFF) == "Table has no stream to disable: TableName: things"
     service.call("PutItem", Item=A | item(n=1))
     assert service.describe()["StreamStatus"] == "DISABLING"
     described = service.call("UpdateTable", **on("NEW_IMAGE"))["TableDescription"]
@@ -238,6 +238,17 @@ def test_a_stream_is_switched_off_and_another_one_on(service):
     assert [page["Streams"][0]["StreamArn"], page["LastEvaluatedStreamArn"]] == [first, first]
     rest = service.send("ListStreams", {"TableName": "things", "ExclusiveStartStreamArn": first})
     assert rest == {"Streams": [{"StreamArn": second, "TableName": "things", "StreamLabel": second[-23:]}]}
+
+
+@pytest.mark.parametrize(("operation", "members"), [("DeleteTable", {}), ("UpdateTable", OFF)])
+def test_the_publisher_of_an_ended_stream_does_not_collect_the_items_that_predate_it(service, operation, members):
+    service.call("UpdateTable", **OFF)
+    service.call("PutItem", Item=A)
+    service.call("UpdateTable", **on())
+    service.call(operation, **members)
+    publisher = Publisher(service.memory.context(), service.streams()[-1])
+    service.memory.run(publisher.follow())
+    assert publisher.unfinished() == []
 
 
 def test_shards_are_listed_in_pages(service):

@@ -42,8 +42,8 @@ def switch(context: Context, record: Record, definition: Definition, specificati
     """Apply the ``StreamSpecification`` of UpdateTable. The janitor then rewrites the items for the new epoch."""
     name = definition["description"]["TableName"]
     if specification["StreamEnabled"] == (_on(definition) is not None):
-        has = "an enabled stream" if specification["StreamEnabled"] else "no stream"
-        raise ValidationError(f"Table already has {has}: TableName: {name}")
+        has = "already has an enabled stream" if specification["StreamEnabled"] else "has no stream to disable"
+        raise ValidationError(f"Table {has}: TableName: {name}")
     definition["epoch"] += 1
     if specification["StreamEnabled"]:
         enable(context, record, definition, specification["StreamViewType"])

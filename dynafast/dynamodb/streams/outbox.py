@@ -32,7 +32,7 @@ def fill(context: Context, table: Table, old: State, new: State, *, expired: boo
     if is_change(old.item, new.item):
         if is_full(new.outbox) and not expired:
             raise Throttling(
-                "The item has too many stream records that are not published yet, so nothing was written. If this"
+                "The item has too many stream records that are not published yet, so it was not changed. If this"
                 " lasts, check that every node runs with --feed, and with TLS that a gateway has --token."
             )
         removal = Event.EXPIRE if expired else Event.REMOVE

@@ -142,10 +142,12 @@ class Publisher:
 
         def scan() -> Operation[None]:
             table = yield from catalog.load(self._context, self._table)
+            enabled = None if table is None or table.is_enabling else table.stream
+            is_enabled = enabled is not None and enabled.id == self._stream.id
 
             def note(rows: Rows) -> Operation[None]:
                 for address, value, _ in rows:
-                    self._note(address, value, is_rewriting=table is not None and table.is_enabling)
+                    self._note(address, value, is_enabled=is_enabled)
                 yield from self._wake()
                 yield from self._make_room()
                 if not is_needed():
@@ -161,15 +163,15 @@ class Publisher:
 
         return later(duties.persist(scan, RETRY_S, is_needed))
 
-    def _note(self, address: Address, value: bytes | None, *, is_rewriting: bool = False) -> None:
-        """Note what a state of an item calls for. *is_rewriting*: the janitor brings it to the stream's epoch."""
+    def _note(self, address: Address, value: bytes | None, *, is_enabled: bool = True) -> None:
+        """Note what a state of an item calls for. Unless the stream *is_enabled*, all items may be older than it."""
         held = appender.decoded(self._stream, address, value)
         state = held.old if isinstance(held, Lock) else held
         if appender.has_records(self._stream, state):
             self._appenders.add(address, len(value or b""))
         if isinstance(held, Lock):
             self.suspect(address, LOCKED_S)
-        elif state.item is not None and state.epoch < self._stream.epoch and not is_rewriting:
+        elif state.item is not None and state.epoch < self._stream.epoch and is_enabled:
             self.suspect(address, 0.0)
         expiry = outbox.expiry(state)
         soon = expiry is not None and expiry < self._context.time() + EXPIRING_S
