@@ -27,6 +27,7 @@ STANDBY = ClusterRole(1, Phase.STANDBY.value)._asdict()
         (WRITER, [[RESERVED_PREFIX + b"x", *STATE[1:]]]),
         (WRITER, [[b"key", [["text", 0]], 0, 0, 0]]),
         (WRITER, [[b"key", [[b"value", 2**63]], 0, 0, 0]]),
+        (WRITER, [[ATOMIC_PREFIX + b"key", [[b"value", 2**64 - 1]], 0, 0, 0]]),
         (WRITER, [[b"key", [], 0, 0, 1]]),
         (WRITER, [[ATOMIC_PREFIX + b"key", [[b"one", 0], [b"two", 0]], 0, 0, 0]]),
     ],

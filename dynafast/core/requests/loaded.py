@@ -12,11 +12,14 @@ from typing import Any, NamedTuple, Self
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register
 from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.data.values import END_MAX
 from dynafast.errors import BadRequestError
 from dynafast.limits import APPLY_MAX_COUNT, KEY_MAX, VALUE_MAX
 from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IS_COLLECTION, is_uint
 
 AGE_MAX = from_ms(60_000)  # an older request is refused: what would override it may have expired and been swept
+NUMBER_MAX = 2**62 - 1  # of counters and timestamps, which leaves room to count on
+ATOMIC_END_MAX = from_ms(END_MAX)  # Redis commands can set an expiry as late as this
 
 
 class Writer(NamedTuple):
@@ -81,7 +84,8 @@ def _row(fields: object) -> Row:
     row = Row(*fields)
     if not isinstance(row.key, bytes) or not 0 < len(row.key) <= KEY_MAX or row.key == ATOMIC_PREFIX:
         raise BadRequestError(f"the key of a state must be a byte string of 1 to {KEY_MAX} bytes")
-    if not isinstance(row.values, list) or not all(map(_is_value, row.values)):
+    end_max = ATOMIC_END_MAX if row.is_atomic else NUMBER_MAX
+    if not isinstance(row.values, list) or not all(_is_value(pair, end_max) for pair in row.values):
         raise BadRequestError(f"{row.key!r} must have a list of [value of at most {VALUE_MAX} bytes, expiry]")
     flags = (0, IS_COLLECTION if row.is_atomic else APPENDS)
     if not (_is_number(row.version) and is_uint(row.fence) and row.flags in flags):
@@ -91,14 +95,14 @@ def _row(fields: object) -> Row:
     return row
 
 
-def _is_value(pair: object) -> bool:
+def _is_value(pair: object, end_max: int) -> bool:
     if type(pair) is not list or len(pair) != 2:
         return False
-    return type(pair[0]) is bytes and len(pair[0]) <= VALUE_MAX and _is_number(pair[1])
+    return type(pair[0]) is bytes and len(pair[0]) <= VALUE_MAX and is_uint(pair[1]) and pair[1] <= end_max
 
 
 def _is_number(value: object) -> bool:
-    return is_uint(value) and value < 2**62
+    return is_uint(value) and value <= NUMBER_MAX
 
 
 def has_arrived(writer: Writer, record: Record) -> bool:
