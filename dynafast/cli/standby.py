@@ -12,17 +12,21 @@ import click
 
 from dynafast import AsyncClient, Client
 from dynafast._ext.clock import to_seconds
+from dynafast._ext.keys import item_key
 from dynafast.address import parse_address
 from dynafast.cli.http import needing
 from dynafast.cli.options import node_options, open_client, read_token, secrets
-from dynafast.cli.output import LINE_S, count_text, warn
+from dynafast.cli.output import LINE_S, count_text, print_text, warn
 from dynafast.client.calls import Call
 from dynafast.client.mirror import Legs, Mirror
 from dynafast.client.secure import SCHEME
+from dynafast.dynamodb.layout import JANITOR_KEY
 from dynafast.errors import ConfigError, DynafastError, RefusedError
+from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.standby import ClusterRole, Phase
 
 REPAIR_TRIES = 3
+JANITOR_ITEMS = ATOMIC_PREFIX + item_key(JANITOR_KEY, b"")  # which an idle DynamoDB gateway writes
 
 
 @click.command()
@@ -59,13 +63,20 @@ def mirror(*, to: str, to_ca: str | None, to_token: str | None, once: bool, at: 
             shown_at = time.monotonic()
             _say(f"{count_text(run.count, 'change')} applied, lag {lag_s:.1f} s" + ", copying" * (not role.complete))
 
-    run = Mirror(clock=time.monotonic, notify=_say, checkpointed=show, timeout_s=timeout, once=once)
+    run = Mirror(
+        clock=time.monotonic, notify=_say, checkpointed=show, timeout_s=timeout, once=once, ignored=(JANITOR_ITEMS,)
+    )
     ca, token = secrets()
     with (
         _client("--at", at, timeout, ca, token) as source,
         _client("--to", to, timeout, to_ca, read_token(to_token)) as target,
     ):
-        _drive(run.run(), source, target)
+        try:
+            _drive(run.run(), source, target)
+        except RefusedError as error:
+            if error.code == "conflict":
+                error.args = (f"cannot mirror {at} into {to}: {error}",)
+            raise
     click.echo(f"the standby has caught up: {count_text(run.count, 'change')} applied")
 
 
@@ -117,7 +128,11 @@ def promote(*, accept_loss: bool, at: str, timeout: float) -> None:
             raise RefusedError("the promotion is not finished: run it again, or add --accept-loss", code="would-lose")
         client._run(partial(Call.end_promotion, role=role))
     click.echo("promoted: the cluster takes writes")
-    if role.source and role.complete:
+    if not role.complete:
+        warn("its full copy was unfinished: keys may be missing, stale or undeleted")
+    elif not role.source:
+        click.echo("no mirror has written to it since it was demoted")
+    else:
         click.echo(f"it has every write that the source acknowledged until {to_seconds(now - role.synced):.1f} s ago")
 
 
@@ -157,8 +172,10 @@ def demote(*, yes: bool, at: str, timeout: float) -> None:
     with the source's. Use it to stop writes for a planned failover, and to fail back. All members must be up.
     """
     with open_client(at, timeout) as client:
-        cluster = client.status()["cluster"]["id"]
         if not yes:
-            click.confirm(f"Refuse all writes to cluster {cluster}, and let a mirror replace its data?", abort=True)
+            status = client.status()
+            nodes = ", ".join(f"{member['name']} at {member['address']}" for member in status["members"])
+            print_text(f"{'standby' if 'standby' in status else 'primary'} cluster {status['cluster']['id']}: {nodes}")
+            click.confirm("Refuse all writes to this cluster, and let a mirror replace its data?", abort=True)
         client._run(Call.demote)
     click.echo("demoted: the cluster refuses writes")

@@ -61,6 +61,7 @@ class Mirror:
         checkpointed: is given the standby's role after each checkpoint, and the lag in seconds.
         timeout_s: how long a step may make no progress. At the start, and with *once*, the mirror gives up then.
         once: end when the standby has every write that was acknowledged before the start.
+        ignored: prefixes of stored keys that do not count when it checks whether a cluster has data.
 
     Attributes:
         count: how many states it has applied.
@@ -74,9 +75,11 @@ class Mirror:
         checkpointed: Callable[[ClusterRole, float], None] = lambda _role, _lag: None,
         timeout_s: float = 30.0,
         once: bool = False,
+        ignored: tuple[bytes, ...] = (),
     ) -> None:
         self._clock, self._notify, self._checkpointed = clock, notify, checkpointed
         self._timeout_s, self._once = timeout_s, once
+        self._lacks_data = partial(_is_empty, ignored=ignored)
         self.count = 0
         self._role = ClusterRole()  # as the next checkpoint will have it
         self._writer: Writer | None = None
@@ -121,35 +124,48 @@ class Mirror:
 
     def _attach(self) -> Legs[None]:
         """Check both clusters, and become the standby's only writer."""
-        source = yield from self._of_source(_source_id)
+        source, is_demoted = yield from self._of_source(_checked_source)
         role, target = yield from self._of_target(_role_and_id)
         if source == target:
             raise RefusedError("--at and --to name the same cluster", code="conflict")
-        if role.phase != Phase.STANDBY:
-            if role.term or not (yield from self._of_target(_is_empty)):
-                raise RefusedError(_NO_STANDBY[role.phase] if role.term else _NOT_EMPTY, code="conflict")
-            role = yield from self._of_target(Call.demote)
+        if role.term and role.phase != Phase.STANDBY:
+            raise RefusedError(_NO_STANDBY[role.phase], code="conflict")
         if role.source not in (b"", source):
             message = (
                 f"the target is a standby of cluster {role.source.hex()}: dynafast demote frees it for a new source"
             )
             raise RefusedError(message, code="conflict")
-        if not role.source:  # a write from its time as a primary must not come to light after the copy
-            yield from self._of_target(_converge)
+        if not role.source:
+            if not (yield from self._of_target(self._lacks_data)):
+                yield from self._check_direction(is_demoted=is_demoted)
+                if not role.term:
+                    raise RefusedError(_NOT_EMPTY, code="conflict")
+            if not role.term:
+                role = yield from self._of_target(Call.demote)
+            yield from self._of_target(_converge)  # no write from its time as a primary may come to light later
             role = role._replace(source=source, complete=False, swept=(yield from self._of_target(_is_empty)))
+        elif not role.cursor:
+            role = _for_full_copy(role)  # an earlier mirror may have copied keys that have been deleted since
         nonce = yield from self._of_target(_nonce)
         self._role = role = role._replace(generation=role.generation + 1, nonce=nonce, sequence=0)
         if role.generation >> 62 - COUNTER_BITS:
             raise RefusedError("mirrors have started too often: run dynafast demote on the standby", code="conflict")
         yield from self._checkpoint()
-        yield from self._of_source(_source_id)  # a mirror in the other direction may have started meanwhile
+        yield from self._of_source(_checked_source)  # a mirror in the other direction may have started meanwhile
         self._writer = Writer(ACTOR + role.term, role.generation << COUNTER_BITS, mirror=[role.term, role.generation])
         self._notify("resuming from the standby's checkpoint" if role.cursor else "copying all keys")
+
+    def _check_direction(self, *, is_demoted: bool) -> Legs[None]:
+        """Refuse to replace the target's data if source and target may have been swapped."""
+        if (yield from self._of_source(self._lacks_data)):
+            raise RefusedError(_EMPTY_SOURCE, code="conflict")
+        if is_demoted:
+            raise RefusedError(_DEMOTED_SOURCE, code="conflict")
 
     def _start_over(self, error: DynafastError) -> Legs[None]:
         cause = "the source's feed has a gap" if isinstance(error, FeedGapError) else "the checkpoint is invalid"
         self._notify(f"{cause}: copying all keys again, then deleting those that the source lacks")
-        self._role = self._role._replace(cursor=b"", complete=False, swept=False)
+        self._role = _for_full_copy(self._role)
         yield from self._checkpoint()
 
     # ---- following
@@ -264,10 +280,19 @@ class Mirror:
             pause_s = min(PAUSE_MAX_S, 2 * pause_s)
 
 
-_NOT_EMPTY = "the target has data, which a mirror would replace. If that is what you want, run dynafast demote on it"
+_REPLACE = "Check that --at and --to are not swapped. To discard the target's data, run dynafast demote on it"
+_NOT_EMPTY = f"the target has data, which a mirror would replace. {_REPLACE}"
+_EMPTY_SOURCE = (
+    "the target has data and the source has none: are --at and --to swapped?"
+    " A mirror does not empty a cluster. If they are right, write any key to the source first"
+)
+_DEMOTED_SOURCE = (
+    "the source is demoted and the target has data, so they may be swapped."
+    " Mirror from the cluster that has the data to keep, after dynafast promote if it is demoted"
+)
 _NO_STANDBY: dict[int, str] = {
     Phase.PROMOTING: "the target is being promoted",
-    Phase.PRIMARY: "the target has been promoted. To make it a standby again, run dynafast demote on it",
+    Phase.PRIMARY: f"the target has been promoted, and may have newer data than the source. {_REPLACE}",
 }
 
 
@@ -286,6 +311,10 @@ class _Listing:
             self._page = deque(sorted((position_of(key), key) for key in keys))
             self._has_more = self._cursor is not None
         return self._page.popleft() if self._page else None
+
+
+def _for_full_copy(role: ClusterRole) -> ClusterRole:
+    return role._replace(cursor=b"", complete=False, swept=False)
 
 
 def _has_room(changes: list[Change]) -> bool:
@@ -314,29 +343,36 @@ def _time(call: Call) -> Generator[Step, Any, int]:
         return int(str(error.details["time"]))
 
 
-def _source_id(call: Call) -> Generator[Step, Any, bytes]:
-    """Return the id of a cluster that may be mirrored. A standby may not, which rules out every cycle."""
+def _checked_source(call: Call) -> Generator[Step, Any, tuple[bytes, bool]]:
+    """Return the source's id, and whether it is demoted. One with a source of its own is refused: no cycles."""
     status = yield from call.status(at=None, config=False)
-    if upstream := (status.get("standby") or {}).get("source"):
+    standby = status.get("standby") or {}
+    if upstream := standby.get("source"):
         message = f"the source is itself a standby of cluster {upstream.hex()}: mirror that one, or promote the source"
+        raise RefusedError(message, code="conflict")
+    if not standby.get("complete", True):
+        message = (
+            "the source holds an unfinished full copy: to mirror it anyway, run dynafast promote --accept-loss on it"
+        )
         raise RefusedError(message, code="conflict")
     if "feed" not in status:
         raise RefusedError("the source keeps no change log: start all its nodes with --feed 24h", code="no-feed")
     yield from _time(call)
-    return bytes.fromhex(status["cluster"]["id"])
+    return bytes.fromhex(status["cluster"]["id"]), bool(standby)
 
 
 def _role_and_id(call: Call) -> Generator[Step, Any, tuple[ClusterRole, bytes | None]]:
     return (yield from call.exchange_role())[0], call._core.cluster
 
 
-def _is_empty(call: Call) -> Generator[Step, Any, bool]:
+def _is_empty(call: Call, ignored: tuple[bytes, ...] = ()) -> Generator[Step, Any, bool]:
     cursor = None
     while True:
         call._limit_anew(None)
         keys, cursor = yield from call.stored_keys(b"", cursor)
-        if keys or cursor is None:
-            return not keys
+        is_empty = all(key.startswith(ignored) for key in keys)
+        if not is_empty or cursor is None:
+            return is_empty
 
 
 def _has_converged(call: Call) -> Generator[Step, Any, bool]:

@@ -8,6 +8,7 @@ import time
 from contextlib import contextmanager, suppress
 
 import boto3
+import httpx
 import pytest
 import redis
 from botocore.config import Config
@@ -16,9 +17,11 @@ from botocore.exceptions import ClientError
 from dynafast import DynafastError, RefusedError, State, Version
 from dynafast._ext.clock import from_ms
 from dynafast.access import Level
+from dynafast.dynamodb.layout import JANITOR_KEY
 from dynafast.limits import VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.testing import Cluster
+from tests.web.conftest import web_of
 
 FEED = ["--feed", "1h"]
 PORTS = ["--redis", "127.0.0.1:0", "--resp", "127.0.0.1:0"]
@@ -159,7 +162,14 @@ def test_apply_states_replaces_every_version_and_never_lowers_a_version(source):
 
 def test_a_mirror_refuses_to_copy_into_its_source_or_over_data(source, standby):
     assert "the same cluster" in mirror_once(source, source).stderr
-    assert "the target has data" in mirror_once(standby, source).stderr
+    with standby.client() as client:
+        client.atomic.sorted_map(JANITOR_KEY).put("lease", "of an idle gateway")  # which does not count as data
+        assert "the source has none: are --at and --to swapped?" in mirror_once(standby, source).stderr
+        client.put("key", "value")
+        assert "the target has data, which" in mirror_once(standby, source).stderr
+        client.delete("key")
+    asked = subprocess.run(command("demote", "--at", source.addresses[0]), input=b"n", capture_output=True, check=False)
+    assert f"n3 at {source.addresses[2]}" in asked.stdout.decode()
     with source.client() as client:
         assert "standby" not in client.status()
 
@@ -173,6 +183,7 @@ def test_a_standby_equals_its_source_after_kills_on_both_sides_and_of_the_mirror
         client.atomic.sorted_map("map").put("item", "value", ttl=3600)
         client.atomic.put("guarded", "value", fence=77)
         other.hset("hash", "field", "value")
+        other.set("latest expiry", "value", pxat=2**62)
     with writing(source) as more, standby.client() as reader:
         for victim in (source.nodes[1], standby.nodes[0]):
             with mirroring(source, standby):
@@ -206,10 +217,23 @@ def test_a_standby_refuses_writes_on_every_port(standby):
                 write()
         assert client.get("old-1").value == b"x"
     with redis_at(node.redis, db=3) as atomic, redis_at(node.resp) as plain:
-        for write in (lambda: atomic.hset("hash", "a", "b"), atomic.flushdb, lambda: plain.set("old-1", "y")):
+        writes = [
+            lambda: atomic.hset("hash", "a", "b"),
+            lambda: atomic.eval("return redis.call('hset', KEYS[1], 'a', 'b')", 1, "hash"),
+            atomic.pipeline().hset("hash", "a", "b").hlen("hash").execute,
+            atomic.flushdb,
+            lambda: plain.set("old-1", "y"),
+            lambda: plain.delete("old-1"),
+        ]
+        for write in writes:
             with pytest.raises(redis.ReadOnlyError):
                 write()
         assert (atomic.hgetall("hash"), plain.get("old-1")) == ({b"field": b"value"}, b"x")
+    with web_of(node.address) as page, httpx.Client(base_url=page, timeout=30) as http:
+        for response in (http.put("/keys/old-1", content=b"y"), http.delete("/keys/old-1")):
+            assert (response.status_code, response.json()["error"]["code"]) == (503, "standby")
+        assert http.get("/keys/old-1").content == b"x"
+        assert "\ndynafast_standby_lag_seconds{" in http.get("/metrics").text
     assert "standby of cluster" in operate("status", standby).stdout
 
 

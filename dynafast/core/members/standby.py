@@ -217,7 +217,8 @@ class Standby(BackgroundTask):
             else:
                 names = ", ".join(sorted(peer.name for peer in peers if responses[peer.id] is None))
                 needed = "every member" if everybody else "a majority of the replicas of every partition"
-                connection.fail(id, "unavailable", f"this needs {needed}, and there is no response from {names}")
+                remedy = "start what is down, and replace or remove what is lost"
+                connection.fail(id, "unavailable", f"this needs {needed}, and {names} did not respond: {remedy}")
 
         for peer in peers:
             self._exchange(peer, wanted or ClusterRole(), partial(heard, peer))

@@ -25,7 +25,7 @@ _UNCHECKED = instead(Standby, "check_writer", lambda *_: None)
 def _returning(result: object) -> Function:
     """Return a call that asks nobody."""
 
-    def call(*_given: object) -> Steps:
+    def call(*_given: object, **_named: object) -> Steps:
         yield from ()
         return result
 
@@ -70,8 +70,8 @@ def _sweep_once(sweep: Function, run: Mirror) -> Steps:
     run._role = run._role._replace(swept=True)
 
 
-def _any_source(_source_id: Function, call: Any) -> Steps:
-    return bytes.fromhex((yield from call.status(at=None, config=False))["cluster"]["id"])
+def _any_source(_checked_source: Function, call: Any) -> Steps:
+    return bytes.fromhex((yield from call.status(at=None, config=False))["cluster"]["id"]), False
 
 
 def _any_target(role_and_id: Function, call: Any) -> Steps:
@@ -114,9 +114,14 @@ BUGS = {
     "late-horizon": Bug("failover-from-a-fast-clock", around(Mirror, "_apply", _late_horizon)),
     "cursor-before-states": Bug("mirror-dies-before-applying", around(Mirror, "_next_page", _early_cursor)),
     "skip-sweep": Bug("gap", instead(Mirror, "_sweep", _returning(None))),
+    "restart-without-sweep": Bug(
+        "mirror-dies-before-its-first-cursor", instead(mirror, "_for_full_copy", lambda role: role)
+    ),
     "sweep-once": Bug("gap-while-a-replica-is-away", around(Mirror, "_sweep", _sweep_once)),
     "stay-impatient": Bug("slow-value", instead(mirror, "SLOWNESS_MAX", mirror.SLOWNESS_MIN)),
-    "mirror-both-ways": Bug("cycles", around(mirror, "_source_id", _any_source)),
+    "mirror-both-ways": Bug("cycles", around(mirror, "_checked_source", _any_source)),
+    "mirror-either-way": Bug("wrong-way", instead(Mirror, "_check_direction", _returning(None))),
+    "mirror-half-a-copy": Bug("source-is-half-a-copy", around(mirror, "_checked_source", _any_source)),
     "mirror-into-itself": Bug("cycles", around(mirror, "_role_and_id", _any_target)),
 }
 

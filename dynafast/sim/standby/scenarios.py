@@ -159,14 +159,14 @@ def _restore(value: bytes) -> Begin:
 @scenario
 def failback(pair: Pair) -> None:
     """A former primary has values that were never copied, some at one replica only. None of them remains."""
-    keys = [b"key-%d" % number for number in range(3)]
+    keys = [b"key-%d" % number for number in range(12)]
     for key in keys:
         pair.write(pair.source, b"new", key)
         pair.write(pair.target, b"old", key)
     pair.write(pair.target, b"old", b"lost")
     pair.expect(mirror_once(pair.source, pair.target).error, "a cluster with data is refused")
     pair.call(pair.target, Call.demote)
-    for key, host in zip(keys, pair.target.hosts, strict=True):
+    for key, host in zip(keys, pair.target.hosts * 4, strict=True):
         pair.plant(host, key)
     pair.mirror()
 
@@ -368,6 +368,19 @@ def mirror_dies_before_applying(pair: Pair) -> None:
 
 
 @scenario
+def mirror_dies_before_its_first_cursor(pair: Pair) -> None:
+    """A mirror copies a key, and is killed before it has saved a cursor. The source deletes the key meanwhile."""
+    pair.write(pair.source, b"value")
+    process = MirrorProcess(pair.source, pair.target)
+    while not process.mirror.count:
+        pair.world.run(pair.world.now + 100 * US)
+    process.kill()
+    pair.expect(not pair.call(pair.target, Call.exchange_role)[0].cursor, "no cursor is saved")
+    pair.call(pair.source, lambda call: call.delete_many([KEY], {}))
+    pair.mirror()
+
+
+@scenario
 def generations_tie(pair: Pair) -> None:
     """A killed mirror has left the present generation at one node, and another node dies. The mirror goes on."""
     pair.mirror()
@@ -426,6 +439,35 @@ def cycles(pair: Pair) -> None:
     pair.mirror()
     pair.call(pair.source, Call.demote)
     pair.expect(mirror_once(pair.target, pair.source).error, "a mirror in the opposite direction is refused")
+
+
+@scenario
+def wrong_way(pair: Pair) -> None:
+    """Source and target are swapped: at a move into an empty cluster, and at a failback. No data is replaced."""
+    pair.write(pair.source, b"old")
+    pair.call(pair.source, Call.demote)
+    pair.expect(mirror_once(pair.target, pair.source).error, "an empty source is refused")
+    pair.mirror()
+    pair.promote()
+    pair.write(pair.target, b"new")
+    pair.call(pair.target, Call.demote)
+    pair.expect(mirror_once(pair.source, pair.target).error, "a demoted source is refused")
+    pair.promote()
+    pair.expect(mirror_once(pair.target, pair.source).error is None, "the failback succeeds")
+    pair.has(pair.source, [b"new"])
+
+
+@scenario
+def source_is_half_a_copy(pair: Pair) -> None:
+    """A standby is demoted in the middle of a full copy. It is no source, not even for an empty cluster."""
+    pair.write(pair.source, b"value")
+    with stalled(apply._Request, "begin") as calls:
+        process = MirrorProcess(pair.source, pair.target)
+        pair.until(lambda: calls, "the copy begins")
+        process.kill()
+    pair.call(pair.target, Call.demote)
+    error = mirror_once(pair.target, pair.source).error
+    pair.expect("unfinished" in str(error), f"the source is refused: {error}")
 
 
 @scenario
