@@ -3,6 +3,7 @@
 import json
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -10,7 +11,9 @@ import click
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import node_options, open_client
 from dynafast.cli.output import open_stdout
+from dynafast.client.feed_cursor import REMEDY
 from dynafast.client.feed_text import change_fields, cursor_text, parse_cursor
+from dynafast.errors import BadCursorError, FeedGapError
 
 SAVE_S = 1.0  # between two saves of the cursor, each of which costs an fsync
 
@@ -36,12 +39,18 @@ def watch(*, prefix: str, path: Path | None, existing: bool, once: bool, at: str
     The cursor is saved after the lines that it covers, so a restart may print some again, but skips none.
     After a gap, delete the file and add --existing.
     """
+    try:
+        _watch(os.fsencode(prefix), path, existing=existing, once=once, at=at, timeout=timeout)
+    except (FeedGapError, BadCursorError) as error:
+        remedy = "run it again with --existing" if path is None else f"delete {str(path)!r} and add --existing"
+        raise type(error)(str(error).replace(REMEDY, remedy), error.details) from error
+
+
+def _watch(prefix: bytes, path: Path | None, *, existing: bool, once: bool, at: str, timeout: float) -> None:
     cursor = saved = None if path is None else _load(path)
     saved_at = -SAVE_S
     with open_client(at, timeout) as client, open_stdout() as out:
-        pages = client.change_pages(
-            os.fsencode(prefix), cursor=cursor, existing=existing, follow=not once, timeout=timeout
-        )
+        pages = client.change_pages(prefix, cursor=cursor, existing=existing, follow=not once, timeout=timeout)
         try:
             for page in pages:
                 out.writelines(json.dumps(change_fields(change)).encode() + b"\n" for change in page.changes)
@@ -75,4 +84,6 @@ def _save(path: Path, cursor: bytes) -> None:
             os.fsync(file.fileno())
         temporary.replace(path)
     except OSError as error:
+        with suppress(OSError):
+            temporary.unlink()
         raise click.UsageError(f"{str(path)!r} cannot be written: {error.strerror}") from error

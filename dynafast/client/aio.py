@@ -438,7 +438,8 @@ class AsyncClient(AsyncLifecycle):
             cursor: that of a `Change` or a `ChangePage`, or one from `change_cursor`; None: begin with the iteration.
             existing: without a *cursor*, yield all existing keys first.
             follow: wait for more changes; if false, end once every write is delivered that was acknowledged before.
-            timeout: seconds without progress after which `UnavailableError` is raised; None: 30.
+            timeout: seconds without progress after which `UnavailableError` is raised; None: 30. Without *follow*,
+                only progress towards the end counts.
 
         Raises:
             FeedGapError: changes may be missing. Begin again without a cursor, with *existing*.
@@ -460,9 +461,9 @@ class AsyncClient(AsyncLifecycle):
     ) -> AsyncIterator[ChangePage]:
         """Yield what `changes` yields page by page, each with a cursor, and with whether the feed has caught up.
 
-        While nothing changes, an empty page comes every few seconds. Save its cursor too: an old one ages into a gap.
+        While nothing changes, an empty page comes every second. Save its cursor too: an old one ages into a gap.
         """
-        consumer = Consumer(prefix, cursor, existing=existing, timeout=timeout)
+        consumer = Consumer(prefix, cursor, existing=existing, follow=follow, timeout=timeout)
         while True:
             page = await self._run(consumer.page)
             yield page

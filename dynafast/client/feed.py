@@ -40,6 +40,7 @@ from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, FEED_KEYS_MAX, Nex
 TIMEOUT_S = 30.0  # without progress, by default
 WAIT_MS = 1000  # of a poll
 PATIENCE_S = 0.5  # a node that owes a response and is silent for so long must respond to a PING
+LINGER_S = 3.0  # see `Consumer._lingers`
 PAUSE_MIN_S, PAUSE_MAX_S = 0.01, 0.5  # after a failure; it doubles
 REMEMBERED_SIZE = 16 * 1024 * 1024  # bytes of memory for each of the two generations of delivered tags
 TAG_SIZE = 150  # of one of them, without its key
@@ -130,7 +131,7 @@ class Consumer:
     """One iteration over the feed. Call `page` for each page; it must not be used again after an error.
 
     Args:
-        prefix, cursor, existing, timeout: see `Client.changes`.
+        prefix, cursor, existing, follow, timeout: see `Client.changes`.
         slowness: by how much to multiply *timeout*, and the patience with a silent node, for a slow link.
         logs: if false, only the existing keys are read, and the page behind the last one has caught up.
     """
@@ -142,6 +143,7 @@ class Consumer:
         *,
         existing: bool,
         timeout: float | timedelta | None,
+        follow: bool = True,
         slowness: float = 1.0,
         logs: bool = True,
     ) -> None:
@@ -150,7 +152,7 @@ class Consumer:
         self._prefix = as_bytes(prefix, "a prefix")
         self._timeout_s = slowness * (TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout)))
         self._patience_s = slowness * PATIENCE_S
-        self._existing, self._with_logs = existing, logs
+        self._existing, self._follow, self._with_logs = existing, follow, logs
         self._saved = None if cursor is None else Place.decode(cursor)
         if self._saved and self._saved.scan and self._saved.scan[0] != self._prefix:
             raise BadCursorError(f"the cursor is from the middle of a scan of another prefix: {REMEDY}")
@@ -170,6 +172,8 @@ class Consumer:
         self._moved = False  # whether a position has changed since the last page
         self._failure: DynafastError | None = None
         self._left_at = 0.0
+        self._deadline: float | None = None  # for the next page; without *follow*, for the next step towards the end
+        self._linger_until: float | None = None
 
     @property
     def settled(self) -> bool:
@@ -183,31 +187,35 @@ class Consumer:
         core = call._core
         self._enter(core, call._owner)
         try:
-            deadline = core.clock() + self._timeout_s + WAIT_MS / 1000
+            if self._follow or self._deadline is None:
+                self._deadline = self._next_deadline(core.clock())
             while True:
                 self._receive(core)
                 self._place.check()
-                if (page := self._finished_page()) is not None:
+                if (page := self._finished_page(core.clock())) is not None:
                     self._send(core)  # the nodes work while the caller does
                     return page
                 if core.closed:
                     raise NotReachedError("the client is closed")
-                if core.clock() >= deadline:
+                if core.clock() >= self._deadline:
                     if isinstance(self._failure, AccessDeniedError):  # the token has expired, or was revoked
                         raise self._failure
                     cause = self._failure or "too few members respond"
                     raise UnavailableError(f"the change feed has not advanced for {self._timeout_s:g} s: {cause}")
                 if self._cursor and self._place.scan is not None and b"" not in self._readers:
                     yield from self._scan(call)
-                    deadline = core.clock() + self._timeout_s
+                    self._deadline = core.clock() + self._timeout_s
                     continue
                 self._send(core)
                 now = core.clock()
-                until = min([deadline, *(reader.due for reader in self._readers.values() if reader.due > now)])
+                until = min([self._deadline, *(one.due for one in self._readers.values() if one.due > now)])
                 yield Wait(until, self)  # type: ignore[arg-type]  # it needs only `settled`
         finally:
             self._left_at = core.clock()
             self._hand_to(None)
+
+    def _next_deadline(self, now: float) -> float:
+        return now + self._timeout_s + WAIT_MS / 1000
 
     def _begin(self, call: Call) -> Generator[Step, Any, None]:
         """Ask any node for the cluster's id, and for the members."""
@@ -230,6 +238,8 @@ class Consumer:
     def _enter(self, core: Core, owner: object) -> None:
         """Take over the requests of the previous call. The time between two calls does not count against them."""
         away_s = core.clock() - self._left_at
+        if self._deadline is not None:
+            self._deadline += away_s
         for reader in self._readers.values():
             if core is not self._core:
                 self._end_request(reader)
@@ -244,9 +254,9 @@ class Consumer:
             if reader.ticket is not None:
                 reader.ticket.hand_to(owner)
 
-    def _finished_page(self) -> ChangePage | None:
+    def _finished_page(self, now: float) -> ChangePage | None:
         place = self._place
-        caught_up = place.has_caught_up(self._caught_up_turn)
+        caught_up = place.has_caught_up(self._caught_up_turn) and not self._lingers(now)
         if not self._cursor:  # the first cursor needs the heads of enough logs, and waits for those that are quick
             if not caught_up or any(not log.fresh and self._is_quick(id) for id, log in place.logs.items()):
                 return None
@@ -260,6 +270,22 @@ class Consumer:
         changes = [change_of(key, state, before) for key, state in states[:-1]]
         changes += [change_of(key, state, self._cursor) for key, state in states[-1:]]
         return ChangePage(changes, self._cursor, caught_up)
+
+    def _lingers(self, now: float) -> bool:
+        """Whether an iteration that could end should wait a moment longer, to read all logs and forgive their losses.
+
+        Otherwise a series of short iterations could leave the slowest log unread, and add up losses to a needless gap.
+        """
+        place = self._place
+        if self._follow or not self._cursor or place.scan is not None:
+            return False
+        if self._linger_until is None:
+            self._linger_until = now + LINGER_S
+        turn = max(place.losses.values(), default=0)
+        self._deadline = self._next_deadline(self._linger_until)
+        return now < self._linger_until and any(
+            log.fresh <= turn and self._is_quick(id) for id, log in place.logs.items()
+        )
 
     def _is_quick(self, id: bytes) -> bool:
         reader = self._readers.get(id)
@@ -333,9 +359,13 @@ class Consumer:
             if ticket is None or not (ticket.settled or now >= reader.deadline):
                 continue
             self._end_request(reader)
-            failure = self._take(id, reader, keys, ticket) if not id or id in self._place.logs else None
+            log = self._place.logs.get(id)
+            is_awaited = log is None or not log.fresh  # the other logs may move forever without bringing the end nearer
+            failure = self._take(id, reader, keys, ticket) if not id or log is not None else None
             if failure is None:
                 reader.pause_s = 0.0
+                if is_awaited and not self._follow:
+                    self._deadline = self._next_deadline(now)
             else:
                 self._failure = failure
                 reader.pause_s = min(PAUSE_MAX_S, max(PAUSE_MIN_S, 2 * reader.pause_s))

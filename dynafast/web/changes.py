@@ -56,7 +56,7 @@ def _events(page: ChangePage) -> str:
 
 
 def _flag(query: dict[str, str], name: str, default: str) -> bool:
-    text = query.get(name, default)
+    text = query.get(name, default).lower()
     if text not in _FLAGS:
         raise BadRequestError(f"{name} must be true or false, got {text!r}")
     return _FLAGS[text]

@@ -4,6 +4,7 @@ import json
 import signal
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from zlib import crc32
@@ -211,7 +212,9 @@ def test_entries_go_after_their_retention_and_watch_reports_the_gap(tmp_path):
         eventually(lambda: client.status()["feed"]["bytes"] == 0, "the log is empty")
         done = run(cluster, "watch", "--once", "--cursor-file", file)
         assert (done.returncode != 0, done.stdout, file.read_text()) == (True, "", cursor)
-        assert "--existing" in done.stderr
+        assert f"delete {str(file)!r} and add --existing" in done.stderr
+        file.write_text("not a cursor")
+        assert f"delete {str(file)!r}" in run(cluster, "watch", "--once", "--cursor-file", file).stderr
 
 
 # ---- the command and the HTTP API
@@ -355,6 +358,25 @@ def test_a_frozen_node_is_passed_over_and_without_a_majority_the_wait_ends(clust
             node.resume()
 
 
+def test_a_wait_to_catch_up_ends_although_one_log_keeps_moving(cluster, client):
+    cluster.wait_until_up()
+    cursor, until = client.change_cursor(), time.monotonic() + 20
+
+    def keep_writing(pages):
+        for number, _ in enumerate(pages):
+            lone.put(b"elsewhere-%d" % number, b"x", w=1)
+            assert time.monotonic() < until
+
+    try:
+        cluster.nodes[1].kill(), cluster.nodes[2].kill()
+        with Client([cluster.addresses[0]], timeout=30) as lone:
+            lone.put(b"elsewhere", b"x", w=1)
+            with pytest.raises(UnavailableError, match="has not advanced"):
+                keep_writing(lone.change_pages(b"quiet", cursor=cursor, follow=False, timeout=0.2))
+    finally:
+        cluster.nodes[1].start(), cluster.nodes[2].start()
+
+
 def test_a_member_without_a_log_is_named_and_one_restarted_log_is_no_gap(cluster, client):
     cluster.wait_until_up()
     cursor, node = client.change_cursor(), cluster.nodes[2]
@@ -376,4 +398,6 @@ def test_a_member_without_a_log_is_named_and_one_restarted_log_is_no_gap(cluster
     node.stop()
     node.options = options
     node.start()
-    assert states(since(client, b"mixed", cursor)) == {b"mixed": [b"x"]}
+    cluster.wait_until_up()
+    pages = list(client.change_pages(b"mixed", cursor=cursor, follow=False))
+    assert states(change for page in pages for change in page.changes) == {b"mixed": [b"x"]}

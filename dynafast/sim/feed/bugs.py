@@ -87,6 +87,7 @@ BUGS = {
     "ignore-lost-logs": Bug("logs-trimmed", instead(Place, "lose", lambda *_: None)),
     "forgive-early": Bug("logs-trimmed-in-turn", around(Place, "check", _forgive_at_once)),
     "never-forgive": Bug("nodes-replaced-in-turn", around(Place, "check", _never_forgive)),
+    "leave-slow-logs": Bug("short-runs", instead(Consumer, "_lingers", lambda *_: False)),
     "log-streams": Bug("nodes-replaced-in-turn", instead(stream, "unlogged", nullcontext)),
     "trust-old-log": Bug("release-without-logs", instead(feed_log, "_has_logged", lambda *_: True)),
     "ignore-strangers": Bug("member-comes-and-goes", around(Place, "learn", _ignore_strangers)),

@@ -31,6 +31,7 @@ class Follower:
 
     Attributes:
         copy: stored key -> its last change.
+        follows: whether its consumers wait for more; see `Client.changes`.
         gaps: how often it was told of a gap, after which it starts again from nothing.
         caught_up: how many pages have said so.
         quorum: the smallest effective W so far; it is below W while fewer hosts own the seats of some partition.
@@ -42,6 +43,7 @@ class Follower:
         self.copy: dict[bytes, Change] = {}
         self.cursor: bytes | None = None
         self.process: Process | None = None
+        self.follows = True
         self.gaps = self.caught_up = self.deliveries = self._starts = 0
         self._last: dict[bytes, Change] = {}
         self._replaced: dict[bytes, set[Version]] = {}  # key -> the values that have come and gone
@@ -168,7 +170,9 @@ class Process(Client):
         sim = follower.sim
         super().__init__(sim, name, [], replace(sim.options.habits, timeout_ms=2000), replicas=sim.options.replicas)
         self._follower, self._go_on = follower, go_on
-        self.consumer = Consumer(follower.prefix, follower.cursor, existing=True, timeout=TIMEOUT_S)
+        self.consumer = Consumer(
+            follower.prefix, follower.cursor, existing=True, follow=follower.follows, timeout=TIMEOUT_S
+        )
 
     def kill(self) -> None:
         """End at once, and close the connections."""

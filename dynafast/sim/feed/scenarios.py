@@ -264,6 +264,27 @@ def nodes_replaced_in_turn(stage: FeedStage) -> None:
 
 
 @scenario()
+def short_runs(stage: FeedStage) -> None:
+    """Each run ends when it has caught up. Before each, another log is trimmed, and responds last. There is no gap."""
+    follower = stage.follower
+    stage.follow(1)
+    follower.follows = False
+    for number, host in enumerate(stage.hosts):
+        stage.put(host, KEY + b"-%d" % number, b"value", w=3)
+        stage.trim(host)
+        process: Any = host.listening()
+        process.pause()
+        stage.world.after(300 * MS, process.resume)
+        follower.caught_up = 0
+        follower.start(lambda page: 60 * SECOND if page.caught_up else 0)
+        stage.until(lambda: follower.caught_up, "the run has caught up")
+        follower.stop()
+        stage.wait(1)
+    follower.follows = True
+    stage.expect_gaps(0)
+
+
+@scenario()
 def release_without_logs(stage: FeedStage) -> None:
     """The cluster is rolled back to a release that leaves the logs alone, takes a write, and is upgraded again."""
     stage.follow(1)
