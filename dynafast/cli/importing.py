@@ -14,6 +14,7 @@ import click
 
 from dynafast import BadRequestError, Client, DynafastError, Version
 from dynafast._ext.keys import item_start, split_item
+from dynafast.cli.backups.directory import restore_advice
 from dynafast.cli.formats import lines, s3, typed
 from dynafast.cli.formats.redis_files import redis_url, serving_advice
 from dynafast.cli.formats.rows import ITEMS_FORMAT, Row, Warnings, check
@@ -138,7 +139,7 @@ def import_(
         import_redis(url, dry_run=dry_run, as_json=as_json, at=at, timeout=timeout)
         return
     path = Path(file)
-    if (advice := serving_advice(path)) is not None:
+    if (advice := serving_advice(path) or restore_advice(path)) is not None:
         raise click.UsageError(advice)
     if dry_run:
         raise click.UsageError("--dry-run is for a Redis URL, such as redis://HOST:PORT")
@@ -151,10 +152,7 @@ def import_(
     if description is not None and table_name is None:
         raise click.UsageError("--description describes a DynamoDB table: add --table NAME")
     if s3.is_directory(path) and table_name is None:
-        raise click.UsageError(
-            f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME."
-            " For a directory of backups, use dynafast restore"
-        )
+        raise click.UsageError(f"{str(path)!r} is not a file of keys. For DynamoDB's export to S3, add --table NAME")
     report = Report()
     try:
         with ExitStack() as stack:

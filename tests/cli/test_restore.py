@@ -16,12 +16,19 @@ import boto3
 import pytest
 import redis
 
-from dynafast import Client, RefusedError
-from dynafast._ext.keys import split_item
+from dynafast import Client, RefusedError, Version
+from dynafast._ext.clock import from_ms
+from dynafast._ext.keys import item_key, split_item
 from dynafast.access import Level
 from dynafast.cli.backups.directory import Directory
+from dynafast.cli.backups.files import Writer, read_states
+from dynafast.cli.importing import table_row
 from dynafast.cli.main import main
-from dynafast.dynamodb import layout
+from dynafast.client.calls.apply import State
+from dynafast.dynamodb import envelope, layout
+from dynafast.dynamodb.locks import Register
+from dynafast.dynamodb.steps import Address
+from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
@@ -159,6 +166,7 @@ def test_a_cluster_with_data_is_refused_and_overwrite_leaves_other_keys(run, tar
     assert run(*restore, "--overwrite", "--prefix", "key", "--json").object["deleted"] == 2
     found = [client.get(key).values for key in (b"key2", b"key3", b"key-mine", b"siblings")]
     assert found == [[], [b"changed"], [b"mine"], [b"mine"]]
+    assert "has no key" in run(*restore, "--prefix", "typo").err
 
 
 def test_one_table_comes_back_under_another_name(run, target, history):
@@ -173,6 +181,56 @@ def test_one_table_comes_back_under_another_name(run, target, history):
     assert keys_of(target.client) == before
 
 
+def test_what_has_expired_since_a_backup_still_decides_its_tables(run, target, history, tmp_path):
+    """A transaction's register expires minutes after its last unlock, and an item keeps a TTL that is switched off."""
+    directory, states = Directory(Path(history.path)), []
+    summary = directory.summary(1)._replace(time_ms=1_000_000)
+    before, after = from_ms(999_000), from_ms(1_600_000)
+
+    def add(key, value, end=0):
+        states.append(State(key, [Version(0, 0, 1, b"", value, end)], 1))
+
+    for state in read_states(directory.file(1)):
+        address, value = table_row(state.stored_key, state.versions) or (None, None)
+        shard = address and layout.shard_of(address.key)
+        if not shard or (shard.table, shard.kind) != ("orders", layout.ITEMS):
+            states.append(state)
+        elif (number := (held := envelope.decode(value)).item.attributes["sk"]["N"]) == "0":
+            register = Address(f"{shard.prefix}{layout.REGISTERS}/0".encode(), b"token")
+            add(state.stored_key, envelope.encode(envelope.Lock(register, "attempt", envelope.State(), held)))
+            committed = Register("attempt", "", 0.0, committed=True).store(register, 0)
+            add(ATOMIC_PREFIX + item_key(*register), committed.value, after)
+        else:
+            add(state.stored_key, value, {"1": after, "2": before, "3": 0}[number])
+    with Directory(tmp_path).file(1).open("wb") as file:
+        writer = Writer(file)
+        writer.write(states)
+        writer.finish(summary)
+    assert (
+        run("restore", str(tmp_path), "--to", "1", "--table", "orders", "--as", "late", "--at", target.at).status == 0
+    )
+    assert sorted(one["sk"]["N"] for one in target.db.scan(TableName="late")["Items"]) == ["0", "1", "3"]
+
+
+def test_a_standby_is_backed_up_only_while_it_is_complete(run, target, tmp_path, monkeypatch):
+    status, standby = Client.status, {"complete": False}
+    monkeypatch.setattr(Client, "status", lambda client: status(client) | {"standby": standby})
+    assert "is copying all keys" in run("backup", str(tmp_path), "--at", target.at).err
+    assert Directory(tmp_path).numbers() == []
+    standby["complete"] = True
+    assert run("backup", str(tmp_path), "--at", target.at).status == 0
+
+
+def test_import_and_restore_name_each_other(run, target, history, tmp_path):
+    for path in history.path, f"{history.path}/00000002.backup", f"{history.path}/index":
+        for options in (), ("--key", "id"), ("--table", "orders"):
+            done = run("import", path, *options, "--at", target.at)
+            assert (done.status, "dynafast restore" in done.err) == (2, True), done.err
+    assert "add --to 2" in run("restore", f"{history.path}/00000002.backup", "--at", target.at).err
+    (tmp_path / "all.dyn").touch()
+    assert "dynafast import" in run("restore", str(tmp_path / "all.dyn"), "--at", target.at).err
+
+
 def test_a_corrupt_increment_or_a_protected_table_stops_a_restore_before_it_writes(run, target, history, tmp_path):
     path = shutil.copytree(history.path, tmp_path / "b")
     with (path / "00000003.backup").open("r+b") as file:
@@ -183,7 +241,7 @@ def test_a_corrupt_increment_or_a_protected_table_stops_a_restore_before_it_writ
     before = keys_of(target.client)
     for number, cause in ("3", "00000003.backup is corrupt"), ("2", "deletion protection"):
         done = run("restore", str(path), "--to", number, "--exact", "--at", target.at)
-        assert (done.status, cause in done.err) == (4, True), done.err
+        assert (done.status, cause in done.err, "--verify" in done.err) == (4, True, number == "3"), done.err
     assert keys_of(target.client) == before
     target.db.update_table(TableName="protected", DeletionProtectionEnabled=False)
 

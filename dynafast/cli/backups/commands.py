@@ -2,8 +2,8 @@
 
 import os
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
@@ -12,8 +12,8 @@ import click
 
 from dynafast import AccessDeniedError, Client, DynafastError, RefusedError
 from dynafast.cli.backups import loading
-from dynafast.cli.backups.directory import Directory, Entry
-from dynafast.cli.backups.files import BackupError, Summary, WrongDirectoryError
+from dynafast.cli.backups.directory import Directory, Entry, restore_advice
+from dynafast.cli.backups.files import BackupError, Summary, UnusableError, WrongDirectoryError
 from dynafast.cli.backups.loading import Scope
 from dynafast.cli.backups.merging import SHOWN_COUNT, Merged, merged
 from dynafast.cli.backups.pruning import prune
@@ -31,7 +31,15 @@ from dynafast.wording import size_text
 
 TIMEOUT_S = 30.0
 
-directory_argument = click.argument("path", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
+
+def _directory(_ctx: click.Context, _param: click.Parameter, path: Path) -> Path:
+    if os.path.isfile(path):
+        other = f"{str(path)!r} is a file: name a directory. For single files, use dynafast export and dynafast import"
+        raise click.UsageError(restore_advice(path) or other)
+    return path
+
+
+directory_argument = click.argument("path", metavar="DIR", type=click.Path(path_type=Path), callback=_directory)
 
 
 def _seconds(_ctx: click.Context, _param: click.Parameter, value: str | None) -> int | None:
@@ -167,7 +175,9 @@ def _list(directory: Directory, *, verify: bool, as_json: bool) -> None:
         print_table(header, [_row(entry, "verified" if verify else "ok") for entry in entries], whole=True)
     if problems:
         remedy = ". Run dynafast backup with --full, so that later backups do not depend on it"
-        raise BackupError("; ".join(problems) + (remedy if entries[-1].problem else ""))
+        if not entries[-1].problem:
+            remedy = ". The next backup writes a new index" * bool(directory.problem)
+        raise BackupError("; ".join(problems) + remedy)
 
 
 def _row(entry: Entry, sound: str) -> list[object]:
@@ -212,17 +222,33 @@ def restore(
     if table is not None and prefix:
         raise click.UsageError("--table cannot be combined with --prefix")
     directory = Directory(path)
-    with directory.reading(), open_client(at, timeout) as client:
-        summary = directory.chain(_chosen(directory, number))[-1]
+    with directory.reading(), open_client(at, timeout) as client, ExitStack() as stack:
+        with _before_writing(directory):
+            summary = directory.chain(_chosen(directory, number))[-1]
         if client.status().get("standby"):
             raise BackupError("the cluster is a standby, which only its mirror writes to: run dynafast promote first")
         covered = _restored_prefix(summary, os.fsencode(prefix)) if table is None else b""
         scope = Scope(covered, table, name, overwrite or exact, exact)
         if table is None and not scope.overwrite:
             loading.check_empty(client, covered)
-        with merged(directory, summary.number) as saved:
-            counts, tables = _restore(client, saved, scope, at, timeout)
+        with _before_writing(directory):
+            saved = stack.enter_context(merged(directory, summary.number))
+        counts, tables = _restore(client, saved, scope, at, timeout)
+    if prefix and not (counts["written"] or counts["expired"] or tables):
+        warn(f"backup {summary.number} has no key or table with the prefix {prefix!r}")
     _report(summary, counts, tables, as_json=as_json)
+
+
+@contextmanager
+def _before_writing(directory: Directory) -> Iterator[None]:
+    """Add the remedy to the error for a file that is missing or corrupt."""
+    try:
+        yield
+    except UnusableError as error:
+        raise BackupError(
+            f"{error}, so nothing was written. To see which backups --to can restore, run dynafast backup"
+            f" {directory.path} --verify"
+        ) from error
 
 
 def _chosen(directory: Directory, number: int | None) -> int:
@@ -275,7 +301,9 @@ def _report(summary: Summary, counts: dict[str, int], tables: list[TableOutcome]
     outcomes = {table.name: {**table.counts, "error": table.failure and str(table.failure)} for table in tables}
     parts = [f"{count_text(counts['written'], 'key')} written"] * bool(counts["written"] or not tables)
     parts += [f"{counts[outcome]:,} {outcome}" for outcome in ("deleted", "expired") if counts[outcome]]
-    heading = f"backup {summary.number} of {_time(summary):%Y-%m-%d %H:%M:%S} UTC: {', '.join(parts)}".rstrip()
+    heading = f"backup {summary.number} of {_time(summary):%Y-%m-%d %H:%M:%S} UTC: {', '.join(parts)}".removesuffix(
+        ": "
+    )
     fields = {"number": summary.number, **counts, "tables": outcomes}
     _print(fields, "\n".join([heading, *(table.summary for table in tables)]), as_json=as_json)
     if failures:

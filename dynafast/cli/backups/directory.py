@@ -17,7 +17,9 @@ from dynafast.cli.backups.files import (
     MAGIC,
     BackupError,
     Summary,
+    UnusableError,
     WrongDirectoryError,
+    is_backup,
     read_magic,
     read_states,
     read_summary,
@@ -25,6 +27,7 @@ from dynafast.cli.backups.files import (
 from dynafast.client.archive import read_block, write_block
 
 INDEX, LOCK, PARTIAL = "index", "lock", ".partial"
+_FULL = (errno.ENOSPC, errno.EDQUOT)
 _NAME = re.compile(r"([0-9]{8})\.backup")
 
 
@@ -97,8 +100,10 @@ class Directory:
             except BlockingIOError:
                 raise BackupError(f"another backup or prune is writing to {self.path}: wait for it to end") from None
             except OSError as error:
+                remedy = ". Free some space; a prune may need room for one full backup" * (error.errno in _FULL)
+                cause = error.strerror or error
                 raise BackupError(
-                    f"{self.path} cannot be written: {error.strerror or error}. The earlier backups are unharmed"
+                    f"{self.path} cannot be written: {cause}. The earlier backups are unharmed{remedy}"
                 ) from error
 
     @contextmanager
@@ -157,7 +162,7 @@ class Directory:
             with self.replacing(self.path / INDEX) as file:
                 write(file)
         except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not self.last or self.problem:
+            if error.errno not in _FULL or not self.last or self.problem:
                 raise
             with (self.path / INDEX).open("r+b") as file:  # one sector, in place: a prune must work on a full disk
                 write(file)
@@ -183,7 +188,7 @@ class Directory:
         """Return the summary of a backup. Raises BackupError."""
         summary = read_summary(self.file(number))
         if summary.number != number:
-            raise BackupError(f"{self.file(number)} holds backup {summary.number}: it has been renamed")
+            raise UnusableError(f"{self.file(number)} holds backup {summary.number}: it has been renamed")
         return summary
 
     def chain(self, number: int) -> list[Summary]:
@@ -192,7 +197,7 @@ class Directory:
         while chain[-1].parent is not None:
             chain.append(self.summary(chain[-1].number - 1))
             if problem := self._mismatch(chain[-2], chain[-1]):
-                raise BackupError(problem)
+                raise UnusableError(problem)
         return chain[::-1]
 
     def _mismatch(self, increment: Summary, before: Summary | None) -> str | None:
@@ -228,6 +233,17 @@ class Directory:
         if before is None:
             return Entry(number, summary, size, f"{self.file(number - 1)} is missing")
         return Entry(number, summary, size, before.problem or self._mismatch(summary, before.summary))
+
+
+def restore_advice(path: Path) -> str | None:
+    """Return how to restore a directory of backups, or one of its files; None if *path* is neither."""
+    if is_backup(path):
+        match = _NAME.fullmatch(path.name)
+        number = f", and add --to {int(match[1])}" if match else ""
+        return f"{str(path)!r} is one file of a backup: give its directory to dynafast restore{number}"
+    if is_backup(path / INDEX):
+        return f"{str(path)!r} is a directory of backups: use dynafast restore"
+    return None
 
 
 def _is_ours(name: str) -> bool:

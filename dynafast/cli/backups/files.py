@@ -3,6 +3,7 @@
 import os
 import struct
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
@@ -19,6 +20,10 @@ _OFFSET = struct.Struct(">Q")  # of the summary
 
 class BackupError(DynafastError):
     """A backup cannot be written, read or restored."""
+
+
+class UnusableError(BackupError):
+    """A file that a backup needs is missing, corrupt or out of place."""
 
 
 class WrongDirectoryError(BackupError):
@@ -97,6 +102,15 @@ def read_magic(file: BinaryIO, path: Path) -> bool:
     return line == MAGIC
 
 
+def is_backup(path: Path) -> bool:
+    """Whether a path is a regular file that ``dynafast backup`` has written."""
+    with suppress(OSError):
+        if path.is_file():  # reading from a pipe would consume it
+            with path.open("rb") as file:
+                return file.read(len(FAMILY)) == FAMILY
+    return False
+
+
 def _open(file: BinaryIO, path: Path) -> tuple[Summary, int]:
     """Return the summary of a file, and its offset."""
     if read_magic(file, path) and (size := file.seek(0, os.SEEK_END)) > len(MAGIC) + _OFFSET.size:
@@ -106,7 +120,7 @@ def _open(file: BinaryIO, path: Path) -> tuple[Summary, int]:
         fields = read_block(file)
         if isinstance(fields, dict) and file.tell() == size - _OFFSET.size:
             return Summary(*(fields[name] for name in Summary._fields)), offset
-    raise BackupError(f"{path} is corrupt or truncated")
+    raise UnusableError(f"{path} is corrupt or truncated")
 
 
 def read_summary(path: Path) -> Summary:
@@ -127,16 +141,16 @@ def read_states(path: Path) -> Iterator[State]:
             file.seek(len(MAGIC))
             while (offset := file.tell()) < end:
                 if not isinstance(rows := read_block(file), list):
-                    raise BackupError(f"{path} is corrupt at byte {offset:,}")
+                    raise UnusableError(f"{path} is corrupt at byte {offset:,}")
                 count += len(rows)
                 yield from map(_state, rows)
     except OSError as error:
         raise _unreadable(path, error) from error
     if count != summary.keys + summary.deletions:
-        raise BackupError(f"{path} is corrupt: it has {count:,} of {summary.keys + summary.deletions:,} keys")
+        raise UnusableError(f"{path} is corrupt: it has {count:,} of {summary.keys + summary.deletions:,} keys")
 
 
 def _unreadable(path: Path, error: OSError) -> BackupError:
     if isinstance(error, FileNotFoundError):
-        return BackupError(f"{path} is missing")
-    return BackupError(f"{path} cannot be read: {error.strerror or error}")
+        return UnusableError(f"{path} is missing")
+    return UnusableError(f"{path} cannot be read: {error.strerror or error}")

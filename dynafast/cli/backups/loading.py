@@ -59,11 +59,15 @@ def involves_tables(client: Client, backup: Merged, scope: Scope) -> bool:
     return scope.exact and any(definitions(client, scope.prefix))
 
 
-def table_rows(client: Client, backup: Merged, show: Show) -> Iterator[tuple[Address, bytes]]:
-    """Yield what a backup has of DynamoDB tables, unless it has expired."""
-    now = _now(client)
+def table_rows(backup: Merged, show: Show) -> Iterator[tuple[Address, bytes]]:
+    """Yield what a backup has of DynamoDB tables, unless it had expired when the backup began.
+
+    A row that has expired since may hold the outcome of a transaction, or an item whose table has just lost its TTL.
+    The table's own TTL setting decides which items are restored.
+    """
+    then = from_ms(backup.summary.time_ms)
     for state in backup.latest(show):
-        if row := table_row(state.stored_key, without_expired(state, now).versions):
+        if row := table_row(state.stored_key, without_expired(state, then).versions):
             yield row
 
 

@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 from dynafast._ext.clock import from_ms
 from dynafast.cli.backups.directory import Directory
-from dynafast.cli.backups.files import BackupError, Writer, read_states
+from dynafast.cli.backups.files import BackupError, UnusableError, Writer, read_states
 from dynafast.cli.backups.merging import merged, without_expired
 from dynafast.cli.output import progress
 
@@ -27,6 +27,9 @@ def prune(directory: Directory, keep: int, *, lazy: bool = False) -> int:
                 return 0
             else:
                 _merge(directory, first, locks)
+        except UnusableError as error:
+            remedy = "keep fewer, so that the oldest to keep is one that dynafast backup --verify accepts"
+            raise BackupError(f"nothing was pruned, since {error}: {remedy}") from error
         except BackupError as error:
             raise BackupError(f"nothing was pruned: {error}") from error
         directory.set_range(first, directory.last)

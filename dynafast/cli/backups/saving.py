@@ -45,6 +45,11 @@ def save(client: Client, directory: Directory, prefix: bytes, timeout: float, *,
     status = client.status()
     cluster = status["cluster"]["id"]
     _check_source(directory, cluster, prefix)
+    if (standby := status.get("standby")) and not standby["complete"]:
+        raise BackupError(
+            "the cluster is a standby whose mirror is copying all keys, so a backup would lack some:"
+            " wait for the copy to end, or back up the source"
+        )
     if not directory.last:
         directory.set_range(1, 0)
     began_ms = int((client.cluster_time() or time.time()) * 1000)

@@ -31,7 +31,7 @@ class Tables:
         self._client, self._scope = client, scope
         self._run = partial(run_loader, at, timeout, lambda _: None)
         with progress("find tables") as self._show:
-            self._saved = SavedTables(lambda: table_rows(client, backup, self._show))
+            self._saved = SavedTables(lambda: table_rows(backup, self._show))
         saved = sorted(self._saved.tables)
         if scope.table is not None and scope.table not in saved:
             others = f"Its tables are {name_list(saved)}" if saved else "It has no tables"
