@@ -6,7 +6,7 @@ import structlog
 
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, Write
-from dynafast.errors import DynafastError
+from dynafast.errors import DynafastError, RefusedError
 
 log = structlog.get_logger()
 
@@ -38,14 +38,16 @@ def repeat(
 ) -> Operation[None]:
     """Do some work again and again while it is wanted, whatever it raises."""
     failing = False  # a lasting failure is logged once, not every second
+    knows_standby = False  # that lasts too, although work that finds nothing to write succeeds in between
     while is_wanted():
         try:
             yield from work()
             failing = False
         except Exception as error:  # noqa: BLE001 - the work continues, whatever happens
-            if not failing:
+            is_standby = isinstance(error, RefusedError) and error.code == "standby"
+            if not (knows_standby if is_standby else failing):
                 report(error)
-            failing = True
+            failing, knows_standby = not is_standby, knows_standby or is_standby
         if is_wanted():
             yield Pause(pause_s)
 
