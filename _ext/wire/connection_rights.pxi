@@ -56,7 +56,9 @@ cdef inline bint _permits(Connection conn, uint64_t op, uint64_t length, Cursor 
     if op >= OP_COUNT or not _RULES[op].roles & 1 << conn.role_code:
         return _reject(why, b"unknown-op", b"no such operation for this role")
     if conn.level < _RULES[op].right and not (op == CHANGE and _is_atomic_get(c)):
-        return _reject(why, b"forbidden", b"the token does not allow this request")
+        if _RULES[op].right == MAY_WRITE:
+            return _reject(why, b"forbidden", b"the token does not allow this request: it needs --may write")
+        return _reject(why, b"forbidden", b"the token does not allow this request: it needs --may admin")
     if length != _RULES[op].length:
         return _malformed(op, why)
     if conn.prefix is not None and not _stays_within(&_RULES[op], c, conn.prefix):

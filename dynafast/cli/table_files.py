@@ -65,7 +65,7 @@ def read_description(path: Path, name: str) -> Blueprint:
         ) from error
     for member, feature in _LEFT_OUT.items():
         if description.get(member):
-            warn(f"table {name} gets no {feature}")
+            warn(f"table {name} gets no {feature}, which dynafast does not support. Its items are not affected")
     return blueprint
 
 

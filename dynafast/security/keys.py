@@ -100,6 +100,8 @@ class NodeKeys:
         Raises:
             AccessDeniedError: the authority of this cluster has not made it.
         """
+        if not token:
+            raise AccessDeniedError("the token is empty: pass the output of dynafast certs token")
         if len(token) > TOKEN_MAX:
             raise AccessDeniedError("the token was not issued by this cluster's CA")
         try:

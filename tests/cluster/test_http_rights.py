@@ -129,6 +129,14 @@ def test_the_client_refuses_a_read_tokens_write_that_would_change_nothing(cluste
     assert outcomes("read") == ["forbidden"] * 5
 
 
+def test_a_refusal_names_the_level_that_the_token_needs(cluster: Cluster, tokens: dict) -> None:
+    with cluster.client(token=tokens["read"], timeout=60) as client:
+        with pytest.raises(AccessDeniedError, match="needs --may write"):
+            client.put(b"key", b"value")
+        with pytest.raises(AccessDeniedError, match="needs --may admin"):
+            client.compact(at=cluster.addresses[0])
+
+
 def model_of(operation: str) -> Any:
     return STREAMS_MODEL if operation in STREAMS_MODEL.operation_names else MODEL
 
