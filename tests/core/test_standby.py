@@ -63,3 +63,12 @@ def test_a_standby_refuses_a_peer_of_an_earlier_release():
     hello = {"role": "peer", "node": b"stranger", "generation": 1, "cluster": cluster.facts.cluster, "formats": 3}
     assert Pipe(cluster.members[0]).hello(**hello)[2] == "version-mismatch"
     assert Pipe(cluster.members[0]).hello(**hello, ops=[int(Op.STANDBY)])[0] == Op.HELLO
+
+
+def test_a_single_node_responds_to_an_apply_whose_agreement_times_out():
+    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    client = cluster.client(0)
+    time = client.ask(Op.APPLY, WRITER, [])[2]["time"]
+    cluster.members[0].flushing = False
+    response = client.ask(Op.APPLY, [None, 7, 2, time], [[ATOMIC_PREFIX + b"key", *STATE[1:]]])
+    assert response[2]["applied"] == [False]

@@ -320,8 +320,10 @@ class _Request:
             one.seen = one.seen.merge(Record(result[1:], (), result[0]))
 
     def _advance(self, step: str) -> None:
+        if step != self._step:  # this node's own response may have ended the step at once
+            return
         self._awaited -= 1
-        if step != self._step or (self._awaited and not all(one.is_done for one in self._open)):
+        if self._awaited and not all(one.is_done for one in self._open):
             return
         if step == "read":
             self._write()
