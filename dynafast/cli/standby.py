@@ -66,6 +66,8 @@ def mirror(*, to: str, to_ca: str | None, to_token: str | None, once: bool, at: 
     run = Mirror(
         clock=time.monotonic, notify=_say, checkpointed=show, timeout_s=timeout, once=once, ignored=(JANITOR_ITEMS,)
     )
+    if to.startswith(SCHEME) and to_ca is None:
+        raise ConfigError(f"--to-ca must be given for {SCHEME} addresses: the file authority.crt of the standby's CA")
     ca, token = secrets()
     with (
         _client("--at", at, timeout, ca, token) as source,

@@ -19,6 +19,7 @@ from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, TOGETHER_COUNT, Writer, is_final
 from dynafast.client.feed import Change, ChangePage, Consumer, change_of
 from dynafast.errors import (
+    AccessDeniedError,
     BadCursorError,
     DynafastError,
     FeedGapError,
@@ -337,6 +338,10 @@ def _time(call: Call) -> Generator[Step, Any, int]:
     try:
         exchange: Exchange[Done] = Exchange(call._core, request, call._deadline, call._owner)
         return int((yield from exchange).result[3])
+    except AccessDeniedError as error:
+        if error.code != "forbidden":
+            raise
+        raise AccessDeniedError("a mirror needs a token without a prefix", code="forbidden") from None
     except RefusedError as error:
         if error.code != "wrong-type":
             raise

@@ -318,7 +318,8 @@ def test_failover_and_failback(source, standby):
 def test_either_side_may_have_tls(source):
     with Cluster(1, replicas=1, partitions=2, keys=True, options=FEED) as secure:
         secure.level = Level.WRITE
-        assert "forbidden" in mirror_once(source, secure).stderr
+        assert "the standby: this needs an admin token" in mirror_once(source, secure).stderr
+        assert "--to-ca must be given" in run("mirror", *place(source), place(secure, "to")[0]).stderr
         secure.level = Level.ADMIN
         assert mirror_once(source, secure).returncode == 0
         assert run("promote", *place(secure)).returncode == 0

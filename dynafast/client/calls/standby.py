@@ -7,7 +7,7 @@ from typing import Any
 from dynafast._ext.client.messages import Request
 from dynafast.client.calls.admin import AdminCalls
 from dynafast.client.calls.base import Step
-from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError, RequestTimeoutError
+from dynafast.errors import AccessDeniedError, NotReachedError, PeerProtocolError, RefusedError, RequestTimeoutError
 from dynafast.protocol import Op, is_uint
 from dynafast.standby import ClusterRole, Phase
 
@@ -30,6 +30,10 @@ class StandbyCalls(AdminCalls):
         request = Request(Op.STANDBY, ("all" if everybody else "majority", wanted and wanted._asdict()))
         try:
             response = yield from self._done(None, request)
+        except AccessDeniedError as error:
+            if error.code != "forbidden":
+                raise
+            raise AccessDeniedError("this needs an admin token without a prefix", code="forbidden") from None
         except RefusedError as error:
             if error.code != "unknown-op":
                 raise
