@@ -1,6 +1,8 @@
 """``dynafast import``: loads an export or a text file. Threads wait for the nodes while more of the file is read."""
 
 import codecs
+import os
+import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -34,6 +36,7 @@ from dynafast.protocol import ATOMIC_PREFIX
 
 BATCHES_MAX = 4  # in flight at once
 REDIS_PARAMETERS = {"file", "dry_run", "as_new", "as_json", "at", "timeout"}
+_HOST_AND_PORT = re.compile(r"([\w.-]+|\[[0-9a-fA-F:]+\]):\d+(/\d+)?")
 TABLE_PACKAGES = "botocore lark orjson"
 
 
@@ -141,6 +144,8 @@ def import_(
     path = Path(file)
     if (advice := serving_advice(path) or restore_advice(path)) is not None:
         raise click.UsageError(advice)
+    if _HOST_AND_PORT.fullmatch(file) and not os.path.lexists(file):
+        raise click.UsageError(f"there is no file {file!r}. For a Redis server, write redis://{file}")
     if dry_run:
         raise click.UsageError("--dry-run is for a Redis URL, such as redis://HOST:PORT")
     if item_field is not None and field is None:
@@ -270,9 +275,9 @@ class _Import:
         except BadRequestError as error:
             hint = "this is DynamoDB JSON: import it into a table with --table NAME"
             is_typed = table is None and typed.is_from_dynamodb(self._source) and not typed.is_export(self._source)
-            self._report.fail(
-                BadRequestError(f"{hint}. Read as a file of keys, it fails at {error}") if is_typed else error
-            )
+            if field is not None:  # without one, the error would only advise --key
+                hint += f". Read as a file of keys, it fails at {error}"
+            self._report.fail(BadRequestError(hint) if is_typed else error)
             return
         for warning in warnings if count else ["the file has no rows"]:
             warn(warning)

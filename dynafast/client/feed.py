@@ -148,7 +148,10 @@ class Consumer:
         logs: bool = True,
     ) -> None:
         if cursor is not None and not isinstance(cursor, bytes):
-            raise TypeError(f"a cursor must be bytes, not {type(cursor).__name__}")
+            raise TypeError(
+                f"a cursor must be bytes, not {type(cursor).__name__}. Decode one from dynafast watch or HTTP with"
+                ' base64.urlsafe_b64decode(text + "==")'
+            )
         self._prefix = as_bytes(prefix, "a prefix")
         self._timeout_s = slowness * (TIMEOUT_S if timeout is None else check_timeout(as_seconds(timeout)))
         self._patience_s = slowness * PATIENCE_S

@@ -227,6 +227,7 @@ def test_import_and_restore_name_each_other(run, target, history, tmp_path):
             done = run("import", path, *options, "--at", target.at)
             assert (done.status, "dynafast restore" in done.err) == (2, True), done.err
     assert "add --to 2" in run("restore", f"{history.path}/00000002.backup", "--at", target.at).err
+    assert "redis://127.0.0.1:1/2" in run("import", "127.0.0.1:1/2", "--at", target.at).err
     (tmp_path / "all.dyn").touch()
     assert "dynafast import" in run("restore", str(tmp_path / "all.dyn"), "--at", target.at).err
 
@@ -376,6 +377,8 @@ def test_after_a_gap_the_backup_is_full_and_a_token_limits_what_it_covers(run, t
         assert run("backup", str(tmp_path), "--json", *access, token).object["kind"] == "increment"
         wider = cluster.authority.token("all", Level.WRITE)
         assert "begin with 'app'" in run("backup", str(tmp_path), *access, wider).err
+        refusal = run("restore", str(tmp_path), "--exact", *access, cluster.authority.token("r", Level.READ)).err
+        assert ("may only read" in refusal, "may have written" in refusal) == (True, False)
         assert run("restore", str(tmp_path), "--to", "1", "--exact", *access, wider).status == 0
         with cluster.client() as client:
             assert sorted(client.scan()) == [b"app1", b"app2", b"other"]

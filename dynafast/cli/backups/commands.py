@@ -108,13 +108,18 @@ def backup(
             run() if every is None else _repeat(run, every)
 
 
-def _covered(prefix: bytes) -> bytes:
-    """Return the prefix of the keys that a command reaches: the token may allow fewer than it asks for."""
+def _claim(name: str) -> str:
+    """Return a claim of the token, which a node must have accepted; empty if there is none."""
     if (token := secrets()[1]) is None:
-        return prefix
+        return ""
     import jwt  # here: only clusters with TLS need it
 
-    allowed = str(jwt.decode(token, options={"verify_signature": False}).get("prefix", "")).encode()
+    return str(jwt.decode(token, options={"verify_signature": False}).get(name, ""))
+
+
+def _covered(prefix: bytes) -> bytes:
+    """Return the prefix of the keys that a command reaches: the token may allow fewer than it asks for."""
+    allowed = _claim("prefix").encode()
     if not (allowed.startswith(prefix) or prefix.startswith(allowed)):
         raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
     return max(prefix, allowed)
@@ -227,6 +232,8 @@ def restore(
             summary = directory.chain(_chosen(directory, number))[-1]
         if client.status().get("standby"):
             raise BackupError("the cluster is a standby, which only its mirror writes to: run dynafast promote first")
+        if _claim("may") == "read":
+            raise AccessDeniedError("the token may only read: a restore needs one that may write", code="forbidden")
         covered = _restored_prefix(summary, os.fsencode(prefix)) if table is None else b""
         scope = Scope(covered, table, name, overwrite or exact, exact)
         if table is None and not scope.overwrite:
