@@ -84,6 +84,7 @@ class Host:
         self.skew_ms = 0  # how far the system clock is ahead; see `set_clock`
         self.starved = False  # whether background work that waits for a slice gets none
         self.slow = 1  # how many times longer flushes and reads take
+        self.slow_until_ns = 0  # when the last of those that were slowed ends, which may be after the fault
         self.flush_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
         self.lives = 0  # how many processes have run here
         self.ended: str | None = None  # why the node has ended itself (see `ClusterState.ended`)
@@ -119,11 +120,16 @@ class Host:
 
     def flush_ns(self) -> int:
         """Draw how long a flush takes."""
-        return int(self.plan.flush_ns * (0.5 + self._rng.random())) * self.slow
+        return self._slowed(int(self.plan.flush_ns * (0.5 + self._rng.random())))
 
     def read_ns(self) -> int:
         """Draw how long one half of a read takes (see `Process._read`)."""
-        return int(self.plan.read_ns * (0.1 + self._reads.random())) * self.slow
+        return self._slowed(int(self.plan.read_ns * (0.1 + self._reads.random())))
+
+    def _slowed(self, ns: int) -> int:
+        if self.slow > 1:
+            self.slow_until_ns = max(self.slow_until_ns, self.world.now + ns * self.slow)
+        return ns * self.slow
 
     def away(self) -> bool:
         """Draw whether only a read of the disk finds a record."""

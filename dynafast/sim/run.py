@@ -195,6 +195,8 @@ class Simulation(SimulatedCluster):
         if len(running) < len(self.hosts):
             return "a machine is down"
         for host in running:
+            if self.world.now < host.slow_until_ns:
+                return f"the disk of {host.name} is still slow"
             node = host.node
             listed = sorted(entry.name for entry in node.cluster.membership.members())
             if listed != sorted(other.name for other in self.hosts):
