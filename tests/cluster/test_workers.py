@@ -212,6 +212,7 @@ def test_a_reload_ends_no_worker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGHUP])
 def test_workers_do_not_outlive_their_supervisor(tmp_path: Path, number: signal.Signals) -> None:
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # a child would inherit that nohup, or an earlier test, ignores it
     with running(tmp_path, "--partitions", "16") as crew:
         assert len(crew.alive()) == 2
         crew.process.send_signal(number)
