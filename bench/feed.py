@@ -235,15 +235,17 @@ def run(arguments: Sequence[str]) -> int:
             print("valgrind is not installed, so instructions are not counted", file=sys.stderr)
         else:
             phases.append(count_instructions(options.baseline))
-    rows = []
+    rows, failure = [], ""
     try:
         for row in (row for phase in phases for row in phase):
             print(f"{row.name}: {row.value:,.2f}", file=sys.stderr)
             rows.append(row.cells())
-    except DynafastError as error:
+    except (DynafastError, SystemExit) as error:  # the rows so far are kept
         print(f"error: {error}", file=sys.stderr)
-        return 1
-    text = table([f"{keys:,} keys on three nodes", "measured", "target", "result"], rows)
+        if not rows:
+            return 1
+        failure = f"\n\nThe run ended early: {error}"
+    text = table([f"{keys:,} keys on three nodes", "measured", "target", "result"], rows) + failure
     print(text)
     save(options.json, "feed", arguments, rows=rows, text=text)
-    return 0
+    return int(bool(failure))
