@@ -155,12 +155,14 @@ def _failures(found: Found) -> str:
 
 def _headline(results: Path) -> Iterator[str]:
     """Yield the paragraphs of the README's figures."""
-    sources = {}
+    commits: dict[str, dict[str, None]] = {}  # by hardware
     for name, render in (("peers", _throughput), ("sustained", _latency), ("failover", _failures)):
         for found in _read(name, results):
-            sources[sentence(found["machine"], brief=True)] = None
+            commit, _, hardware = sentence(found["machine"], brief=True).removeprefix("Commit ").partition(" on ")
+            commits.setdefault(hardware, {})[commit] = None
             yield render(found)
-    if sources:
+    if commits:
+        sources = (f"Commit{'s' * (len(each) > 1)} {', '.join(each)} on {where}" for where, each in commits.items())
         yield f"{'. '.join(sources)}, shared by all servers and clients."
 
 
