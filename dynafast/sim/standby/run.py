@@ -63,6 +63,7 @@ def _run(source: Simulation, target: SecondSite) -> None:
     if not source.votes_lost:  # else an old snapshot of a disk has taken back what the feed had delivered
         check_equal(source, target, now + from_ms(SOON_MS))
         source.outcomes["standby compared"] = 1
+    target.plan.clocks.inherit(source.plan.clocks)
     admin = Caller(target, "promote")
     role, _ = admin.call(partial(Call.begin_promotion, accept_loss=False))
     admin.call(partial(Call.end_promotion, role=role))
