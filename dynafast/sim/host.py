@@ -192,6 +192,7 @@ class Host:
 
     def _live(self, who: Identity, entry: Entry) -> None:
         self.lives += 1
+        self.slow_until_ns = 0  # what the last process had begun has ended with it
         self.id = entry.id
         self.world.trace(f"start {self.name} {entry.id.hex()} {entry.generation}")
         if self.plan.build_count < BUILD_COUNT and self._upkeep.random() < 0.5:
