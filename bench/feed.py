@@ -240,7 +240,7 @@ def run(arguments: Sequence[str]) -> int:
         for row in (row for phase in phases for row in phase):
             print(f"{row.name}: {row.value:,.2f}", file=sys.stderr)
             rows.append(row.cells())
-    except (DynafastError, SystemExit) as error:  # the rows so far are kept
+    except DynafastError as error:  # the rows so far are kept
         print(f"error: {error}", file=sys.stderr)
         if not rows:
             return 1

@@ -18,6 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import BinaryIO
 
+from bench.load.errors import LoadError
 from bench.output import save, table
 from dynafast._ext.codec import dumps, loads
 from dynafast.protocol import Op
@@ -39,7 +40,7 @@ def _ask(stream: BinaryIO, messages: list[list[object]], expected: int) -> None:
     for _ in messages:
         response = loads(stream.read(int.from_bytes(stream.read(4), "big")))
         if response[0] != expected:
-            raise SystemExit(f"a request failed: {response}")
+            raise LoadError(f"a request failed: {response}")
 
 
 def _load(streams: list[BinaryIO], op: int, rng: random.Random) -> None:

@@ -47,14 +47,16 @@ def _commit() -> str:
         return "unknown"
 
 
-def sentence(machine: dict[str, object], *, brief: bool = False) -> str:
-    """Return the result of `describe` as a sentence; *brief*: only the commit and the hardware."""
-    text = f"Commit {machine['commit']} on {machine['cpu']}, {machine['cores']} cores, {machine['memory_gb']} GB"
-    if brief:
-        return text
+def hardware(machine: dict[str, object]) -> str:
+    """Return the processor and the memory in the result of `describe`."""
+    return f"{machine['cpu']}, {machine['cores']} cores, {machine['memory_gb']} GB"
+
+
+def sentence(machine: dict[str, object]) -> str:
+    """Return the result of `describe` as a sentence."""
     return (
-        f"{text}; {machine['system']}, Python {machine['python']}; {machine['date']}, "
-        f"load average {machine['load_average']}"
+        f"Commit {machine['commit']} on {hardware(machine)}; {machine['system']}, Python {machine['python']}; "
+        f"{machine['date']}, load average {machine['load_average']}"
     )
 
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from bench import cold
 from bench.failover import command as failover
-from bench.machine import sentence
+from bench.machine import hardware, sentence
 from bench.output import table
 from bench.paper import command as paper
 from bench.peers import command as peers
@@ -158,8 +158,7 @@ def _headline(results: Path) -> Iterator[str]:
     commits: dict[str, dict[str, None]] = {}  # by hardware
     for name, render in (("peers", _throughput), ("sustained", _latency), ("failover", _failures)):
         for found in _read(name, results):
-            commit, _, hardware = sentence(found["machine"], brief=True).removeprefix("Commit ").partition(" on ")
-            commits.setdefault(hardware, {})[commit] = None
+            commits.setdefault(hardware(found["machine"]), {})[found["machine"]["commit"]] = None
             yield render(found)
     if commits:
         sources = (f"Commit{'s' * (len(each) > 1)} {', '.join(each)} on {where}" for where, each in commits.items())
