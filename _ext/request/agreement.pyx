@@ -8,6 +8,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.bugs cimport injected
+from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport STEPS, Register, accepted, promise_of, promised, register_of, with_register
 from dynafast._ext.data.change cimport READ, Change
@@ -22,6 +23,8 @@ from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 cdef enum:
     AGREE_MS = 5000                 # how long an agreement waits for the seats before it starts again
     TRIP_MAX_NS = 500_000_000       # a longer latency comes from a stall, not from distance
+    RIVAL_TRIPS = 2                 # round trips for which a promise to another node is left alone
+    CONTESTED_MS = 5000             # for so long after it has met another leader, a node follows the first replica
     BATCH_MAX = 64                  # changes of a key that one agreement takes
     AGREEMENTS_MAX = 16384          # atomic keys whose last state and promise the node remembers
 
@@ -105,6 +108,11 @@ cdef class Proposer:
             and accepted(own) == agreement.ballot and agreement.may_step() and agreement.is_current(own)
         )
 
+    cdef bint is_contested(self, bytes object_key) except -1:
+        """Whether this node and a distant one have lately led agreements about a key at the same time."""
+        cdef Agreement agreement = self.agreements.get(object_key)
+        return agreement is not None and self.table.now_ns < agreement.contested_ns
+
     cdef int _forget_agreements(self) except -1:
         """Forget the promises for atomic keys that nobody changes at the moment. It costs the next change one trip."""
         cdef Agreement agreement
@@ -128,6 +136,9 @@ cdef class Agreement(Ballot):
     second step, until another node leads or a round begins. Between two changes, a large state is not kept here: the
     record of this node has it.
 
+    Of several leaders, a distant one would lose every race. So on a slow network a node that has just promised to
+    another one lets it finish, and relays new requests to the key's first replica for a while.
+
     If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So
     it proposes at once, with one write and one sync.
 
@@ -146,7 +157,8 @@ cdef class Agreement(Ballot):
     cdef list unsent                # if the promise is only implied: the changes of `batch` that no other node has seen
     cdef Py_ssize_t early           # how many requests of `line` had arrived when PREPARE was sent
     cdef int tries
-    cdef int prepares               # how often PREPARE was sent since the last success
+    cdef int64_t contested_ns       # until when new requests go to the first replica
+    cdef int64_t waiting_ns         # since when it waits for the ACCEPT of another node; 0: it does not
     cdef int64_t stale_ns           # since when other nodes have a higher round number; 0: they have not
 
     cdef int advance(self) except -1:
@@ -177,7 +189,7 @@ cdef class Agreement(Ballot):
     cdef int rest(self) except -1:
         """Wait for the next change, without large values in memory."""
         self.phase = RESTING
-        self.tries = self.prepares = 0
+        self.tries = self.waiting_ns = 0
         self.proposal = None
         self.records = None
         if self.register is not None and self.register.value is not None and len(self.register.value) >= LARGE:
@@ -200,6 +212,7 @@ cdef class Agreement(Ballot):
         cdef RequestTable table = self.table
         cdef Local local
         cdef Record own = None
+        cdef int64_t rival_ns
         cdef bint alone
         self.register = None
         self.phase = PREPARING
@@ -214,6 +227,14 @@ cdef class Agreement(Ballot):
             return self.abandon(error.code, str(error))
         except StoreError:
             pass                            # a record that cannot be read has no vote; the other seats may be enough
+        rival_ns = 0 if own is None else self.rival_ns(own)
+        if injected("leaders-race"): rival_ns = 0
+        if rival_ns:
+            self.contested_ns = table.now_ns + CONTESTED_MS * <int64_t>1_000_000
+            self.waiting_ns = self.waiting_ns or table.now_ns
+            if promised(own) != promise_of(accepted(own)) and table.now_ns < self.waiting_ns + rival_ns:
+                return self.pause(BUCKET_NS)        # its ACCEPT may be on its way
+        self.waiting_ns = 0
         self.round = table.replica.round
         try:
             self.ballot = promise_of(max(table.clock.tick(), self.high, self.round)) + STEPS
@@ -226,7 +247,6 @@ cdef class Agreement(Ballot):
             self.unsent = [request for request in self.line if not (<ChangeRequest>request).tried]
             return self.propose_over(own)
         self.early = len(self.line)
-        self.prepares += 1
         return self.ask_all(None)
 
     cdef Register read_for_update(self, Record newest, uint64_t digest, uint64_t now):
@@ -370,7 +390,6 @@ cdef class Agreement(Ballot):
             self.stale_ns = 0
             if self.phase == ACCEPTING:
                 batch, self.batch = self.batch, []
-                self.prepares = 0
                 self.phase = ANSWERING
                 for request in batch:
                     request.answer(request.outcome.register)
@@ -394,9 +413,6 @@ cdef class Agreement(Ballot):
         cdef RequestTable table = self.table
         cdef int64_t pause_ns = (table.random64() % (BUCKET_NS << min(self.tries, 4))) if self.tries else 0
         cdef uint64_t round = self.told_round
-        cdef int64_t rival_ns = self.rival_ns()
-        if rival_ns >= BUCKET_NS:
-            pause_ns = max(pause_ns, rival_ns // 2 + <int64_t>(table.random64() % <uint64_t>rival_ns))
         if round > table.replica.round:     # this node may yet be asked to agree to that round
             self.stale_ns = self.stale_ns or table.now_ns
             if table.now_ns - self.stale_ns >= STALE_WAIT_NS:
@@ -405,23 +421,29 @@ cdef class Agreement(Ballot):
                 pause_ns = max(pause_ns, BUCKET_NS)
         self.tries += 1
         self.register = None
-        self.finish()
-        if pause_ns < BUCKET_NS:
-            return self.advance()
-        self.phase = PAUSING
-        return table.enlist(self, pause_ns // 1_000_000)
+        return self.advance() if pause_ns < BUCKET_NS else self.pause(pause_ns)
 
-    cdef int64_t rival_ns(self) noexcept:
-        """Return how long a node that has outbid this one's PREPARE needs to finish: about a round trip per try."""
-        cdef double trip_ns = TRIP_MAX_NS
+    cdef int pause(self, int64_t pause_ns) except -1:
+        self.finish()
+        self.phase = PAUSING
+        return self.table.enlist(self, pause_ns // 1_000_000)
+
+    cdef int64_t rival_ns(self, Record own) except -1:
+        """Return how long to leave the promise in this node's record to the node that has just got it; or 0.
+
+        It is 0 on a fast network, where nobody loses every race.
+        """
+        cdef int64_t trip_ns = 0
         cdef Peer peer
         cdef int i
-        cdef bint known = False
+        if promised(own) == promise_of(self.ballot):
+            return 0
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
-            if not peer.me and peer.latency_ns:
-                trip_ns, known = min(trip_ns, peer.latency_ns), True
-        return <int64_t>trip_ns * min(self.prepares, 3) if known and self.told_ballot else 0
+            if not peer.me:
+                trip_ns = max(trip_ns, <int64_t>min(peer.latency_ns, TRIP_MAX_NS))
+        recent = self.table.clock.now() <= promised(own) + ms_to_time(RIVAL_TRIPS * trip_ns // 1_000_000)
+        return RIVAL_TRIPS * trip_ns if recent and trip_ns >= BUCKET_NS else 0
 
     cdef int refuse_all(self, object error) except -1:
         """Answer all who wait that this node cannot lead: its store, which may be full, does not take a new time."""

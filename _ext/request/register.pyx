@@ -53,6 +53,13 @@ include "register_alone.pxi"
 
 cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, bytes key, Change change) except -1:
     """Start a read or a change of an atomic key, or relay it."""
+    return _coordinate(proposer, conn, id, key, change, conn.role_code != PEER)
+
+
+cdef int _coordinate(
+    Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, bint may_follow
+) except -1:
+    """Do as `coordinate_change`. With *may_follow*, a replica leaves a contested key to one that precedes it."""
     cdef RequestTable table = proposer.table
     cdef ChangeRequest request
     cdef AtomicRead read
@@ -75,8 +82,10 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
         memory = conn.hold(size)
     partition = table.view.locate(position)
     if table.view.mine(partition) == 0:
-        return _relay_change(table, conn, id, key, change, partition, timeout_ms, memory)
+        return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
     alone = _is_alone(table, partition)
+    if not alone and may_follow and proposer.is_contested(object_key):
+        return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
     request = LoneChange.__new__(LoneChange) if alone and change.name else ChangeRequest.__new__(ChangeRequest)
     request.client = conn
     request.client_id = id
@@ -102,14 +111,16 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
 
 
 cdef int _relay_change(
-    RequestTable table, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, int timeout_ms,
+    Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, int timeout_ms,
     Held memory,
 ) except -1:
+    cdef RequestTable table = proposer.table
     cdef ChangeRelay relay
     if conn.role_code == PEER:
         conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
         return 0
     relay = ChangeRelay.__new__(ChangeRelay)
+    relay.proposer = proposer
     relay.client = conn
     relay.client_id = id
     relay.key = key[len(_ATOMIC):]
@@ -285,6 +296,7 @@ cdef class AtomicRead(Ballot):
 cdef class ChangeRelay(Forward):
     """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back."""
 
+    cdef Proposer proposer
     cdef bytes key
     cdef Change change
     cdef Peer asked
@@ -296,6 +308,10 @@ cdef class ChangeRelay(Forward):
         self.asked = self.next_reachable() if left_ms > 0 else None
         if self.asked is None:
             return self.fail("unavailable", "no replica of the key can be reached", None)
+        if self.asked.me:                   # a replica that relays a contested key has nobody before it
+            self.table.pending.remove(self)
+            self.change.timeout_ms, self.memory = <uint64_t>left_ms, None
+            return _coordinate(self.proposer, self.client, self.client_id, self.key, self.change, False)
         for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
         if injected("for-update-to-earlier-release"): for_update = self.change.for_update
         out.size = 0

@@ -4,6 +4,7 @@ One node without a seat sends the ballots, as a coordinator would that is slow, 
 """
 
 from collections.abc import Callable, Mapping
+from itertools import count
 from typing import Any
 
 from dynafast._ext.clock import from_ms
@@ -13,7 +14,7 @@ from dynafast._ext.keys import item_key, position_of
 from dynafast.errors import RequestError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.host import Host
-from dynafast.sim.operators import OperatorRequest
+from dynafast.sim.operators import OperatorRequest, told
 from dynafast.sim.stage import Stage
 from dynafast.sim.world import EPOCH_MS, MS, SECOND
 from dynafast.storage.interface import object_key
@@ -286,7 +287,32 @@ def promise_without_a_change(stage: Stage) -> None:
     _expect_empty_disks(stage)
 
 
+def one_key_from_three_regions(stage: Stage) -> None:
+    """Each replica of a counter is in another region, and gets change after change. The farthest one is served too."""
+    holders = stage.holders(KEY)
+    stage.sim.network.spread(50, [host.name for host in holders])
+    ids, until = count(1), stage.world.now + 5 * SECOND
+    served: list[Host] = []
+
+    def add(host: Host) -> None:
+        began = stage.world.now
+
+        def done(answer: list[Any] | None) -> None:
+            stage.expect(told(answer) == "ok" and stage.world.now < began + SECOND, f"{host.name} is served: {answer}")
+            served.append(host)
+            if stage.world.now < until:
+                add(host)
+
+        OperatorRequest(stage.sim, host, Op.CHANGE, [NAME, "add", 1, next(ids).to_bytes(16, "big"), {}], done)
+
+    for host in holders * 3:
+        add(host)
+    stage.wait(7)
+    stage.expect(_get(stage, holders[0]) == b"%d" % len(served), "the counter has every change once")
+
+
 STORIES = (
+    one_key_from_three_regions,
     read_for_update_of_a_half_done_change,
     read_for_update_below_a_promise,
     read_for_update_after_a_prepare,

@@ -146,6 +146,7 @@ BROKEN_RULES = {
     "alone-with-one-seat": BrokenRule(("story: the worker is no majority",), "workers-share-the-seats"),
     "read-alone-unsynced": BrokenRule(("story: the read waits",), "single-voter-awaits-its-sync"),
     "change-alone-unsynced": BrokenRule(("story: the change waits",), "single-voter-awaits-its-sync"),
+    "leaders-race": BrokenRule(("story: is served",), "one-key-from-three-regions"),
     # The next rules concern reads for update, ranges, and changes that arrive twice.
     "for-update-of-a-minority": BrokenRule(
         ("linearizable", "story: the other two"), "read-for-update-of-a-half-done-change"

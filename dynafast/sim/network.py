@@ -5,7 +5,7 @@ not at all once the wire is cut. Each end is told separately that the wire is go
 power, the other end is not told.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from dynafast._ext.sim.wires import End, Wires
@@ -45,8 +45,12 @@ class Network(Wires):
 
     # ---- regions
 
-    def spread(self, distance_ms: int) -> None:
-        """Put the places into three regions, which are *distance_ms* apart one way; east and west half of that."""
+    def spread(self, distance_ms: int, apart: Sequence[str] = ()) -> None:
+        """Put the places into three regions, which are *distance_ms* apart one way; east and west half of that.
+
+        The places *apart* get a region each.
+        """
+        self._regions.update(zip(apart, REGIONS, strict=False))
         delays = {(one, other): distance_ms * MS * (one != other) for one in REGIONS for other in REGIONS}
         delays["east", "west"] = delays["west", "east"] = distance_ms * MS // 2
         self.distance_ns = lambda place, far: delays[self.region(place), self.region(far)]

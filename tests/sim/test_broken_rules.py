@@ -68,7 +68,7 @@ def test_a_seed_that_fails_without_the_broken_rule_is_no_catch(monkeypatch: pyte
 
 
 def test_no_broken_rule_is_lost() -> None:
-    assert len(BROKEN_RULES) == len(set(BROKEN_RULES)) == 110
+    assert len(BROKEN_RULES) == len(set(BROKEN_RULES)) == 111
 
 
 def test_an_unknown_rule_is_refused() -> None:
