@@ -34,6 +34,7 @@ class Follower:
         follows: whether its consumers wait for more; see `Client.changes`.
         gaps: how often it was told of a gap, after which it starts again from nothing.
         caught_up: how many pages have said so.
+        check_at: at which of those pages to compare the copy with the store. A gap may empty it right afterwards.
         quorum: the smallest effective W so far; it is below W while fewer hosts own the seats of some partition.
         lost: the hosts that are known to have lost a log, or did not respond when a cursor was made.
     """
@@ -44,7 +45,7 @@ class Follower:
         self.cursor: bytes | None = None
         self.process: Process | None = None
         self.follows = True
-        self.gaps = self.caught_up = self.deliveries = self._starts = 0
+        self.gaps = self.caught_up = self.check_at = self.deliveries = self._starts = 0
         self._last: dict[bytes, Change] = {}
         self._replaced: dict[bytes, set[Version]] = {}  # key -> the values that have come and gone
         self._versions: dict[bytes, int] = {}  # atomic key -> the lowest version that it may still have
@@ -76,6 +77,8 @@ class Follower:
         if count == len(page.changes):
             self.cursor = page.cursor
             self.caught_up += page.caught_up
+            if page.caught_up and self.caught_up == self.check_at:
+                self.check_copy()
 
     def values(self, key: bytes) -> list[bytes]:
         """Return the values that the copy has under a stored key."""

@@ -25,10 +25,11 @@ CRASHING, PAUSING = 0.02, 0.02  # share of the pages after which a consumer does
 
 def catch_up(follower: Follower) -> None:
     """Run until a consumer has been given every write so far, and compare its copy with the store."""
-    enough = follower.caught_up + 3  # the first such page may be on its way, and vouches only for the one before
+    # The first such page may be on its way, and vouches only for the one before.
+    follower.check_at = enough = follower.caught_up + 3
     why = f"{follower.name} has not caught up"
     follower.sim.wait(lambda: None if follower.caught_up >= enough else why, LIVENESS_NS, "feed-catches-up")
-    follower.check_copy()
+    follower.check_at = 0
 
 
 def _tracking(followers: list[Follower]) -> AbstractContextManager[object]:
