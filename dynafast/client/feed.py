@@ -295,9 +295,12 @@ class Consumer:
         return reader is None or not reader.pause_s
 
     def _scan(self, call: Call) -> Generator[Step, Any, None]:
-        """List the next existing keys. They are read like logged ones, since a scan may show a state that is lost."""
+        """List the next existing keys. They are read like logged ones, since a scan may show a state that is lost.
+
+        A replica that lacks a key logs it once it is repaired. So W replicas must be asked: fewer lost logs are no gap.
+        """
         assert self._place.scan is not None
-        keys, cursor = yield from call.stored_keys(*self._place.scan)
+        keys, cursor = yield from call.stored_keys(*self._place.scan, least=self._place.w)
         self._readers[b""] = reader = _Reader(dict.fromkeys(keys), cursor)
         self._advance(b"", reader)
 

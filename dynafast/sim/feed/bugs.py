@@ -5,6 +5,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from dynafast.client.calls import Call
 from dynafast.client.feed import Consumer
 from dynafast.client.feed_cursor import Place
 from dynafast.core.cluster import feed_log
@@ -75,6 +76,10 @@ def _stay_without_keys(take: Function, consumer: Consumer, id: bytes, log: Any, 
     take(consumer, id, log, reader, response)
 
 
+def _scan_any(stored_keys: Function, call: Call, prefix: bytes, cursor: bytes | None, **_least: int) -> object:
+    return stored_keys(call, prefix, cursor)
+
+
 BUGS = {
     "serve-unsynced-entries": Bug("power-cut-after-a-poll", during(FeedPolls, "_after_sync", _WITHOUT_SYNC)),
     "deliver-unsynced-states": Bug("power-cut-after-a-read", during(FeedReads, "after_sync", _WITHOUT_SYNC)),
@@ -92,6 +97,7 @@ BUGS = {
     "trust-old-log": Bug("release-without-logs", instead(feed_log, "_has_logged", lambda *_: True)),
     "ignore-strangers": Bug("member-comes-and-goes", around(Place, "learn", _ignore_strangers)),
     "cursor-after-scan": Bug("write-behind-the-scan", around(Consumer, "_advance", _cursor_after_scan)),
+    "scan-below-w": Bug("scan-at-a-stale-replica", around(Call, "stored_keys", _scan_any)),
     "no-bare-cursor": Bug("quiet-prefix", around(Consumer, "_take_poll", _stay_without_keys)),
 }
 

@@ -30,10 +30,10 @@ SCENARIOS: dict[str, tuple[Scenario, dict[str, int]]] = {}
 class FeedStage(Stage):
     """A cluster with the feed on, and a follower of the prefix `KEY` that has not started."""
 
-    def __init__(self, *, nodes: int = 3, replicas: int = 3) -> None:
+    def __init__(self, *, nodes: int = 3, replicas: int = 3, r: int = 0) -> None:
         super().__init__(nodes=nodes)
         quorum = replicas // 2 + 1
-        options = replace(self.sim.options, replicas=replicas, r=quorum, w=quorum, build_count=BUILD_COUNT)
+        options = replace(self.sim.options, replicas=replicas, r=r or quorum, w=quorum, build_count=BUILD_COUNT)
         self.sim = Simulation(self.sim.seed, options, self.world)
         self.sim.plan.feed = AMPLE
         self.sim.set_up()
@@ -322,6 +322,21 @@ def write_behind_the_scan(stage: FeedStage) -> None:
     stage.until(lambda: stage.follower.values(key), "the scan has passed the key")
     stage.put(stage.hosts[0], key, b"new", seen, w=3)
     stage.wait(10)
+
+
+@scenario(r=1)
+def scan_at_a_stale_replica(stage: FeedStage) -> None:
+    """A replica has missed some writes, and takes part in the first scan. Then it is repaired, and loses its log."""
+    stale, *others = stage.hosts
+    stage.part([stale], others)
+    stage.wait(5)
+    for number in range(20):
+        stage.put(others[0], b"key-%d" % number, b"value")
+    stage.follow(3)
+    stage.unite([stale], others)
+    stage.rest()
+    stage.trim(stale)
+    stage.expect_gaps(0)
 
 
 @scenario()
