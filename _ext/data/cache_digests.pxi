@@ -51,9 +51,12 @@ cdef inline Known *_bucket(const Table *table, uint64_t tag) noexcept:
 
 cdef inline Known *_find(const Table *table, uint64_t tag) noexcept:
     """Return the entry with *tag*, or NULL."""
-    cdef Known *bucket = _bucket(table, tag)
+    cdef Known *bucket
     cdef int i
-    for i in range(WAYS if table.size else 0):
+    if table.size == 0:
+        return NULL
+    bucket = _bucket(table, tag)
+    for i in range(WAYS):
         if bucket[i].tag | REPLACEABLE == tag | REPLACEABLE:
             return &bucket[i]
     return NULL
@@ -126,11 +129,13 @@ cdef class Digests:
 
     cpdef void note(self, bytes key, uint64_t digest, bint replaceable) noexcept:
         """Remember the record of a key. *replaceable*: a write that descends from it need not read it."""
+        if self.table_count == 0:
+            return
         cdef uint64_t tag = self._tag(key)
         cdef Table *table = self._table(tag)
         cdef Known *entry = _find(table, tag)
         if entry == NULL:
-            if 2 * table.count >= table.size and table.size < self.table_size_max and self.table_count:
+            if 2 * table.count >= table.size and table.size < self.table_size_max:
                 self._grow(table)
             if table.size == 0:
                 return

@@ -40,6 +40,13 @@ def test_an_entry_is_the_last_one_noted_or_absent(capacity, steps):
     assert (digests.size, [digests.get(key) for key in KEYS]) == (0, [None] * len(KEYS))
 
 
+def test_a_cache_without_room_stays_empty_after_it_has_forgotten_positions():
+    digests = Digests(0, 7)
+    digests.forget_positions(0, 2**64 - 1)
+    digests.note(KEYS[0], 5, True)
+    assert digests.get(KEYS[0]) is None
+
+
 def test_only_a_replaceable_entry_serves_a_write():
     digests = Digests(1024, 7)
     digests.note(KEYS[0], 5, False)
