@@ -100,7 +100,11 @@ def run(arguments: list[str]) -> int:
     with TemporaryDirectory() as temporary:
         profiles = options.profiles or Path(temporary)
         profiles.mkdir(parents=True, exist_ok=True)
-        found = measure(options.python, options.nodes, profiles)
+        try:
+            found = measure(options.python, options.nodes, profiles)
+        except LoadError as error:
+            print(f"error: {error}", file=sys.stderr)
+            return 1
     print(table(["request", "instructions, all nodes"], list(found.items())))
     save(options.json, "instructions", arguments, found=found)
     return 0
