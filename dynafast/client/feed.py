@@ -177,6 +177,7 @@ class Consumer:
         self._left_at = 0.0
         self._deadline: float | None = None  # for the next page; without *follow*, for the next step towards the end
         self._linger_until: float | None = None
+        self._scan_r: int | None = None  # W, once a scan has shown that the default R is less
 
     @property
     def settled(self) -> bool:
@@ -300,7 +301,10 @@ class Consumer:
         A replica that lacks a key logs it once it is repaired. So W replicas must be asked: fewer lost logs are no gap.
         """
         assert self._place.scan is not None
-        keys, cursor = yield from call.stored_keys(*self._place.scan, least=self._place.w)
+        keys, cursor, replicas = yield from call.stored_keys(*self._place.scan, r=self._scan_r)
+        if replicas < self._place.w:
+            self._scan_r = self._place.w
+            keys, cursor, _ = yield from call.stored_keys(*self._place.scan, r=self._scan_r)
         self._readers[b""] = reader = _Reader(dict.fromkeys(keys), cursor)
         self._advance(b"", reader)
 

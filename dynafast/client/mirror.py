@@ -308,7 +308,7 @@ class _Listing:
 
     def next(self) -> Legs[tuple[int, bytes] | None]:
         while self._has_more and not self._page:
-            keys, self._cursor = yield from self._ask(partial(Call.stored_keys, prefix=b"", cursor=self._cursor))
+            keys, self._cursor, _ = yield from self._ask(partial(Call.stored_keys, prefix=b"", cursor=self._cursor))
             self._page = deque(sorted((position_of(key), key) for key in keys))
             self._has_more = self._cursor is not None
         return self._page.popleft() if self._page else None
@@ -374,7 +374,7 @@ def _is_empty(call: Call, ignored: tuple[bytes, ...] = ()) -> Generator[Step, An
     cursor = None
     while True:
         call._limit_anew(None)
-        keys, cursor = yield from call.stored_keys(b"", cursor)
+        keys, cursor, _ = yield from call.stored_keys(b"", cursor)
         is_empty = all(key.startswith(ignored) for key in keys)
         if not is_empty or cursor is None:
             return is_empty

@@ -66,16 +66,11 @@ class ScanCalls(AtomicCalls):
         return _checked_keys(keys), cursor, replicas
 
     def stored_keys(
-        self, prefix: bytes, cursor: bytes | None, least: int = 1
-    ) -> Generator[Step, Any, tuple[list[bytes], bytes | None]]:
-        """Return the next keys and items of every kind that the change feed covers, as nodes store them.
-
-        They come from R replicas, or from *least* if that is more.
-        """
-        keys, after, replicas = yield from self._scan(prefix, cursor, None, None, atomic=True, items=True)
-        if replicas < least:
-            keys, after, _ = yield from self._scan(prefix, cursor, least, None, atomic=True, items=True)
-        return _checked_keys(keys), after
+        self, prefix: bytes, cursor: bytes | None, r: int | None = None
+    ) -> Generator[Step, Any, tuple[list[bytes], bytes | None, int]]:
+        """Do as `keys` does, for keys and items of every kind that the change feed covers, as nodes store them."""
+        keys, cursor, replicas = yield from self._scan(prefix, cursor, r, None, atomic=True, items=True)
+        return _checked_keys(keys), cursor, replicas
 
     def feed_request(self, op: Op, *fields: object) -> Generator[Step, Any, dict[str, Any]]:
         """Return the response of any node to FEED or STATES."""

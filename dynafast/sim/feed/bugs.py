@@ -76,7 +76,7 @@ def _stay_without_keys(take: Function, consumer: Consumer, id: bytes, log: Any, 
     take(consumer, id, log, reader, response)
 
 
-def _scan_any(stored_keys: Function, call: Call, prefix: bytes, cursor: bytes | None, **_least: int) -> object:
+def _scan_any(stored_keys: Function, call: Call, prefix: bytes, cursor: bytes | None, **_r: int | None) -> object:
     return stored_keys(call, prefix, cursor)
 
 
