@@ -51,6 +51,7 @@ __all__ = [
     "accepted_record",
     "holds_value",
     "is_atomic_key",
+    "is_decided",
     "register_of",
 ]
 
@@ -346,6 +347,11 @@ cdef uint64_t accepted(Record record) noexcept:
 cdef uint64_t promise_of(uint64_t ballot) noexcept:
     """Return the promise to which a ballot belongs."""
     return ballot - ballot % STEPS
+
+
+cpdef bint is_decided(Record record) noexcept:
+    """Whether a record's state is chosen if a majority has the record: no higher promise is in flight."""
+    return promised(record) == promise_of(accepted(record))
 
 
 cdef Record _record(uint64_t promise, uint64_t ballot, uint64_t time, const Version *version):

@@ -18,7 +18,7 @@ cimport cython
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, load_be, put_raw, reserve, store_be
-from dynafast._ext.data.atomic cimport Register, accepted, is_atomic, promise_of, promised, register_of
+from dynafast._ext.data.atomic cimport Register, accepted, is_atomic, register_of
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
@@ -32,7 +32,7 @@ cdef enum:
 LOG_PREFIX = b"\xff" * 5 + b"f"     # above the range that a reset of the journal deletes
 cdef bytes _PREFIX = LOG_PREFIX
 
-__all__ = ["LOG_PREFIX", "LogWriter", "LoggedReplica", "is_decided", "read_entry", "recalls", "register_tag", "tag_of"]
+__all__ = ["LOG_PREFIX", "LogWriter", "LoggedReplica", "read_entry", "recalls", "register_tag", "tag_of"]
 
 
 cpdef uint64_t register_tag(Register register) noexcept:
@@ -45,11 +45,6 @@ cpdef uint64_t tag_of(bytes object_key, Record record) except? 0:
     if is_atomic(object_key):
         return register_tag(register_of(record))
     return record.hash() if record.entry_count else 0
-
-
-def is_decided(Record record not None):
-    """Whether the state of an atomic key is chosen if a majority has this record: it has no higher promise."""
-    return promised(record) == promise_of(accepted(record))
 
 
 def recalls(Replica replica not None, bytes object_key not None, uint64_t digest):

@@ -10,7 +10,16 @@ from libc.stdint cimport int64_t, uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
-from dynafast._ext.data.atomic cimport STEPS, Register, accepted, promise_of, promised, register_of, with_register
+from dynafast._ext.data.atomic cimport (
+    STEPS,
+    Register,
+    accepted,
+    is_decided,
+    promise_of,
+    promised,
+    register_of,
+    with_register,
+)
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
@@ -40,7 +49,7 @@ cdef enum Phase:                    # of an `Agreement`
 cdef Register readable(Record record, uint64_t now):
     """Return the state in the record of a majority; None if it is only half agreed on, or its value has expired."""
     cdef Register register
-    cdef bint in_flight = record is not None and promised(record) != promise_of(accepted(record))
+    cdef bint in_flight = record is not None and not is_decided(record)
     if injected("read-below-promise"): in_flight = False
     if in_flight:
         return None
@@ -232,7 +241,7 @@ cdef class Agreement(Ballot):
         if rival_ns:
             self.contested_ns = table.now_ns + CONTESTED_MS * <int64_t>1_000_000
             self.waiting_ns = self.waiting_ns or table.now_ns
-            if promised(own) != promise_of(accepted(own)) and table.now_ns < self.waiting_ns + rival_ns:
+            if not is_decided(own) and table.now_ns < self.waiting_ns + rival_ns:
                 return self.pause(BUCKET_NS)        # its ACCEPT may be on its way
         self.waiting_ns = 0
         self.round = table.replica.round

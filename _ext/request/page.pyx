@@ -11,7 +11,7 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, encode_item, put_bytes, put_head, put_uint
-from dynafast._ext.data.atomic cimport Register, accepted, promise_of, promised, register_of
+from dynafast._ext.data.atomic cimport Register, is_decided, register_of
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.agreement cimport Proposer
@@ -81,7 +81,7 @@ cdef class RangePage(Request):
 
     cdef int add_atomic(self, bytes key, Record record, bint disputed) except -1:
         cdef Register register
-        cdef bint in_flight = promised(record) != promise_of(accepted(record))
+        cdef bint in_flight = not is_decided(record)
         if injected("range-without-agreement"): disputed = False
         if injected("range-below-promise"): in_flight = False
         if disputed or in_flight:

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from typing import Any
 
-from dynafast._ext.data.atomic import Register, is_atomic_key, register_of
-from dynafast._ext.data.feed import is_decided, recalls, register_tag, tag_of
+from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided, register_of
+from dynafast._ext.data.feed import recalls, register_tag, tag_of
 from dynafast._ext.data.record import Record, seal_context
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer, distinct_seats
