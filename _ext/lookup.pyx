@@ -28,6 +28,7 @@ cdef extern from "<sys/resource.h>" nogil:
     #endif
     """
     struct rusage:
+        long ru_inblock
         long ru_nvcsw
         long ru_nivcsw
 
@@ -47,6 +48,7 @@ cdef enum:
     LONG_FACTOR = 200
     LONG_BURST_NS = 1_000_000_000
     FIRST_WAIT_NS = 10_000_000      # an isolated wait counts as no more than this: a good disk has outliers too
+    RECUR_LOOKUPS = 100             # see `Lookup.recurs`
 
 __all__ = ["Lookup"]
 
@@ -91,7 +93,8 @@ cdef class Lookup:
     cdef int64_t watch_until
     cdef int64_t sampled_ns, sampled_cpu_ns     # the latter includes the time spent waiting for a core
     cdef int schedstat
-    cdef long sleeps, preemptions
+    cdef long sleeps, preemptions, blocks
+    cdef uint64_t suspect_until             # a number of `lookups`
 
     def __cinit__(self):
         self.schedstat = open("/proc/thread-self/schedstat", O_RDONLY | O_CLOEXEC)
@@ -147,16 +150,17 @@ cdef class Lookup:
     cdef void sample(self, int64_t now) noexcept:
         cdef rusage usage
         getrusage(RUSAGE_THREAD, &usage)
-        self.sleeps, self.preemptions = usage.ru_nvcsw, usage.ru_nivcsw
+        self.sleeps, self.preemptions, self.blocks = usage.ru_nvcsw, usage.ru_nivcsw, usage.ru_inblock
         self.sampled_ns, self.sampled_cpu_ns = now, _time_ns(CLOCK_THREAD_CPUTIME_ID) + _queued_ns(self.schedstat)
 
     cdef void charge(self, int64_t begun, int64_t ended) noexcept:
         """Charge a slow lookup to the budgets if the thread has slept and was not preempted since the last sample."""
-        cdef long sleeps = self.sleeps, preemptions = self.preemptions
+        cdef long sleeps = self.sleeps, preemptions = self.preemptions, blocks = self.blocks
         cdef int64_t since = self.sampled_ns, cpu = self.sampled_cpu_ns, wait
         self.sample(ended)
         wait = min(ended - begun, ended - since - (self.sampled_cpu_ns - cpu))
-        if begun - since <= SAMPLE_NS and self.sleeps != sleeps and self.preemptions == preemptions and wait > 0:
+        slept = begun - since <= SAMPLE_NS and self.sleeps != sleeps and self.preemptions == preemptions and wait > 0
+        if slept and (self.blocks != blocks or self.recurs()):
             self.waited += 1
             self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * SHORT_FACTOR
             if self.long_until < begun - LONG_BURST_NS:
@@ -164,3 +168,13 @@ cdef class Lookup:
             if wait > SHORT_NS:
                 self.long_until = max(self.long_until, begun - LONG_BURST_NS) + (wait - SHORT_NS) * LONG_FACTOR
         self.watch_until = max(ended, self.long_until) + WATCH_NS
+
+    cdef bint recurs(self) noexcept:
+        """Note a sleep without block input, and return whether it closely follows another one.
+
+        A single one is usually for a lock whose holder has no core, and threads would not help. But some file systems,
+        FUSE among them, count no input.
+        """
+        cdef bint recurs = self.lookups < self.suspect_until
+        self.suspect_until = self.lookups + RECUR_LOOKUPS
+        return recurs

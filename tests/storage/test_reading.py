@@ -66,6 +66,15 @@ def test_a_slow_disk_is_left_to_threads_for_a_while(waiting_s: float) -> None:
     wait_until(lambda: disk.lookup.glance(b"key") == b"key", "the loop reads again")
 
 
+def test_rare_sleeps_without_block_input_are_not_taken_for_a_slow_disk():
+    """They are waits for a lock whose holder has no core."""
+    disk = Disk()
+    for i in range(2000):
+        disk.waiting_s = 0.01 if i % 200 == 0 else 0.0
+        assert disk.lookup.glance(b"key") == b"key"
+    assert disk.lookup.waited == 0
+
+
 @pytest.mark.parametrize("size", [100, 5000])
 def test_a_slow_disk_does_not_delay_what_rocksdb_has_in_memory(tmp_path: Path, size: int) -> None:
     """A value in an SST file is found once its block was read; one in a blob file never is."""
