@@ -42,7 +42,7 @@ from dynafast.security.keys import NodeKeys
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
 from dynafast.shell.sleeping import Sleep
-from dynafast.storage.budget import MIB, disk_size, plan, share_heap
+from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.directory import opening_error
@@ -116,6 +116,7 @@ def run(settings: Settings) -> bool:
             }
             health = settings.node.health and sockets.enter_context(_listen("health", settings.node.health))
             server = _Server(settings, store, listener, redis, health, keys)
+            use_huge_pages(budget.total)
             ended = trio.run(server.run)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)  # a second signal must not interrupt the closing of the store

@@ -4,6 +4,7 @@ Each part is a limit: memory is taken only as data needs it.
 """
 
 import ctypes
+import mmap
 import shutil
 import sys
 from contextlib import suppress
@@ -20,7 +21,9 @@ LEVEL0_TRIGGER = 4  # files at which RocksDB merges level 0 by default
 LEVEL0_MAX = 384 * MIB  # a merge of more might not fit into the reserve
 LARGE_DISK = 32 * 1024 * MIB
 
-_M_ARENA_MAX = -8  # a parameter of glibc's mallopt
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_MMAP_MAX, _M_ARENA_MAX = -1, -3, -4, -8  # parameters of glibc's mallopt
+_MMAP_MAX = 65536  # glibc's default
+_MMAP_THRESHOLD = 4 * MIB  # a larger block that finds no space in the heap gets a mapping, which `free` returns
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,3 +111,24 @@ def share_heap() -> None:
     if sys.platform == "linux":
         with suppress(AttributeError):  # another C library
             ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+
+
+def use_huge_pages(size: int) -> None:
+    """Extend the heap by *size* bytes of transparent huge pages. They take memory only once they are used.
+
+    The caches and memtables are read at random, so with small pages most accesses miss the TLB. glibc asks for huge
+    pages only if an environment variable says so when the process starts.
+    """
+    if sys.platform != "linux":
+        return
+    libc = ctypes.CDLL(None)
+    if not hasattr(libc, "mallopt") or not libc.mallopt(_M_MMAP_MAX, 0):  # another allocator
+        return
+    libc.mallopt(_M_TRIM_THRESHOLD, -1)  # or `free` would shrink the heap again
+    libc.malloc.restype = ctypes.c_void_p
+    if start := libc.malloc(ctypes.c_size_t(size)):
+        first_page = ctypes.c_void_p(start - start % mmap.PAGESIZE)
+        libc.madvise(first_page, ctypes.c_size_t(size), mmap.MADV_HUGEPAGE)
+        libc.free(ctypes.c_void_p(start))
+    libc.mallopt(_M_MMAP_MAX, _MMAP_MAX)
+    libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD)

@@ -1,5 +1,9 @@
 """The memory budget: its parts, and the cgroup limit."""
 
+import os
+import platform
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -99,3 +103,29 @@ def test_indexes_are_partitioned_once_they_outgrow_the_block_cache(
     ) == partitioned
     assert store.glance(b"%08d" % 7) == b"value"
     store.close()
+
+
+HEAP_SCRIPT = """
+from dynafast.storage.budget import use_huge_pages
+
+use_huge_pages({size})
+kept = [bytes(60_000) + b"x" for _ in range(500)]
+address = id(kept[-1])
+for line in open("/proc/self/smaps"):
+    name, *rest = line.split()
+    if not name.endswith(":"):
+        first, last = (int(part, 16) for part in name.split("-"))
+    elif name in ("Rss:", "VmFlags:") and first <= address < last:
+        print(*rest)
+"""
+
+
+@pytest.mark.skipif(not Path("/sys/kernel/mm/transparent_hugepage").exists(), reason="no transparent huge pages")
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc" or "LD_PRELOAD" in os.environ, reason="another allocator")
+@pytest.mark.parametrize(("size", "advised"), [(512 * MIB, True), (2**60, False)])
+def test_later_allocations_get_huge_pages_unless_the_system_refuses_the_size(size, advised):
+    script = HEAP_SCRIPT.format(size=size)
+    found = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True, timeout=60)
+    resident_kib, _, *flags = found.stdout.split()
+    assert ("hg" in flags) == advised
+    assert int(resident_kib) < 64 * 1024
