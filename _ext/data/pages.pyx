@@ -214,8 +214,8 @@ cdef class PageMerger:
         try:
             self.replica.disk.commit()
         except BaseException:
-            for key, record in reversed(fresh):
-                self.replica.undo(key, nothing, record)
+            for key, record in fresh:
+                self.replica.undo(key)
             raise
         self.merged += len(fresh)
         return 0

@@ -128,7 +128,7 @@ cdef class Replica(Records):
         self.remember(object_key, record, local, data, SEAL_BYTES if stage else 0)
         return stage
 
-    cdef int undo(self, bytes object_key, Record held, Record record) except -1:
+    cdef int undo(self, bytes object_key) except -1:
         """Forget a staged write that the store refused. The store has told the journal, which restores the tree."""
         return self.hot.forget(object_key)
 

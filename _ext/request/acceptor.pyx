@@ -48,11 +48,9 @@ cdef bint cast_vote(
         raise RefusedError("a higher ballot was promised", {"ballot": max(promise, state)}, code="outbid")
     voter.held = held
     if proposal is None:
-        voter.written = with_promise(held, ballot)
+        table.commits.keep(voter.object_key, held, with_promise(held, ballot), &local, target=0)
     elif ballot != state or promise != promise_of(ballot):
-        voter.written = proposal
-    if voter.written is not None:
-        table.replica.keep(voter.object_key, held, voter.written, &local, target=0, stage=True)
+        table.commits.keep(voter.object_key, held, proposal, &local, target=0)
     table.commits.stage(voter)
     return True
 

@@ -32,6 +32,7 @@ cdef class Put(Quorum):
     cdef Record remote              # of a retry: the record that other nodes have; else None
     cdef Options options
     cdef uint64_t epoch             # the GC epoch when the record was read
+    cdef uint64_t replaced          # the digest of the record that a staged write has replaced here; 0: none
     cdef int rewrites               # of an overwrite: how often it was written again
     cdef int64_t patience_ms        # time that is left once it is written
     cdef int compare(self, Record theirs) except -1

@@ -176,8 +176,7 @@ cdef class Put(Quorum):
         if self.slots[mine].target >= 0:
             target = (<Peer>self.slots[self.slots[mine].target].peer).number
         self.epoch = table.replica.round
-        self.written = None
-        self.held = held
+        self.replaced = 0
         if injected("found-is-done") and record is not None: self.wanted, self.need, self.primaries = 1, 1, 0
         if record is None:
             if injected("ignore-only"): self.options.only = False
@@ -194,8 +193,8 @@ cdef class Put(Quorum):
             return table.commits.stage(self)
         else:
             self.record = record
-        if table.replica.keep(self.object_key, held, self.record, local, target, stage=True):
-            self.written = self.record
+        if table.commits.keep(self.object_key, held, self.record, local, target) and held.entry_count:
+            self.replaced = held.hash()
         return table.commits.stage(self)
 
     cdef Deferred deferred(self):
@@ -456,13 +455,13 @@ cdef class Put(Quorum):
         They have about as much data as this node, so that pays only if this node keeps digests too.
         """
         cdef int i
-        if not self.table.replica.keeps_digests() or self.options.retry or self.written is None:
+        if not self.table.replica.keeps_digests() or self.options.retry or not self.replaced:
             return False
-        if injected("replace-to-earlier-release"): return self.held.entry_count > 0
+        if injected("replace-to-earlier-release"): return True
         for i in range(self.count):
             if not ((<Peer>self.slots[i].peer).me or (<Peer>self.slots[i].peer).knows_replace):
                 return False
-        return self.held.entry_count > 0
+        return True
 
     cdef int replicate(self) except -1:
         """Send the whole merged record to the other nodes."""
@@ -476,7 +475,7 @@ cdef class Put(Quorum):
         if injected("new-version-only"): sent = wrong.version_alone(sent, self.version.actor, self.version.counter)
         out.size = 0
         if self.can_replace():
-            put_replace(out, self.rid, self.key, self.held.hash(), flags, self.epoch, sent)
+            put_replace(out, self.rid, self.key, self.replaced, flags, self.epoch, sent)
         else:
             put_store(out, self.rid, self.key, 0, flags, self.epoch, sent)
         for i in range(self.count):

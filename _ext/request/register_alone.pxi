@@ -68,11 +68,10 @@ cdef bint _change_alone(Proposer proposer, LoneChange request, bytes object_key)
     ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
     written = with_register(register, ballot, now)
     try:
-        table.replica.keep(object_key, held, written, &local, target=0, stage=True)
+        table.commits.keep(object_key, held, written, &local, target=0)
     except StoreError as error:
         request.rejected(error)
         return True
-    request.object_key, request.held, request.written = object_key, held, written
     table.commits.stage(request)
     table.commits.bound_staged()
     return True
@@ -82,7 +81,6 @@ cdef class LoneChange(ChangeRequest):
     """A change that may wait for the store by itself, in the place of the node's own vote."""
 
     cdef int accepted(self) except -1:
-        self.held = self.written = None
         if injected("change-alone-unsynced"): return self.covered()
         return self.table.commits.await_sync(self)
 

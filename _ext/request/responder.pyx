@@ -142,8 +142,7 @@ cdef int on_store(
             merged = incoming if relation & 2 else held.merged(incoming)
             if injected("lww-merge"): merged = wrong.newest_only(merged)
             if injected("merge-by-dots"): merged = wrong.by_dots(held, incoming)
-            if table.replica.keep(object_key, held, merged, &local, target, stage=True):
-                answer.object_key, answer.held, answer.written = object_key, held, merged
+            table.commits.keep(object_key, held, merged, &local, target)
     except ValueError as error:
         conn.fail(id, "bad-request", f"STORE without a record: {error}")
         return 0

@@ -59,9 +59,9 @@ def merge_records(Coordinator coordinator not None, list rows not None):
             if held.relation(record) & 1 if held.entry_count else coordinator.replica.is_over(record):
                 continue
             merging = Merging.__new__(Merging)
-            merging.errors, merging.object_key, merging.held = errors, object_key, held
-            merging.written = held.merged(record) if held.entry_count else record
-            coordinator.replica.keep(object_key, held, merging.written, &local, target=0, stage=True)
+            merging.errors = errors
+            record = held.merged(record) if held.entry_count else record
+            coordinator.commits.keep(object_key, held, record, &local, target=0)
             coordinator.commits.stage(merging)
             coordinator.commits.bound_staged()
     finally:

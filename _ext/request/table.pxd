@@ -26,8 +26,7 @@ cdef class Operation(Outcome):      # `Quorum` must be an Outcome as well, and a
     cdef uint64_t sequence          # of the store: this waits for a flush that covers it
     cdef int64_t deadline_ns
     cdef bytes object_key
-    cdef Record held                # the record of the key before `written`
-    cdef Record written             # the record that is staged; None: none is
+    cdef Record held                # of a vote or a response: the record that this node had
     cdef Py_ssize_t deferred_bytes  # of the write that waits for the disk
     cdef Held memory                # counts the large values that this has in memory; None: there are none
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1
@@ -84,8 +83,10 @@ cdef class GroupCommit:
     cdef Replica replica
     cdef object store
     cdef list staged                # Operations whose writes wait for the next `commit`
+    cdef list keys                  # the object keys of those writes
     cdef Py_ssize_t staged_bytes
     cdef list waiting               # Operations that wait for an fsync, by sequence
+    cdef bint keep(self, bytes object_key, Record held, Record record, Local *local, uint64_t target) except -1
     cdef int stage(self, Operation request) except -1
     cdef int bound_staged(self) except -1
     cdef int commit(self) except -1

@@ -16,13 +16,23 @@ cdef class GroupCommit:
         self.replica = replica
         self.store = store
         self.staged = []
+        self.keys = []
         self.waiting = []
 
+    cdef bint keep(self, bytes object_key, Record held, Record record, Local *local, uint64_t target) except -1:
+        """Do as `Replica.keep`, and return whether the write waits for the next `commit`. Call `stage` next.
+
+        No reference to the records is kept: freeing them now, while the CPU has them cached, is cheaper than later.
+        """
+        if not self.replica.keep(object_key, held, record, local, target, stage=True):
+            return False
+        self.keys.append(object_key)
+        self.staged_bytes += record.value_bytes() + held.value_bytes()
+        return True
+
     cdef int stage(self, Operation request) except -1:
-        """Let a request go on once the store has accepted its staged write."""
+        """Let a request continue once the store has accepted the staged writes."""
         self.staged.append(request)
-        if request.written is not None:
-            self.staged_bytes += request.written.value_bytes() + request.held.value_bytes()
         return 0
 
     cdef int bound_staged(self) except -1:
@@ -33,17 +43,16 @@ cdef class GroupCommit:
 
     cdef int commit(self) except -1:
         """Have the store accept all staged writes, then let their requests go on; or undo and reject all of them."""
-        cdef list staged
+        cdef list staged, keys
         cdef Operation request
         while self.staged:
-            staged, self.staged = self.staged, []
+            staged, keys, self.staged, self.keys = self.staged, self.keys, [], []
             self.staged_bytes = 0
             try:
                 self.store.commit()
             except StoreError as error:
-                for request in reversed(staged):
-                    if request.written is not None:
-                        self.replica.undo(request.object_key, request.held, request.written)
+                for object_key in keys:
+                    self.replica.undo(object_key)
                 for request in staged:
                     request.rejected(error)
                 continue
