@@ -22,6 +22,7 @@ LEVEL0_MAX = 384 * MIB  # a merge of more might not fit into the reserve
 LARGE_DISK = 32 * 1024 * MIB
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_MMAP_MAX, _M_ARENA_MAX = -1, -3, -4, -8  # parameters of glibc's mallopt
+_MADV_HUGEPAGE = 14  # not every build of Python has it in `mmap`
 _MMAP_MAX = 65536  # glibc's default
 _MMAP_THRESHOLD = 4 * MIB  # a larger block that finds no space in the heap gets a mapping, which `free` returns
 
@@ -128,7 +129,7 @@ def use_huge_pages(size: int) -> None:
     libc.malloc.restype = ctypes.c_void_p
     if start := libc.malloc(ctypes.c_size_t(size)):
         first_page = ctypes.c_void_p(start - start % mmap.PAGESIZE)
-        libc.madvise(first_page, ctypes.c_size_t(size), mmap.MADV_HUGEPAGE)
+        libc.madvise(first_page, ctypes.c_size_t(size), _MADV_HUGEPAGE)
         libc.free(ctypes.c_void_p(start))
     libc.mallopt(_M_MMAP_MAX, _MMAP_MAX)
     libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD)
