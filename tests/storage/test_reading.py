@@ -68,6 +68,7 @@ def test_a_slow_disk_is_left_to_threads_for_a_while(waiting_s: float) -> None:
 
 def test_rare_sleeps_without_block_input_are_not_taken_for_a_slow_disk():
     """They are waits for a lock whose holder has no core."""
+    slow_down(Disk().lookup, 0.001)  # loading this code from the disk would be block input
     disk = Disk()
     for i in range(2000):
         disk.waiting_s = 0.01 if i % 200 == 0 else 0.0
