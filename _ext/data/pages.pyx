@@ -214,7 +214,7 @@ cdef class PageMerger:
         try:
             self.replica.disk.commit()
         except BaseException:
-            for key, record in fresh:
+            for key, _ in fresh:
                 self.replica.undo(key)
             raise
         self.merged += len(fresh)
