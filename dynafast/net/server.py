@@ -116,7 +116,6 @@ def run(settings: Settings) -> bool:
             }
             health = settings.node.health and sockets.enter_context(_listen("health", settings.node.health))
             server = _Server(settings, store, listener, redis, health, keys)
-            use_huge_pages(budget.total)
             ended = trio.run(server.run)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)  # a second signal must not interrupt the closing of the store
@@ -205,6 +204,7 @@ class _Server:
         elif remembered is not None:
             log.info("store.opened", boot=self._store.boot, clean=self._store.was_clean)
         self._node = self._make_node(start, address)
+        use_huge_pages(self._store.budget.total)  # not earlier: the caches' empty tables would take memory at once
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
         kind, flusher, reader = self._settings.node.sockets, self._store.flusher(), Reader(self._store.get_many)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)

@@ -23,6 +23,7 @@ LARGE_DISK = 32 * 1024 * MIB
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_MMAP_MAX, _M_ARENA_MAX = -1, -3, -4, -8  # parameters of glibc's mallopt
 _MADV_HUGEPAGE = 14  # not every build of Python has it in `mmap`
+_SMALL_PAGES = 8 * MIB  # the first bytes of the extension keep small pages, so that an idle node takes no huge one
 _MMAP_MAX = 65536  # glibc's default
 _MMAP_THRESHOLD = 4 * MIB  # a larger block that finds no space in the heap gets a mapping, which `free` returns
 
@@ -128,8 +129,8 @@ def use_huge_pages(size: int) -> None:
     libc.mallopt(_M_TRIM_THRESHOLD, -1)  # or `free` would shrink the heap again
     libc.malloc.restype = ctypes.c_void_p
     if start := libc.malloc(ctypes.c_size_t(size)):
-        first_page = ctypes.c_void_p(start - start % mmap.PAGESIZE)
-        libc.madvise(first_page, ctypes.c_size_t(size), _MADV_HUGEPAGE)
+        first_page = ctypes.c_void_p(start - start % mmap.PAGESIZE + _SMALL_PAGES)
+        libc.madvise(first_page, ctypes.c_size_t(max(0, size - _SMALL_PAGES)), _MADV_HUGEPAGE)
         libc.free(ctypes.c_void_p(start))
     libc.mallopt(_M_MMAP_MAX, _MMAP_MAX)
     libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD)
