@@ -118,13 +118,14 @@ class Budget:
         """Whether *other*, which has no seat of an object key, keeps its record as a hint for a machine besides *host*.
 
         No other copy counts. One that is kept for *host*, or left over from a seat that moved on, is deleted as soon as
-        *host* has confirmed that it has the record, and *host* may just have done so.
+        *host* has confirmed that it has the record, and *host* may just have done so. Nor does a hint that has been
+        deleted since the last sync: only a power cut would bring it back.
         """
         try:
-            data = other.disk.durable(key)
+            copies = other.disk.present(key), other.disk.durable(key)
         except CorruptRecordError:
             return False
-        return data is not None and any(id != host.id for id in hinted_for(data))
+        return all(data is not None and any(id != host.id for id in hinted_for(data)) for data in copies)
 
     def serves(self, host: Host, key: bytes) -> bool:
         """Whether a machine has a seat of a key. It says so itself; if it is down, all running machines must say so."""

@@ -8,7 +8,7 @@ from dynafast.sim.draw import draw
 from dynafast.sim.history import NOTHING
 from dynafast.sim.run import Simulation
 from dynafast.sim.world import World
-from dynafast.storage.interface import object_key
+from dynafast.storage.interface import Batch, Family, object_key
 
 RECORD = Record([(7, 1, 0)], [(7, 1, 0, bytes(16), b"v")])
 
@@ -89,6 +89,20 @@ def test_a_copy_that_goes_once_the_machine_has_confirmed_it_does_not_count(left_
     keep(sim, struck)
     keep(sim, other, hint=b"" if left_over else sim.hosts[struck].id)
     acknowledge(sim)
+    assert not Budget(sim).allows_loss(sim.hosts[struck])
+
+
+def test_a_hint_that_was_deleted_since_the_last_sync_does_not_count():
+    sim = cluster(nodes=5)
+    key = sim.histories[0].key
+    owners = sim.hosts[0].node.cluster.seats.holders(sim.position(key) * sim.options.partitions >> 64)
+    struck = next(number for number, host in enumerate(sim.hosts) if host.id in owners)
+    other = next(number for number, host in enumerate(sim.hosts) if host.id not in owners)
+    keep(sim, struck)
+    keep(sim, other, hint=b"elsewise")
+    acknowledge(sim)
+    assert Budget(sim).allows_loss(sim.hosts[struck])
+    sim.hosts[other].disk.write(Batch([(Family.OBJECTS, object_key(sim.position(key), key), None)]))
     assert not Budget(sim).allows_loss(sim.hosts[struck])
 
 
