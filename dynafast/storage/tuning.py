@@ -11,7 +11,10 @@ from dynafast.storage.interface import Family
 
 _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
-_BLOB_SIZE_MIN = 4096  # smaller values stay in the tables
+
+# Smaller values stay in the tables. A limit of 512 halves the bytes written for records of 1 kB, but it serves no more
+# requests a second, and the store takes a tenth more disk.
+_BLOB_SIZE_MIN = 4096
 
 # Cuts the index and the filter of new SST files into small blocks. That adds 2 µs to a lookup. But whole ones that do
 # not fit into the block cache make each lookup load a megabyte: 217 µs instead of 19.
