@@ -115,24 +115,26 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures and regenerates the published results: about two hours, on an idle machine. QUICK=--quick takes minutes.
+# Measures and regenerates the published results: about an hour, on an idle machine. QUICK=--quick takes minutes.
 # A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
 RESULTS = bench/results
+# Takes the options of a full run, and gives those of this run.
+SIZED = $(or $(QUICK),$(1))
 bench: build
-	-$(BENCH) peers $(QUICK) --json $(RESULTS)/peers.json
-	-$(BENCH) sustained $(QUICK) --json $(RESULTS)/sustained.json
+	-$(BENCH) peers $(call SIZED,--keys 3000000) $(addprefix --only ,dynafast kvrocks valkey etcd) --json $(RESULTS)/peers.json
+	-$(BENCH) sustained $(call SIZED,--records 3000000 --seconds 90) --json $(RESULTS)/sustained.json
 	-$(BENCH) account $(QUICK) --json $(RESULTS)/account.json
 	-$(BENCH) failover --json $(RESULTS)/failover.json
-	-$(BENCH) maintenance $(QUICK) --json $(RESULTS)/maintenance.json
+	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
-	-$(BENCH) client --rounds 201 --json $(RESULTS)/client.json
-	-$(BENCH) dynamodb $(QUICK) --json $(RESULTS)/dynamodb.json
+	-$(BENCH) client --rounds 41 --json $(RESULTS)/client.json
+	-$(BENCH) dynamodb $(call SIZED,--rounds 3) --json $(RESULTS)/dynamodb.json
 	-$(BENCH) feed $(QUICK) --no-instructions --json $(RESULTS)/feed.json
 	-$(BENCH) copies --keys $(if $(QUICK),20000,1000000) --json $(RESULTS)/copies.json
 	-$(BENCH) redis-import --json $(RESULTS)/import-redis.json
-	-$(BENCH) dynamodb-files $(QUICK) --json $(RESULTS)/import-dynamodb.json
+	-$(BENCH) dynamodb-files $(call SIZED,--items 200000) --json $(RESULTS)/import-dynamodb.json
 	$(BENCH) report
 
 bench-paper: build

@@ -24,7 +24,12 @@ from bench.peers.targets import Sample
 
 ROOT = Path(__file__).parents[1]
 RESULTS = ROOT / "bench" / "results"
-PAGES = (ROOT / "README.md", ROOT / "docs/reference/benchmarks.md", ROOT / "docs/internals/paper.md")
+PAGES = (
+    ROOT / "README.md",
+    ROOT / "docs/reference/benchmarks.md",
+    ROOT / "docs/internals/benchmarking.md",
+    ROOT / "docs/internals/paper.md",
+)
 SECTION = re.compile(r"(?P<begin><!-- bench: (?P<name>[\w-]+) -->\n).*?(?P<end><!-- end -->)", re.DOTALL)
 UNMEASURED = "Not measured for this version: `make bench` does so."
 

@@ -209,9 +209,8 @@ def _measure_resp(
 
 
 def tables(found: Mapping[str, Any], *, targets: bool = True) -> str:
-    """Return the results as Markdown: the loads, and the ratios."""
+    """Return the results as Markdown: the loads and, with *targets*, the ratios."""
     samples = found["systems"]
-    columns = 5 if targets else 3
     rows = [
         [*found["setups"][label], measure, *_figures([sample for sample in rounds if sample])]
         for label, measures in samples.items()
@@ -219,15 +218,10 @@ def tables(found: Mapping[str, Any], *, targets: bool = True) -> str:
         if any(rounds)
     ]
     head = ["system", "port", "durability", "keys", "load", "requests/s", "lowest .. highest", *COLUMNS.values()]
-    compared = [ratio for ratio in ratios(found["keys"], found["sizes"]) if ratio.values(samples)]
-    parts = [
-        table([*head, "client cores"], rows),
-        MARKS,
-        table(
-            ["ratio", "median", "lowest .. highest", "target", ""][:columns],
-            [ratio.row(samples)[:columns] for ratio in compared],
-        ),
-    ]
+    parts = [table([*head, "client cores"], rows), MARKS]
+    if targets:
+        compared = [ratio.row(samples) for ratio in ratios(found["keys"], found["sizes"]) if ratio.values(samples)]
+        parts.append(table(["ratio", "median", "lowest .. highest", "target", ""], compared))
     if found.get("versions"):
         parts.append(f"Versions: {'; '.join(found['versions'].values())}.")
     parts += [f"Not installed: {name}." for name in found.get("skipped", ())]

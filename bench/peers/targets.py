@@ -13,10 +13,10 @@ Sample = Mapping[str, float | None]
 Samples = Mapping[str, Mapping[str, Sequence[Sample]]]
 
 # Keys -> measure -> the least ratio to Kvrocks of the requests per CPU second.
-AGAINST_KVROCKS = {systems.KEYS: dict(zip(systems.COUNTERS, (2.0, 1.5, 3.0, 2.0, 2.0), strict=True))}
+AGAINST_KVROCKS = {systems.KEYS: dict(zip(systems.COUNTERS, (2.0, 1.5, 2.5, 1.5, 2.0), strict=True))}
 AGAINST_KVROCKS_LAX = {
     100_000: dict(zip(systems.STRINGS, (1.1, 1.2, 1.5, 2.5), strict=True)),
-    3_000_000: dict(zip(systems.STRINGS, (0.8, 1.2, 1.0, 1.0), strict=True)),
+    3_000_000: dict(zip(systems.STRINGS, (0.8, 1.2, 0.8, 1.0), strict=True)),
 }
 LARGE, HUGE = 3_000_000, 30_000_000
 

@@ -60,7 +60,7 @@ def filled(section: str, directory: Path, *names: str) -> tuple[str, list[str]]:
 @pytest.mark.parametrize(
     ("name", "shown"),
     [
-        ("peers", "against Kvrocks | 0.50x | 0.50 .. 0.50 |\n"),
+        ("peers", "| 7,000 | SET | ≈2,000 | 1,000 .. 3,000 |"),
         ("sustained", "| fixed rate | 2,000 | 3 | 1.00 | 20.0 | 41.0 | 90.0 | 0 | 0 |"),
         ("failover", "| 9,000 | 1,200 |"),
         ("maintenance", "| replace | 12 s |"),
