@@ -121,6 +121,16 @@ def _server(machine: Machine, *settings: str) -> list[str]:
     return ["redis-server", str(config)]
 
 
+def _wait_for_replicas(lab: Lab, count: int) -> None:
+    """Wait until so many replicas have their primary's data. Redis delays the first copy by five seconds."""
+    servers = [redis.Redis(machine.address) for machine in lab.machines]
+
+    def synced(server: Any) -> bool:
+        return bool(server.info("replication").get("master_link_status") == "up")
+
+    wait_for(lambda: sum(map(synced, servers)) == count, "the replicas' first copy")
+
+
 class RedisCluster(System):
     """Three primaries with a replica each."""
 
@@ -137,6 +147,7 @@ class RedisCluster(System):
         subprocess.run(create, check=True, capture_output=True)
         wait_for(lambda: self.store(lab).put("ready", 1) is None, "Redis Cluster")
         wait_for(lambda: self._nodes(lab).count("slave") == 3, "the replicas")
+        _wait_for_replicas(lab, 3)  # one that never had the data does not take over
 
     def _nodes(self, lab: Lab) -> str:
         for machine in lab.machines:
@@ -178,6 +189,7 @@ class RedisSentinel(System):
             wait_for(redis.Redis(machine.address).ping, "redis-server")
         for sentinel in self._sentinel(lab).sentinels:  # one that does not know everybody yet cannot fail over
             wait_for(lambda sentinel=sentinel: self._knows_all(sentinel.sentinel_master(MASTER)), "a sentinel")
+        _wait_for_replicas(lab, self.machines - 1)
 
     def _knows_all(self, primary: dict[str, Any]) -> bool:
         return bool(primary["num-slaves"] == primary["num-other-sentinels"] == self.machines - 1)
