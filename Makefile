@@ -115,7 +115,7 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures and regenerates the published results: about an hour, on an idle machine. QUICK=--quick takes minutes.
+# Measures and regenerates the published results: about 45 minutes, on an idle machine. QUICK=--quick takes minutes.
 # A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
