@@ -125,7 +125,7 @@ def _throughput(found: Found) -> str:
         limited |= {name for name, each in rounds.items() if (peers.middle(each, "client_cores") or 0) >= peers.BUSY}
     notes = [f"Each store has {found['keys']:,} keys and syncs every write."]
     if limited:
-        notes.append(f"The client may have limited {' and '.join(sorted(limited))}.")
+        notes.append(f"The benchmark's client may have been the bottleneck for {' and '.join(sorted(limited))}.")
     if len(rows) < len(COMPARED):
         notes.append(f"{len(COMPARED) - len(rows)} of {len(COMPARED)} comparisons had no clear result.")
     chart = f"![Requests per second, with the range of the rounds]({CHART})"

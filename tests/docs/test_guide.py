@@ -45,6 +45,7 @@ def test_the_tutorial_keeps_a_shop_through_a_crash_a_partition_and_a_mistake(tmp
     assert "<title>" in page
     assert set(re.findall(r'^dynafast_up\{node="(\w+)"\} 1', metrics, re.M)) == {"n1", "n2", "n3"}
     assert "n2 is not responding" in said["dynafast status"]
+    assert "bread" in said["dynafast items cart/ada --r 1"].splitlines()
     assert not (tmp_path / "shop").exists()
 
 
@@ -54,7 +55,8 @@ def test_the_readme_works_from_python_redis_cli_and_boto3(tmp_path: Path) -> Non
     here["redis-cli"] = f"redis-cli -u redis://{here['127.0.0.1:6379']}"
     with Typist(tmp_path, here) as reader:
         said = reader.follow("README.md", {"make ": SKIP})
-    assert {command.split()[0] for command in said} == {"dynafast", "redis-cli"}
+    assert {command.split()[0] for command in said} == {"dynafast", "redis-cli", "kill"}
+    assert not (tmp_path / "n1").exists()
 
 
 def said_by(folder: Path) -> list[Path]:
