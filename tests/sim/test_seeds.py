@@ -26,3 +26,8 @@ def test_the_history_knows_that_deletions_take_the_room_of_names() -> None:
 def test_the_history_knows_that_unacknowledged_writes_take_the_room_of_names() -> None:
     """The acknowledged write that named the repeated one was replaced by writes whose clients got no answer."""
     assert simulate(149782371, ops=2000).violation is None
+
+
+def test_an_expired_value_is_not_back_when_its_replacement_was_swept() -> None:
+    """The clocks jump by a day, and a new write joins the expired value on a replica that missed its replacement."""
+    assert simulate(59100722, ops=300).violation is None

@@ -437,6 +437,8 @@ class KeyHistory:
                 continue
             alive_seen |= write.bit | write.seen
             write.time = time
+            if write.end and not write.touched and self._clocks.had_passed(write.end, self._now):
+                continue  # no node returns it, and its replacement may have been swept since it expired
             # By now every write is there that has taken effect, whether it was acknowledged or not.
             back = self.gone_at_last & write.bit and not self._may_return(write, (actor, counter), ALL)
             if value is not None and (self.buried.get(actor, 0) >= counter or back):
