@@ -95,7 +95,9 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     # Keys are hashed, so each merge of level 0 rewrites all of the level below. Up to this size that is the only level.
     options.set_max_bytes_for_level_base(budget.within_disk(16 * budget.memtable, 32))
     options.set_level_zero_file_num_compaction_trigger(budget.level0_trigger)
-    options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))  # a compaction takes up to 25
+    options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))
+    # A compaction can take twice this limit, and must fit into the released reserve. RocksDB's default is 1,600 MiB.
+    options.set_max_compaction_bytes(budget.within_disk(1600 * _MIB, 64))
     # Values of some KB are written once, to files of their own, and compaction moves only keys and pointers. At 2000
     # puts of 20 KB a second, the p99.9 of a put was 4 ms instead of 24 ms (2 cores, 0.7 GB of objects).
     options.set_enable_blob_files(True)
