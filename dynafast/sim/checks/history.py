@@ -259,6 +259,10 @@ class KeyHistory:
         if end != write.end or bool(end) != bool(write.ttl_ns):
             raise ViolationError("ends-agree", f"a copy of w{write.index} ends at {end}, another at {write.end}", self)
 
+    def _had_expired(self, write: Write, since_ns: int) -> bool:
+        """Whether a write has been expired for every node since a true time. That is unknown after a touch."""
+        return bool(write.end) and not write.touched and self._clocks.had_passed(write.end, since_ns)
+
     def _over(self, now_ns: int) -> int:
         """Return the set of writes that may have ended for some node, and of the writes that these have seen."""
         self._clocks.refresh()
@@ -359,7 +363,7 @@ class KeyHistory:
         shown = self.shown(found, context)
         began = reading.started_ns
         for _, write in found:
-            if write.end and not write.touched and self._clocks.had_passed(write.end, began):
+            if self._had_expired(write, began):
                 raise ViolationError("ended-is-gone", f"w{write.index} is returned after its expiry", self)
         self.note(lambda: f"{client} get from {began / MS:.3f} found {_listed(found, strict=strict)}")
         for dot, write in found if len(found) > 1 else ():
@@ -437,7 +441,7 @@ class KeyHistory:
                 continue
             alive_seen |= write.bit | write.seen
             write.time = time
-            if write.end and not write.touched and self._clocks.had_passed(write.end, self._now):
+            if self._had_expired(write, self._now):
                 continue  # no node returns it, and its replacement may have been swept since it expired
             # By now every write is there that has taken effect, whether it was acknowledged or not.
             back = self.gone_at_last & write.bit and not self._may_return(write, (actor, counter), ALL)
