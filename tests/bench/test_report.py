@@ -86,7 +86,9 @@ def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
 def test_the_headline_shows_losses_and_failures_of_whichever_results_exist(tmp_path: Path) -> None:
     text, _ = filled("headline", tmp_path, "peers")
     assert re.findall(r"^\| one node.*", text, re.M) == ["| one node, SET | 2,000 | Valkey: 5,000 |"]
-    assert "may have been the bottleneck for Valkey. 4 of 5 comparisons had no clear result." in text
+    assert (
+        "The benchmark's client may have been the bottleneck for Valkey. 4 of 5 comparisons had no clear result."
+    ) in text
     text, _ = filled("headline", tmp_path, "sustained", "failover")
     assert "at most 9,000 requests per second" in text
     assert "cut off for 45 s" in text
