@@ -58,6 +58,11 @@ class Budget:
         return min(4 * MIB, self.memtable // 2)
 
     @property
+    def compaction(self) -> int:
+        """The limit for the input of a compaction. One can take twice as much, which must fit into the reserve."""
+        return self.within_disk(1600 * MIB, 64)  # RocksDB's default, on a large disk
+
+    @property
     def level0_trigger(self) -> int:
         """The number of files at which level 0 is merged.
 

@@ -20,6 +20,7 @@ from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.database import Database
 from dynafast.storage.interface import Family
 from dynafast.storage.reserve import RESERVE_MAX
+from dynafast.storage.tuning import BLOB_CUTOFF
 from dynafast.wording import size_text
 
 BASE_RATE = 50_000  # bytes per second that forced compaction may write,
@@ -32,7 +33,7 @@ PLAN_S = 10.0  # between two estimates of the next step
 PERIOD_S = 7 * 86_400  # RocksDB rewrites files that are older
 FIRST_REMINDER_S, REMINDER_S = 600.0, 86_400.0  # an idle RocksDB looks for such files only when its options are set
 
-_BLOB_CUTOFF = "blob_garbage_collection_age_cutoff"  # the share of blob files, the oldest, that a compaction rewrites
+_CUTOFF_OPTION = "blob_garbage_collection_age_cutoff"
 
 
 class _Step(NamedTuple):
@@ -164,7 +165,7 @@ class Eraser:
     def _awaits_space(self, current: _Pass) -> bool:
         """Whether the store has yet to recover from a full disk, or RocksDB's own compactions need the free space."""
         database = self._database
-        if database.full:
+        if database.full and database.background_error():
             return True
         free = database.reserve.free()
         busy = database.number("num-running-compactions") or database.number("compaction-pending")
@@ -251,7 +252,7 @@ class Eraser:
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         options.set_exclusive_manual_compaction(False)
         if blob_cutoff is not None:  # else blob files keep the deleted values until half of them is garbage
-            handle.set_options({_BLOB_CUTOFF: str(blob_cutoff)})
+            handle.set_options({_CUTOFF_OPTION: str(blob_cutoff)})
         try:
             while True:
                 handle.compact_range(first or None, last, options)  # swallows errors
@@ -263,7 +264,7 @@ class Eraser:
                 old, first = left, max(first, min(table.first for table in left))
         finally:
             if blob_cutoff is not None:
-                handle.set_options({_BLOB_CUTOFF: "0.25"})  # RocksDB's default
+                handle.set_options({_CUTOFF_OPTION: str(BLOB_CUTOFF)})
         if left:
             raise database.background_error() or StoreError(
                 f"RocksDB has not compacted {min(left).name}, with {size_text(database.reserve.free())} free on the "

@@ -53,10 +53,6 @@ class Reserve:
         except OSError:
             return 0
 
-    def releasable(self) -> int:
-        """Return the bytes that `release` would free."""
-        return max(0, self.size - self._max // KEPT_SHARE)
-
     def lend(self) -> None:
         """Free the whole reserve, until `restore`."""
         with suppress(OSError):
@@ -70,19 +66,21 @@ class Reserve:
 
     def release(self) -> None:
         """Give up all but what an opening needs. `grow` takes it again once the disk has space to spare."""
-        if self.releasable():
+        if self.size > self._max // KEPT_SHARE:
             with suppress(OSError):
                 os.truncate(self._path, self._max // KEPT_SHARE)
                 self.size = self._max // KEPT_SHARE
         self.restore()
 
-    def grow(self, stored: Callable[[], int]) -> None:
-        """Grow towards the *stored* bytes of the store, but only so far that as much stays free as is reserved."""
+    def grow(self, stored: Callable[[], int], needed: Callable[[], int] = lambda: 0) -> None:
+        """Grow towards the *stored* bytes, but leave as much free as is reserved, besides the *needed* bytes."""
         if self.short:
             self.restore()
             return
         free = self.free()
-        wanted = RESERVE_MIN if free > PLENTY else (stored() // RESERVE_MIN + 2) * RESERVE_MIN
+        wanted = RESERVE_MIN
+        if free <= PLENTY:
+            wanted, free = (stored() // RESERVE_MIN + 2) * RESERVE_MIN, free - needed()
         for target in (min(wanted, self._max), min(wanted, self._max // KEPT_SHARE)):
             if self.size < target <= free - (target - self.size):
                 self.size = self._allocate(self.size, min(target, self.size + STEP_MAX))

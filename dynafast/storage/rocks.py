@@ -18,15 +18,16 @@ from rocksdict import ReadOptions, WriteBatch
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
 from dynafast._ext.submit import submit
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.budget import MEMTABLES, Budget
+from dynafast.storage.budget import Budget
 from dynafast.storage.database import Database
 from dynafast.storage.directory import opening_error
 from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
+from dynafast.storage.headroom import COPIES, Headroom
 from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
 from dynafast.storage.opening import begin, finish
-from dynafast.storage.reserve import PLENTY
+from dynafast.storage.reserve import RESERVE_MAX
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
@@ -64,9 +65,11 @@ class RocksStore(Database):
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self.eraser = Eraser(self, lambda: self.accepted_bytes)
         self._ticked = -1  # `sequence` at the last `tick`
-        self._watched = (0.0, 0)  # when `_watch_space` last looked, and the files in level 0 then
-        self._level0_files = 0
-        self._cramped = False  # whether the next merge of level 0 is about to outgrow the space that can be had for it
+        self._headroom = Headroom(self)
+        self._watched = 0.0  # when `_watch_space` last looked
+        self._allowed = 0  # `accepted_bytes` at which the free space is checked again
+        self._cramped = False  # whether that check has failed since `_watch_space` last looked
+        self._granted = START_BYTES  # `accepted_bytes` up to which writes are taken even then
         self._is_open = True
         try:
             if sys.platform == "linux":
@@ -156,14 +159,19 @@ class RocksStore(Database):
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
-        if (self.reserve.short or self._cramped) and self.accepted_bytes + sum(
-            map(len, self.staged.values())
-        ) > START_BYTES:
-            raise self._withheld()
+        if self.accepted_bytes >= self._allowed:
+            self._check_space()
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
         self.accepted_bytes += size
         self.sequence += 1
         return self.sequence
+
+    def _check_space(self) -> None:
+        """Allow as many more bytes as the disk has room for, or refuse the write that is being submitted."""
+        allowance = 0 if self._cramped else self._headroom.allowance()
+        self._allowed, self._cramped = self.accepted_bytes + allowance, not allowance
+        if self._cramped and self.accepted_bytes + sum(map(len, self.staged.values())) > self._granted:
+            raise self._withheld()
 
     def _add(self, batch: Batch, changes: WriteBatch) -> int:
         """Add *batch* to *changes*; return the bytes of its keys and values."""
@@ -241,7 +249,7 @@ class RocksStore(Database):
     def compact(self) -> None:
         """See `Store`."""
         self.reserve.release()
-        self._cramped = False
+        self._granted = self.accepted_bytes + min(self.reserve.free(), RESERVE_MAX) // (COPIES + 1)  # for deletions
         self.eraser.request()
 
     def compaction(self) -> dict[str, object]:
@@ -263,29 +271,18 @@ class RocksStore(Database):
         with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
             self._recover()
             self._watch_space()
-            if self._ticked != self.sequence or self.throttled or self._cramped:
+            if self._ticked != self.sequence or self.throttled:
                 self._ticked = self.sequence
                 backlog = self.backlog()
-                self._level0_files = backlog.level0_files
                 self.throttle.adjust(backlog.pressure)
                 self._fit_indexes(backlog.size)
 
     def _watch_space(self) -> None:
-        """Keep up the reserve, and stop writes before they make a merge of level 0 too large for it.
-
-        That merge cannot be divided. Once it does not fit, writes would turn all free space into more of level 0.
-        """
-        now, (then, files) = time.monotonic(), self._watched
-        if self.eraser.hurried or (now - then < RESERVE_S and files == self._level0_files):
-            return
-        self._watched, self._cramped = (now, self._level0_files), False
-        self.reserve.grow(lambda: self.usage()[1])
-        if self._level0_files > self.budget.level0_trigger and (free := self.reserve.free()) < PLENTY:
-            tables = self.tables(Family.OBJECTS)
-            below = min((table.level for table in tables if table.level), default=0)
-            merge = sum(table.size for table in tables if table.level <= below)
-            # A memtable that is yet to be flushed takes space, and adds to the merge.
-            self._cramped = merge + 2 * MEMTABLES * self.budget.memtable > free + self.reserve.releasable()
+        """Keep up the reserve, and have the next write check the free space, which other programs change too."""
+        if (now := time.monotonic()) - self._watched >= RESERVE_S:
+            self._watched, self._allowed, self._cramped = now, 0, False
+            if not self.eraser.hurried:
+                self.reserve.grow(lambda: self.usage()[1], self._headroom.needed)
 
     def backlog(self) -> Backlog:
         """Return the work that RocksDB has yet to do for the records. Raises StoreError."""

@@ -15,6 +15,7 @@ _BLOCK_SIZE = 4096  # RocksDB's default
 # Smaller values stay in the tables. A limit of 512 halves the bytes written for records of 1 kB, but it serves no more
 # requests a second, and the store takes a tenth more disk.
 _BLOB_SIZE_MIN = 4096
+BLOB_CUTOFF = 0.25  # RocksDB's default: a compaction rewrites the blobs of its keys in this oldest share of the files
 
 # Cuts the index and the filter of new SST files into small blocks. That adds 2 µs to a lookup. But whole ones that do
 # not fit into the block cache make each lookup load a megabyte: 217 µs instead of 19.
@@ -40,6 +41,8 @@ def database_options(budget: Budget) -> Options:
     options.set_max_total_wal_size(2 * budget.memtable)
     # After a full disk, RocksDB resumes only with as much free space as the largest memtable of any family.
     options.set_write_buffer_size(budget.memtable)
+    # A manifest that could not preallocate its space, 4 MiB by default, fails on a full disk, and then all writes do.
+    options.set_manifest_preallocation_size(budget.within_disk(4 * _MIB, 512, _MIB // 4))
     # One flush and one compaction, and up to two more compactions when they fall behind. They run at normal priority:
     # at a lower one they starve on a busy machine.
     options.set_max_background_jobs(4)
@@ -96,8 +99,7 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_max_bytes_for_level_base(budget.within_disk(16 * budget.memtable, 32))
     options.set_level_zero_file_num_compaction_trigger(budget.level0_trigger)
     options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))
-    # A compaction can take twice this limit, and must fit into the released reserve. RocksDB's default is 1,600 MiB.
-    options.set_max_compaction_bytes(budget.within_disk(1600 * _MIB, 64))
+    options.set_max_compaction_bytes(budget.compaction)
     # Values of some KB are written once, to files of their own, and compaction moves only keys and pointers. At 2000
     # puts of 20 KB a second, the p99.9 of a put was 4 ms instead of 24 ms (2 cores, 0.7 GB of objects).
     options.set_enable_blob_files(True)

@@ -38,30 +38,59 @@ def test_the_reserve_follows_the_data_and_never_fills_the_disk(
     assert allocated(tmp_path) == expected
 
 
-def test_writes_stop_before_level_0_outgrows_the_space_for_its_merge(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """A store on a disk of 96 MiB, which compacts only on request."""
     monkeypatch.setattr(rocks, "RESERVE_S", 0.0)
     store = rocks.RocksStore(tmp_path, Budget(disk=96 * MIB))
-    store._objects.set_options({"disable_auto_compactions": "true"})  # as if they did not fit
-    store.reserve.free = lambda: 5 * MIB
+    store._objects.set_options({"disable_auto_compactions": "true"})
+    yield store
+    store.close(clean=False)
 
-    def add_files(count: int) -> None:
-        for _ in range(count):
-            for _ in range(100):
-                store.put(os.urandom(8), os.urandom(3000))
-            store._objects.flush()
-            store.tick()
 
+def write(store: rocks.RocksStore, total: int, size: int = 3000) -> None:
+    for _ in range(total // 300_000):
+        for _ in range(300_000 // size):
+            store.put(os.urandom(8), os.urandom(size))
+        store._objects.flush()
+
+
+def test_writes_stop_before_level_0_outgrows_the_space_for_its_merge(store) -> None:
+    store.reserve.free = lambda: 13 * MIB - store.usage()[1]
+    store.tick()
     with pytest.raises(StoreError, match="the disk is full"):
-        add_files(30)
+        write(store, 13 * MIB)  # faster than the ticks
     assert store.full
-    assert 1 * MIB < store.number("live-sst-files-size") < 5 * MIB
+    assert 4 * MIB < store.number("live-sst-files-size") < store.reserve.free()
     store.reserve.free = lambda: 100 * MIB
     store.tick()
-    add_files(1)
+    write(store, MIB)
     assert not store.full
-    store.close()
+
+
+@pytest.mark.parametrize(("size", "enough", "too_little"), [(3000, 4, 2), (100_000, 8, 6)])
+def test_compacted_data_needs_space_for_one_compaction_and_its_blobs(store, size, enough, too_little) -> None:
+    write(store, 24 * MIB, size)
+    store._objects.compact_range(None, None)
+    store.reserve.free = lambda: enough * MIB
+    store.tick()
+    store.put(b"fits", b"1")
+    store.reserve.free = lambda: too_little * MIB
+    store.tick()
+    with pytest.raises(StoreError, match="the disk is full"):
+        store.put(b"does not fit", b"1")
+
+
+def test_a_requested_compaction_makes_room_for_deletions_however_much_is_pending(store) -> None:
+    write(store, 6 * MIB)
+    store.reserve.free = lambda: 4 * MIB
+    store.tick()
+    with pytest.raises(StoreError, match="the disk is full"):
+        store.put(b"before", b"1")
+    store.compact()
+    write(store, MIB)
+    with pytest.raises(StoreError, match="the disk is full"):
+        write(store, MIB)
 
 
 def test_a_crash_while_it_is_lent_does_not_shrink_the_reserve(tmp_path: Path) -> None:
