@@ -110,6 +110,7 @@ cdef bint forgets(Record record, uint64_t since) noexcept
 cdef bytes names_beyond(Record record, Record seen)
 
 # record_ranks.pxi
+cdef bint may_have_hidden(Record record, const Version *version) noexcept
 cdef bint is_outranked(Record record, const uint8_t *id) noexcept
 cdef uint64_t floor_of(Record record) noexcept
 cdef Record with_touch(Record record, Version *touch, Record seen)

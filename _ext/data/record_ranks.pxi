@@ -63,6 +63,18 @@ cdef bint is_outranked(Record record, const uint8_t *id) noexcept:
     return record.find_write(id) != NULL
 
 
+cdef bint may_have_hidden(Record record, const Version *version) noexcept:
+    """Whether a version that a record has dropped may have been hidden, and then covered by a reader's context.
+
+    Otherwise a client that was shown it has replaced it, or a later overwrite has.
+    """
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        if record.dots[i].floor != rank_of(&record.dots[i]):    # this is no overwrite
+            return floor_of(record) >= rank_of(version)
+    return False
+
+
 cdef uint64_t floor_of(Record record) noexcept:
     """Return the rank of the latest overwrite that a record or a client's context knows of; 0: none."""
     cdef uint64_t floor = record.seen_floor

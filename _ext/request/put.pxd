@@ -38,7 +38,7 @@ cdef class Put(Quorum):
     cdef int compare(self, Record theirs) except -1
     cdef int again(self) except -1
     cdef Record seen_again(self)
-    cdef bint was_replaced(self) except -1
+    cdef int fate(self) except -1
     cdef int vote(self, bint synced) except -1
     cdef bint synced_enough(self, bint pending) noexcept
     cdef int most(self, int wanted) noexcept

@@ -19,7 +19,9 @@ from dynafast._ext.data.record cimport (
     Version,
     covers_context,
     decode_record,
+    forgets,
     is_outranked,
+    may_have_hidden,
     outlived,
     rank_of,
     read_context,
@@ -53,6 +55,11 @@ from dynafast._ext.wire.connection cimport DURABLE, ERROR, LARGE, REPAIR, REPORT
 
 cdef enum:
     STALE_MAX = 4096                # writes that a peer refused for an old round number, and that are to be sent again
+
+cdef enum:                          # what a record tells of a write; the higher value counts
+    STANDING                        # nothing has replaced it, unless while it was hidden
+    DOUBTFUL                        # it is gone, and too many names are too, to tell whether it was hidden then
+    REPLACED
 
 
 cdef class Writer:
@@ -404,28 +411,28 @@ cdef class Put(Quorum):
         return 0
 
     cdef int conclude(self) except -1:
+        cdef int fate = STANDING
         if self.rewrites or self.options.touch:
             return Quorum.conclude(self)
         if self.told is None and self.record.dot_count > 1 and is_outranked(self.record, self.version.id):
             self.told = self.record         # a retry has found its first copy, which was not written again
         if injected("ack-hidden") and not self.options.overwrite: self.told = None
-        if self.told is None or self.was_replaced():
+        if self.told is None or (fate := self.fate()) == REPLACED:
             return Quorum.conclude(self)
-        if self.options.overwrite or self.told.find_write(self.version.id) != NULL:
+        if fate == STANDING and (self.options.overwrite or self.told.find_write(self.version.id) != NULL):
             return self.again()
         return self.refuse("uncertain", "a concurrent write has replaced this one, perhaps before it was visible", {})
 
-    cdef bint was_replaced(self) except -1:
-        """Whether this write was replaced meanwhile, or a retry has overtaken it: then it must not win."""
+    cdef int fate(self) except -1:
+        """Return what has become of this write. If it was replaced, or a retry has overtaken it, it must not win."""
         cdef Local local
-        if outlived(self.told, self.version.id):
-            return True
-        if not self.options.retry and self.told.counter_of(write_name(self.version.id)):
-            return True
+        cdef int fate = _fate_in(self.told, &self.version)
+        if fate == REPLACED or (not self.options.retry and self.told.counter_of(write_name(self.version.id))):
+            return REPLACED
         try:
-            return outlived(self.table.replica.load(self.object_key, &local), self.version.id)
+            return max(fate, _fate_in(self.table.replica.load(self.object_key, &local), &self.version))
         except StoreError:
-            return False
+            return fate
 
     cdef int reply(self) except -1:
         self.table.stats.note(self.client, REMOVING if self.value is None else WRITING, self.arrived_ns)
@@ -591,6 +598,20 @@ cdef class Vote(Operation):
 
     cdef int covered(self) except -1:
         return self.put.vote(synced=True) if self.put.table.pending.has(self.put) else 0
+
+
+cdef int _fate_in(Record record, const Version *version) except -1:
+    """Return what *record* tells of the write of *version*."""
+    if outlived(record, version.id):
+        return REPLACED
+    if injected("names-alone"): return STANDING
+    if record.find_write(version.id) != NULL or not record.covers(version.actor, version.counter):
+        return STANDING
+    if injected("gone-is-replaced"): return REPLACED
+    if not may_have_hidden(record, version):
+        return REPLACED
+    if injected("rewrite-in-doubt"): return STANDING
+    return DOUBTFUL if forgets(record, 0) else STANDING
 
 
 cdef int _check_only(Record held, Record seen) except -1:

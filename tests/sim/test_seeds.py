@@ -31,3 +31,8 @@ def test_the_history_knows_that_unacknowledged_writes_take_the_room_of_names() -
 def test_an_expired_value_is_not_back_when_its_replacement_was_swept() -> None:
     """The clocks jump by a day, and a new write joins the expired value on a replica that missed its replacement."""
     assert simulate(59100722, ops=300).violation is None
+
+
+def test_an_overwrite_is_not_written_again_after_its_name_was_forgotten() -> None:
+    """It is read and deleted, and further overwrites follow, all before its quorum responds."""
+    assert simulate(59100423, ops=300).violation is None

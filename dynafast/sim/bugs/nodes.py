@@ -343,6 +343,9 @@ BUGS = {
     "unhashed-touch": Bug("touch-that-a-replica-missed", ("merkle-tells", "touch-holds")),
     "ack-hidden": Bug("put-at-a-replica-whose-time-lags", HIDDEN),
     "name-hidden": Bug("put-at-a-replica-whose-time-lags", HIDDEN),
+    "names-alone": Bug("slow-overwrite-of-a-busy-key", (*BACK, *WRONG)),
+    "rewrite-in-doubt": Bug("slow-overwrite-among-updates", (*BACK, *WRONG)),
+    "gone-is-replaced": Bug("slow-overwrite-that-a-reader-covers", HIDDEN),
     "rank-by-saved-time": Bug("overwrite-after-a-restart-without-a-majority", WRONG),
     "rank-on-arrival": Bug("overwrite-that-arrives-after-its-retry", HIDDEN),
 }

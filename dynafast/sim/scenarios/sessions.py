@@ -1,9 +1,14 @@
 """Scenarios of last write wins: overwrites, deletes and touches on both sides of a partition, and late copies."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from dynafast._ext.clock import from_ms
 from dynafast.client.calls.keys import MAY_BE_SPLIT
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import NOTHING
+from dynafast.sim.faults.operators import told
+from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.stage import KEY, Stage
 
 HOUR_MS = 3_600_000
@@ -100,6 +105,56 @@ def overwrite_that_arrives_after_its_retry(stage: Stage) -> None:
     stage.wait(1)
     stage.retry(here, KEY, repeat=False)
     _expect_outcome(stage, b"overwrite", b"put")
+
+
+def slow_overwrite_of_a_busy_key(stage: Stage) -> None:
+    """An overwrite is read, and deleted five times, before its quorum responds. It is not written again."""
+    with _slow_overwrite(stage, "ok") as host:
+        stage.get(host, KEY)
+        for _ in range(5):
+            stage.put(host, KEY, None, overwrite=True)
+    _expect_outcome(stage)
+
+
+def slow_overwrite_among_updates(stage: Stage) -> None:
+    """An overwrite is updated five times before its quorum responds. Its node cannot tell whether it was visible."""
+    with _slow_overwrite(stage, "uncertain") as host:
+        for number in range(5):
+            stage.update(host, b"update %d" % number, KEY)
+    _expect_outcome(stage, b"update 4")
+
+
+def slow_overwrite_that_a_reader_covers(stage: Stage) -> None:
+    """An overwrite is hidden by an earlier one whose time is ahead, and an update drops it. It is written again."""
+    with _slow_overwrite(stage, "ok", ahead_ms=20_000) as host:
+        stage.update(host, b"update", KEY)
+    _expect_outcome(stage, b"slow")
+
+
+@contextmanager
+def _slow_overwrite(stage: Stage, expected: str, ahead_ms: int = 0) -> Iterator[Host]:
+    """Send an overwrite to a replica that has missed an earlier one, and give another replica to the block.
+
+    The coordinator hears what the block has written before it has its quorum.
+    """
+    one, two, three = stage.holders(KEY)
+    stage.part([one], one_way=True)
+    stage.sim.clocks.allow(stage.world.now + ahead_ms * 1_000_000)
+    stage.put(two, KEY, b"earlier", overwrite=True, time=two.node.coordinator.time + from_ms(ahead_ms))
+    stage.wait(0.01)
+    history, id = stage.history(KEY), b"a slow overwrite"
+    write = history.begin_write(id, b"slow", NOTHING, overwrite=True, client="story")
+    answers = stage.send(one, Op.PUT, KEY, b"slow", None, id, {"overwrite": True, "w": 3})
+    stage.wait(0.01)
+    yield three
+    stage.sim.network.unblock(three.name, one.name)
+    stage.wait(0.01)
+    stage.unite()
+    stage.as_soon_as(lambda: answers, "the overwrite gets a response")
+    if told(answers[0]) == "ok":
+        history.acknowledge(write, tuple(answers[0][2][:2]), answers[0][2][2], strict=True)
+    stage.get(one, KEY)
+    stage.expect(told(answers[0]) == expected, f"the outcome of the overwrite is {expected}, not {answers[0]}")
 
 
 def _expect_outcome(stage: Stage, *values: bytes) -> None:
