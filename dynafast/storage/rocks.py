@@ -320,6 +320,7 @@ class RocksStore(Database):
             return
         try:
             if clean:
+                self._granted = self.accepted_bytes + START_BYTES  # a disk that counts as full has room for the marker
                 finish(self)
         finally:
             self._is_open = False

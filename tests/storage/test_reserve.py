@@ -93,6 +93,18 @@ def test_a_requested_compaction_makes_room_for_deletions_however_much_is_pending
         write(store, MIB)
 
 
+def test_a_store_that_refuses_writes_for_lack_of_room_closes_cleanly(store, tmp_path) -> None:
+    write(store, MIB)
+    store.reserve.free = lambda: MIB
+    store.tick()
+    with pytest.raises(StoreError, match="the disk is full"):
+        store.put(b"refused", b"1")
+    store.close()
+    again = rocks.RocksStore(tmp_path)
+    again.close()
+    assert again.was_clean
+
+
 def test_a_crash_while_it_is_lent_does_not_shrink_the_reserve(tmp_path: Path) -> None:
     reserve = Reserve(tmp_path, 128 * MIB)
     reserve.free = lambda: 100 * MIB
