@@ -24,7 +24,8 @@ def test_a_cluster_recovers_from_the_loss_of_two_of_its_three_disks(tmp_path: Pa
         eventually(lambda: sum(one["alive"] for one in client.status()["members"]) == 1, "both are seen as down")
 
         assert client.get(b"key/7", r=1).value == b"7"
-        client.put(b"meanwhile", b"kept", w=1)
+        with cluster.client(timeout=10) as later:  # the old one may send it to a lost node, and a retry needs two
+            later.put(b"meanwhile", b"kept", w=1)
         with pytest.raises(UnavailableError):
             client.atomic.get(b"counter")
         with pytest.raises(RefusedError):
