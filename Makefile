@@ -122,7 +122,7 @@ BENCH = $(BIN)/python -m bench
 RESULTS = bench/results
 # Takes the options of a full run, and gives those of this run.
 SIZED = $(or $(QUICK),$(1))
-bench: build
+bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) peers $(call SIZED,--keys 3000000) $(addprefix --only ,dynafast kvrocks valkey etcd) --json $(RESULTS)/peers.json
 	-$(BENCH) sustained $(call SIZED,--records 3000000 --seconds 90) --json $(RESULTS)/sustained.json
 	-$(BENCH) account $(QUICK) --json $(RESULTS)/account.json
