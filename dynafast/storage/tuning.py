@@ -12,9 +12,7 @@ from dynafast.storage.interface import Family
 _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
 
-# Smaller values stay in the tables. A limit of 512 halves the bytes written for records of 1 kB, but it serves no more
-# requests a second, and the store takes a tenth more disk.
-_BLOB_SIZE_MIN = 4096
+_BLOB_SIZE_MIN = 4096  # smaller values stay in the tables: docs/internals/rocksdb.md says why
 BLOB_CUTOFF = 0.25  # RocksDB's default: a compaction rewrites the blobs of its keys in this oldest share of the files
 
 # Cuts the index and the filter of new SST files into small blocks. That adds 2 µs to a lookup. But whole ones that do
