@@ -53,6 +53,10 @@ class Reserve:
         except OSError:
             return 0
 
+    def releasable(self) -> int:
+        """Return the bytes that `release` would free."""
+        return max(0, self.size - self._max // KEPT_SHARE)
+
     def lend(self) -> None:
         """Free the whole reserve, until `restore`."""
         with suppress(OSError):
@@ -66,7 +70,7 @@ class Reserve:
 
     def release(self) -> None:
         """Give up all but what an opening needs. `grow` takes it again once the disk has space to spare."""
-        if self.size > self._max // KEPT_SHARE:
+        if self.releasable():
             with suppress(OSError):
                 os.truncate(self._path, self._max // KEPT_SHARE)
                 self.size = self._max // KEPT_SHARE

@@ -56,10 +56,19 @@ def write(store: rocks.RocksStore, total: int, size: int = 3000) -> None:
 
 
 def test_writes_stop_before_level_0_outgrows_the_space_for_its_merge(store) -> None:
+    store.reserve.free = lambda: 5 * MIB
+    store.tick()
+    with pytest.raises(StoreError, match="the disk is full"):
+        write(store, 9 * MIB)
+    assert store.full
+    assert 1 * MIB < store.number("live-sst-files-size") < 5 * MIB
+
+
+def test_writes_stop_in_time_on_a_disk_that_they_fill_between_two_ticks(store) -> None:
     store.reserve.free = lambda: 13 * MIB - store.usage()[1]
     store.tick()
     with pytest.raises(StoreError, match="the disk is full"):
-        write(store, 13 * MIB)  # faster than the ticks
+        write(store, 13 * MIB)
     assert store.full
     assert 4 * MIB < store.number("live-sst-files-size") < store.reserve.free()
     store.reserve.free = lambda: 100 * MIB
