@@ -50,6 +50,17 @@ def parse_address(text: str, *, setting: str = "address", port_min: int = 1) -> 
     return Address(name, int(port))
 
 
+def split_addresses(text: str) -> list[str]:
+    """Split a list of addresses at commas and white space.
+
+    Text without any address stays whole, so that `parse_address` refuses it. So does a URL that may have a password,
+    of which no error must show a part.
+    """
+    parts = text.replace(",", " ").split()
+    is_url = re.search("[/@=]", text.replace("tls://", ""))
+    return parts if parts and not is_url else [text]
+
+
 def _ipv6(bracketed: str) -> str | None:
     """Return an IPv6 address in its canonical spelling, so that equal addresses compare equal; None: it is none."""
     found = _HOST_V6.fullmatch(bracketed)

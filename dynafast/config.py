@@ -14,7 +14,7 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, cast
 
-from dynafast.address import Address, parse_address
+from dynafast.address import Address, parse_address, split_addresses
 from dynafast.errors import ConfigError
 from dynafast.limits import MEMORY_DEFAULT_MIB, MEMORY_MIN_MIB, REPLICAS_MAX_COUNT, WEIGHT_MAX
 from dynafast.protocol import LABEL_MAX, PARTITIONS_MAX_COUNT, is_label
@@ -145,10 +145,11 @@ def _open_address(setting: str, value: object) -> Address:
 
 def _addresses(setting: str, value: object) -> tuple[Address, ...]:
     if isinstance(value, str):
-        value = [part for part in re.split(r"[,\s]+", value) if part]
+        value = [value] if value.replace(",", "").strip() else []
     if not isinstance(value, list | tuple):
         raise ConfigError(f"{setting} must be a list of HOST:PORT, got {value!r}")
-    return tuple(_address(setting, item) for item in value)
+    lists = (split_addresses(item) if isinstance(item, str) else [item] for item in value)
+    return tuple(_address(setting, item) for items in lists for item in items)
 
 
 class Option(NamedTuple):

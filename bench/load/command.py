@@ -14,6 +14,7 @@ from bench.load.crews import crews
 from bench.load.show import plots, tables
 from bench.load.workload import DISTRIBUTIONS
 from bench.output import progress, save
+from dynafast.address import split_addresses
 from dynafast.config import DURABILITIES
 from dynafast.errors import DynafastError
 from dynafast.testing import Cluster
@@ -94,7 +95,7 @@ def serving(options: argparse.Namespace, workload: Workload) -> Iterator[Served]
         return native(addresses, owners=table, **quorums)
 
     if options.at:
-        yield Served(target(options.at), options.pid)
+        yield Served(target([address for text in options.at for address in split_addresses(text)]), options.pid)
         return
     replicas = options.replicas or min(options.nodes, 3)
     front = ["--resp", "127.0.0.1:0"] if options.protocol == "resp" else []

@@ -5,6 +5,7 @@ import time
 import click
 
 from dynafast import Client, DynafastError, NotReachedError, RefusedError
+from dynafast.cli.addresses import first_response
 from dynafast.cli.options import node_options, open_client
 from dynafast.protocol import GONE
 from dynafast.wording import size_text
@@ -16,7 +17,7 @@ TELL_S = 5.0
 @click.command()
 @click.option("--node", "names", metavar="NAME", multiple=True, help="Compact only this node; repeatable.")
 @node_options()
-def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
+def compact(*, names: tuple[str, ...], at: tuple[str, ...], timeout: float) -> None:
     """Erase deleted and expired data from the disks now.
 
     One node after another rewrites its data while it keeps serving. The command fails if a node is down or cannot
@@ -25,7 +26,9 @@ def compact(*, names: tuple[str, ...], at: str, timeout: float) -> None:
     It also releases each node's disk reserve, so that a node with a full disk accepts deletions.
     """
     with open_client(at, timeout) as client:
-        members = {row["name"]: row for row in client.status(at=at)["members"] if row["status"] not in GONE}
+        members = {
+            row["name"]: row for row in first_response(at, client.status)["members"] if row["status"] not in GONE
+        }
         for name in names:
             if name not in members:
                 raise click.BadParameter(

@@ -120,7 +120,7 @@ def put(
     if_version: int | None,
     ttl: float | None,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
     **needs: Any,
 ) -> None:
@@ -169,7 +169,7 @@ def get(
     item: bytes | None,
     atomic: bool,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
     **needs: Any,
 ) -> None:
@@ -229,7 +229,7 @@ def delete(
     if_version: int | None,
     context: str | None,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
     **needs: Any,
 ) -> None:

@@ -7,6 +7,7 @@ import click
 from click.core import ParameterSource
 
 from dynafast.address import Address
+from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import needing, server_options
 from dynafast.cli.options import read_token
 
@@ -88,6 +89,7 @@ def dynamodb(
             if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
                 raise click.UsageError(f"--data starts a node of its own, and --{name} is for a cluster: choose one")
         ca = token = None  # the environment describes some other cluster
+    check_nodes("--at", at)
     with needing("botocore httptools lark orjson uvloop"):
         from dynafast.cli.gateway import Settings, run
         from dynafast.dynamodb.requests.provided import BACKUPS, ENCRYPTION

@@ -49,7 +49,7 @@ def export(
     table: str | None,
     rate: int | None,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
 ) -> None:
     """Save all keys and items in FILE, atomic ones too.
@@ -101,7 +101,9 @@ def export(
     print_result({"keys": count, "bytes": size}, summary, as_json=as_json)
 
 
-def _export_table(directory: Path, table: str, rate: int | None, at: str, timeout: float, *, as_json: bool) -> None:
+def _export_table(
+    directory: Path, table: str, rate: int | None, at: tuple[str, ...], timeout: float, *, as_json: bool
+) -> None:
     with needing(TABLE_PACKAGES):
         from dynafast.copies.table_export import export_table
 

@@ -7,39 +7,23 @@ from pathlib import Path
 import click
 
 from dynafast.address import Address, parse_address
+from dynafast.cli.addresses import Function, at_option, last_address
 from dynafast.cli.main import Exit
-from dynafast.cli.options import Function
-from dynafast.client.secure import SCHEME
-from dynafast.config import DEFAULT_ADDRESS
 
 
-def _nodes(_ctx: click.Context, _param: click.Parameter, addresses: tuple[str, ...]) -> tuple[str, ...]:
-    for address in addresses:
-        parse_address(address.removeprefix(SCHEME), setting="--at")
-    return addresses
-
-
-def _listen(_ctx: click.Context, _param: click.Parameter, address: str) -> Address:
-    return parse_address(address, setting="--listen", port_min=0)
+def _listen(ctx: click.Context, param: click.Parameter, addresses: tuple[str, ...]) -> Address:
+    return parse_address(last_address(ctx, param, addresses) or "", setting="--listen", port_min=0)
 
 
 def server_options(listen: str) -> Callable[[Function], Function]:
     """Give a command the options that say where the cluster is, where to listen (*listen*), and who gets in."""
     options = [
-        click.option(
-            "--at",
-            metavar="[tls://]HOST:PORT",
-            envvar="DYNAFAST_AT",
-            multiple=True,
-            default=[str(DEFAULT_ADDRESS)],
-            show_default=True,
-            callback=_nodes,
-            help="A node of the cluster; repeatable. The others are discovered. DYNAFAST_AT also sets it.",
-        ),
+        at_option,
         click.option(
             "--listen",
             metavar="HOST:PORT",
-            default=listen,
+            multiple=True,
+            default=[listen],
             show_default=True,
             callback=_listen,
             help="Address to listen on; port 0: any free port.",

@@ -109,7 +109,7 @@ def import_(
     dry_run: bool,
     rate: int | None,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
 ) -> None:
     """Load an export, a CSV or JSON file, or a Redis server.

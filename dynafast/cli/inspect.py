@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from dynafast._ext.keys import item_key
+from dynafast.cli.addresses import first_response
 from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
@@ -28,15 +29,15 @@ _WORK = {
 @click.option("--explain", is_flag=True, help="Like --config, with a description of each setting.")
 @json_option
 @node_options()
-def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: float) -> None:
+def status(*, config: bool, explain: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show the cluster and its members, as one node sees them.
 
     Warnings come last: unresponsive nodes, full disks, old copies of a node's directory. Names and addresses that
     are too long for the screen are shortened; --json shows them in full.
     """
     with open_client(at, timeout) as client:
-        # Ask only this node: its view is what the user wants to see.
-        found = client.status(at=at, config=config or explain)
+        # Ask only a node that the user has named, since the views of nodes can differ.
+        found = first_response(at, client.status, config=config or explain)
     if as_json:
         print_json(found)
     elif explain:
@@ -69,13 +70,13 @@ def status(*, config: bool, explain: bool, as_json: bool, at: str, timeout: floa
 @click.option("--items", is_flag=True, help="Locate the items of KEY, which have their own position on the ring.")
 @json_option
 @node_options()
-def ring(*, key: bytes, items: bool, as_json: bool, at: str, timeout: float) -> None:
+def ring(*, key: bytes, items: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show the partition of KEY and its preference list.
 
     The list has all nodes: first those that should store KEY, then those that stand in for them.
     """
     with open_client(at, timeout) as client:
-        found = client.ring(item_key(key, b"") if items else key, at=at)
+        found = first_response(at, client.ring, key=item_key(key, b"") if items else key)
     if as_json:
         print_json({name: found[name] for name in ("position", "partition", "preference")})
     else:

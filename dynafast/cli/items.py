@@ -23,7 +23,9 @@ from dynafast.copies.formats.lines import named, value_fields
 @click.option("--r", type=QUORUM, help="Replicas that must respond. Default: the cluster's R.")
 @atomic_option
 @node_options()
-def items(*, key: bytes, values: bool, count: bool, atomic: bool, at: str, timeout: float, **options: Any) -> None:
+def items(
+    *, key: bytes, values: bool, count: bool, atomic: bool, at: tuple[str, ...], timeout: float, **options: Any
+) -> None:
     """List the items of KEY in order, one name per line.
 
     Names that contain a newline are unambiguous only with --values, which writes what is not UTF-8 in base64.

@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 
 from dynafast.access import Level
+from dynafast.cli.addresses import all_addresses
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import print_table
 from dynafast.errors import ConfigError
@@ -58,6 +59,7 @@ def create(folder: Path) -> None:
     "hosts",
     metavar="HOST",
     multiple=True,
+    callback=all_addresses,
     help="A name or IP address by which Redis clients and browsers reach the node; repeatable.",
 )
 @click.option("--web", is_flag=True, help="For dynafast web, not for a node: the certificate grants no access.")

@@ -25,7 +25,7 @@ _items_option = click.option("--items", is_flag=True, help="The items of the key
 @_items_option
 @click.option("--values", is_flag=True, help="Show the values too: one JSON object per key, in one line.")
 @node_options()
-def scan(*, prefix: str, atomic: bool, items: bool, values: bool, at: str, timeout: float) -> None:
+def scan(*, prefix: str, atomic: bool, items: bool, values: bool, at: tuple[str, ...], timeout: float) -> None:
     """List the keys of the cluster, one per line.
 
     They are not sorted. Keys that contain a newline are unambiguous only with --values, which writes keys
@@ -58,7 +58,7 @@ def scan_keys(client: Client, prefix: str, *, atomic: bool, r: int | None = None
 @_items_option
 @json_option
 @node_options()
-def count(*, prefix: str, atomic: bool, items: bool, as_json: bool, at: str, timeout: float) -> None:
+def count(*, prefix: str, atomic: bool, items: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Count the keys of the cluster. On a terminal, the number so far is shown while it grows."""
     shown = sys.stderr.isatty()
     number = 0

@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from dynafast import Client, DynafastError
+from dynafast.cli.addresses import first_response
 from dynafast.cli.main import CommandGroup, Exit
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
@@ -41,7 +42,7 @@ _wait_option = click.option(
 @_wait_option
 @json_option
 @node_options()
-def leave(*, name: str, wait: bool, as_json: bool, at: str, timeout: float) -> None:
+def leave(*, name: str, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Decommission node NAME: it hands over its data and leaves.
 
     Its process exits with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
@@ -61,7 +62,7 @@ def leave(*, name: str, wait: bool, as_json: bool, at: str, timeout: float) -> N
 @_wait_option
 @json_option
 @node_options()
-def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: str, timeout: float) -> None:
+def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Remove the dead node NAME from the cluster permanently.
 
     Other nodes take over what it served, and it can never come back. The cluster refuses the change while the node
@@ -69,11 +70,16 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: str, 
     others have not yet taken over everything from a node that was removed before. NAME may be the node's id, as
     `status` shows it.
     """
+
+    def is_done() -> bool:
+        is_gone = not _present(first_response(at, client.status), name)
+        return is_gone and _is_settled(first_response(at, client.check))
+
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
         answer = client.remove(name, accept_loss=accept_loss)
         if wait:
-            _await(lambda: not _present(client.status(at=at), name) and _is_settled(client.check(at=at)), client, at)
+            _await(is_done, client, at)
     _show("remove", name, answer, done=wait, as_json=as_json)
 
 
@@ -83,7 +89,7 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: str, 
 @_wait_option
 @json_option
 @node_options()
-def weight(*, name: str, share: int, wait: bool, as_json: bool, at: str, timeout: float) -> None:
+def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Change node NAME's share of the data.
 
     W is its new weight, relative to other nodes: a node of weight 2 has twice the data of a node of weight 1. NAME may
@@ -91,8 +97,8 @@ def weight(*, name: str, share: int, wait: bool, as_json: bool, at: str, timeout
     """
 
     def is_done() -> bool:
-        weights = {member["weight"] for member in _present(client.status(at=at), name)}
-        return weights == {share} and _is_settled(client.check(at=at))
+        weights = {member["weight"] for member in _present(first_response(at, client.status), name)}
+        return weights == {share} and _is_settled(first_response(at, client.check))
 
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
@@ -116,7 +122,7 @@ def plan() -> None:
 )
 @json_option
 @node_options()
-def plan_join(*, share: int, as_json: bool, at: str, timeout: float) -> None:
+def plan_join(*, share: int, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show what would move if a new node of weight W joined."""
     _show_plan(at, timeout, as_json=as_json, change="join", weight=share)
 
@@ -125,7 +131,7 @@ def plan_join(*, share: int, as_json: bool, at: str, timeout: float) -> None:
 @_name
 @json_option
 @node_options()
-def plan_leave(*, name: str, as_json: bool, at: str, timeout: float) -> None:
+def plan_leave(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show what would move if node NAME left."""
     _show_plan(at, timeout, as_json=as_json, change="leave", name=name)
 
@@ -134,7 +140,7 @@ def plan_leave(*, name: str, as_json: bool, at: str, timeout: float) -> None:
 @_name
 @json_option
 @node_options()
-def plan_remove(*, name: str, as_json: bool, at: str, timeout: float) -> None:
+def plan_remove(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show what other nodes would take over if node NAME was removed."""
     _show_plan(at, timeout, as_json=as_json, change="remove", name=name)
 
@@ -144,7 +150,7 @@ def plan_remove(*, name: str, as_json: bool, at: str, timeout: float) -> None:
 @click.argument("share", metavar="W", type=_weight)
 @json_option
 @node_options()
-def plan_weight(*, name: str, share: int, as_json: bool, at: str, timeout: float) -> None:
+def plan_weight(*, name: str, share: int, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show what would move if node NAME had the weight W."""
     _show_plan(at, timeout, as_json=as_json, change="weight", name=name, weight=share)
 
@@ -153,14 +159,14 @@ def plan_weight(*, name: str, share: int, as_json: bool, at: str, timeout: float
 @json_option
 @node_options(timeout_s=CHECK_S)
 @click.pass_context
-def check(ctx: click.Context, *, as_json: bool, at: str, timeout: float) -> None:
+def check(ctx: click.Context, *, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Compare the replicas of every partition.
 
     Exit status: 0: all replicas agree, and no hints are pending. 1: all nodes are up, but replicas differ or are
     not complete yet, or hints are pending. 6: a node is unreachable.
     """
     with open_client(at, timeout) as client:
-        found = client.check(at=at)
+        found = first_response(at, client.check)
     if as_json:
         print_json(found)
     else:
@@ -171,7 +177,7 @@ def check(ctx: click.Context, *, as_json: bool, at: str, timeout: float) -> None
     ctx.exit(Exit.DONE if _is_settled(found) and not found["hints"] else NOT_CLEAN)
 
 
-def _await(is_done: Callable[[], bool], client: Client, at: str) -> None:
+def _await(is_done: Callable[[], bool], client: Client, at: tuple[str, ...]) -> None:
     """Wait for a change. Say from time to time what it waits for: a node that is down may need somebody's help."""
     tell_s = time.monotonic() + TELL_S
     while not is_done():
@@ -180,7 +186,7 @@ def _await(is_done: Callable[[], bool], client: Client, at: str) -> None:
             for sentence in _streams(client):
                 click.echo(sentence, err=True)
             with suppress(DynafastError):  # the node may have left
-                found = client.check(at=at)
+                found = first_response(at, client.check)
                 for sentence in () if _is_settled(found) else _findings(found):
                     click.echo(f"waiting: {sentence}", err=True)
         time.sleep(PAUSE_S)
@@ -203,11 +209,11 @@ def short_id(ids: Sequence[str]) -> int:
     return next((n for n in range(SHORT_ID_MIN, whole) if len({id[:n] for id in ids}) == len(ids)), whole)
 
 
-def _meant(client: Client, at: str, name: str) -> str:
+def _meant(client: Client, at: tuple[str, ...], name: str) -> str:
     """Return the full id if *name* is the beginning of exactly one member's id, and no member's name; else *name*."""
     if not _DIGITS.fullmatch(name):
         return name
-    members = client.status(at=at)["members"]
+    members = first_response(at, client.status)["members"]
     found = [member["id"] for member in members if member["id"].startswith(name)]
     return found[0] if len(found) == 1 and all(member["name"] != name for member in members) else name
 
@@ -245,9 +251,9 @@ def _show(change: str, name: str, answer: dict[str, Any], *, done: bool, as_json
         print_text(f"lost partitions: {cell(answer['lost'])}")
 
 
-def _show_plan(at: str, timeout: float, *, as_json: bool, **wish: Any) -> None:
+def _show_plan(at: tuple[str, ...], timeout: float, *, as_json: bool, **wish: Any) -> None:
     with open_client(at, timeout) as client:
-        found = client.plan(**wish, at=at)
+        found = first_response(at, client.plan, **wish)
     if as_json:
         print_json(found)
         return

@@ -6,21 +6,17 @@ import math
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
 from dynafast import Client
-from dynafast.address import parse_address
+from dynafast.cli.addresses import Function, at_option, check_nodes
 from dynafast.cli.output import JSON
-from dynafast.client.secure import SCHEME
-from dynafast.config import DEFAULT_ADDRESS
+from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
-
-Function = TypeVar("Function", bound=Callable[..., object])
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
 QUORUM = click.IntRange(1, REPLICAS_MAX_COUNT)
@@ -64,14 +60,6 @@ rate_option = click.option(
 
 def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
     """Give a command the options ``--at`` and ``--timeout``, whose default is *timeout_s*."""
-    at = click.option(
-        "--at",
-        metavar="[tls://]HOST:PORT",
-        envvar="DYNAFAST_AT",
-        default=str(DEFAULT_ADDRESS),
-        show_default=True,
-        help="The node to ask. DYNAFAST_AT also sets it.",
-    )
     timeout = click.option(
         "--timeout",
         metavar="SECONDS",
@@ -83,7 +71,7 @@ def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
     )
     ca = _key_option("ca", "FILE", "the CA's authority.crt")
     token = _key_option("token", "TOKEN|@FILE", "a token from dynafast certs token")
-    return lambda command: at(timeout(ca(token(command))))
+    return lambda command: at_option(timeout(ca(token(command))))
 
 
 def _key_option(name: str, form: str, what: str) -> Callable[[Function], Function]:
@@ -103,10 +91,10 @@ def _key_option(name: str, form: str, what: str) -> Callable[[Function], Functio
     )
 
 
-def secrets() -> tuple[str | None, str | None]:
+def secrets() -> tuple[str | None, Token]:
     """Return the options ``--ca`` and ``--token`` of the present command."""
     ctx = click.get_current_context()
-    return ctx.meta.get("dynafast.ca"), read_token(ctx.meta.get("dynafast.token"))
+    return ctx.meta.get("dynafast.ca"), renewable_token(ctx.meta.get("dynafast.token"))
 
 
 def read_token(text: str | None) -> str | None:
@@ -116,22 +104,38 @@ def read_token(text: str | None) -> str | None:
     return text
 
 
+def renewable_token(text: str | None) -> Token:
+    """Do as `read_token`. For a regular file, return a function that reads it again, in case it was renewed."""
+    if text is None or not text.startswith("@") or not os.path.isfile(text[1:]):
+        return read_token(text)
+    token = read_token(text) or ""
+
+    def current() -> str:
+        nonlocal token
+        with suppress(click.UsageError):  # the file may be missing or empty while it is replaced
+            token = read_token(text) or token
+        return token
+
+    return current
+
+
 @contextmanager
-def open_client(at: str, timeout: float) -> Iterator[Client]:
-    """Open a client of the node at the address *at* for the length of a ``with`` statement.
+def open_client(at: tuple[str, ...], timeout: float) -> Iterator[Client]:
+    """Open a client of the nodes *at* for the length of a ``with`` statement.
 
     Raises:
-        ConfigError: *at* is not an address.
+        ConfigError: one of them is not an address.
         NotReachedError: no node answers there. The message says what the user can do.
     """
-    parse_address(at.removeprefix(SCHEME), setting="--at")
+    check_nodes("--at", at)
     ca, token = secrets()
     with Client(at, timeout=timeout, ca=ca, token=token) as client:
         try:
             yield client
         except NotReachedError as error:
+            tried = f" of {', '.join(at)}" if len(at) > 1 else ""
             raise NotReachedError(
-                f"no node reached: {error}. Start one with dynafast serve, or name another with --at HOST:PORT"
+                f"no node reached{tried}: {error}. Start one with dynafast serve, or name another with --at HOST:PORT"
             ) from error
 
 

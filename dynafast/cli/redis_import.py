@@ -21,7 +21,9 @@ SHOWN_SIZE = 200  # bytes of a key that a line of text shows
 _REMARKS = {"expired": "expired meanwhile", "skipped": "cannot move", "failed": "failed"}
 
 
-def import_redis(url: str, *, dry_run: bool, as_json: bool, rate: float | None, at: str, timeout: float) -> None:
+def import_redis(
+    url: str, *, dry_run: bool, as_json: bool, rate: float | None, at: tuple[str, ...], timeout: float
+) -> None:
     """Copy the server at *url* into the cluster, or with *dry_run* only read it. Print what cannot move.
 
     Raises:

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from dynafast.cli.addresses import last_address
 from dynafast.config import OPTIONS, default_of, load, names_of
 
 _config_option = click.option(
@@ -20,6 +21,8 @@ def _setting_options(command: Callable[..., None]) -> Callable[..., None]:
         shape: dict[str, Any] = {"metavar": form, "multiple": name == "join"}
         if form == "yes|no":
             shape = {"is_flag": True, "default": None}
+        elif form == "HOST:PORT" and name != "join":
+            shape |= {"multiple": True, "callback": last_address}
         flags = [f"--{each.replace('_', '-')}" for each in names_of(name)]
         command = click.option(*flags, name, help=f"{meaning} Default: {default_of(name)}.", **shape)(command)
     return command

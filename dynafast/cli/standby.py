@@ -8,12 +8,12 @@ import click
 
 from dynafast import Client
 from dynafast._ext.clock import to_seconds
-from dynafast.address import parse_address
+from dynafast.cli.addresses import check_nodes, nodes_option
 from dynafast.cli.http import needing
-from dynafast.cli.options import node_options, open_client, rate_option, read_token, secrets
+from dynafast.cli.options import node_options, open_client, rate_option, renewable_token, secrets
 from dynafast.cli.output import LINE_S, count_text, note, print_text, reporting, warn
 from dynafast.client.calls import Call
-from dynafast.client.secure import SCHEME
+from dynafast.client.secure import SCHEME, Token
 from dynafast.copies import promotion
 from dynafast.copies.driver import run
 from dynafast.copies.mirror import Mirror
@@ -23,13 +23,7 @@ from dynafast.standby import ClusterRole, Phase
 
 
 @click.command()
-@click.option(
-    "--to",
-    metavar="[tls://]HOST:PORT",
-    envvar="DYNAFAST_TO",
-    required=True,
-    help="A node of the standby. DYNAFAST_TO also sets it.",
-)
+@nodes_option("to", "the standby", required=True)
 @click.option("--to-ca", metavar="FILE", envvar="DYNAFAST_TO_CA", help="As --ca, for the standby; or DYNAFAST_TO_CA.")
 @click.option(
     "--to-token",
@@ -41,17 +35,24 @@ from dynafast.standby import ClusterRole, Phase
 @rate_option
 @node_options(timeout_s=30.0)
 def mirror(
-    *, to: str, to_ca: str | None, to_token: str | None, once: bool, rate: int | None, at: str, timeout: float
+    *,
+    to: tuple[str, ...],
+    to_ca: str | None,
+    to_token: str | None,
+    once: bool,
+    rate: int | None,
+    at: tuple[str, ...],
+    timeout: float,
 ) -> None:
     """Keep a standby cluster up to date.
 
     The source (--at) must run with --feed. The target must be empty, or a standby. It then refuses all other writes
     until dynafast promote. The mirror keeps its position in the standby, so it can be killed and started again on any
-    machine, preferably near the standby. --at and --to may each list several nodes, separated by commas.
+    machine, preferably near the standby.
     """
     if not once:  # there, status 0 means that the standby has caught up
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    if to.startswith(SCHEME) and to_ca is None:
+    if to[0].startswith(SCHEME) and to_ca is None:
         raise ConfigError(f"--to-ca must be given for {SCHEME} addresses: the file authority.crt of the standby's CA")
     shown_at = time.monotonic()
 
@@ -64,7 +65,7 @@ def mirror(
     ca, token = secrets()
     with (
         _client("--at", at, timeout, ca, token) as source,
-        _client("--to", to, timeout, to_ca, read_token(to_token)) as target,
+        _client("--to", to, timeout, to_ca, renewable_token(to_token)) as target,
         reporting() as progress,
     ):
         job = Mirror(notify=_say, checkpointed=show, progress=progress, timeout_s=timeout, rate=rate, once=once)
@@ -72,7 +73,7 @@ def mirror(
             run(job.run(), source=source, target=target)
         except RefusedError as error:
             if error.code == "conflict":
-                error.args = (f"cannot mirror {at} into {to}: {error}",)
+                error.args = (f"cannot mirror {','.join(at)} into {','.join(to)}: {error}",)
             raise
     click.echo(f"the standby has caught up: {count_text(job.count, 'change')} applied")
 
@@ -81,10 +82,8 @@ def _say(text: str) -> None:
     note(f"mirror: {text}")
 
 
-def _client(option: str, addresses: str, timeout: float, ca: str | None, token: str | None) -> Client:
-    nodes = [address.strip() for address in addresses.split(",")]
-    for address in nodes:
-        parse_address(address.removeprefix(SCHEME), setting=option)
+def _client(option: str, nodes: tuple[str, ...], timeout: float, ca: str | None, token: Token) -> Client:
+    check_nodes(option, nodes)
     try:
         return Client(nodes, timeout=timeout, ca=ca, token=token)
     except ConfigError as error:
@@ -94,7 +93,7 @@ def _client(option: str, addresses: str, timeout: float, ca: str | None, token: 
 @click.command()
 @click.option("--accept-loss", is_flag=True, help="Promote even in the middle of a full copy, or with a broken table.")
 @node_options(timeout_s=30.0)
-def promote(*, accept_loss: bool, at: str, timeout: float) -> None:
+def promote(*, accept_loss: bool, at: tuple[str, ...], timeout: float) -> None:
     """Make a standby take writes.
 
     It shuts out the mirror, raises the clock above the source's, and makes DynamoDB tables consistent. Writes that the
@@ -121,7 +120,7 @@ def promote(*, accept_loss: bool, at: str, timeout: float) -> None:
 @click.command()
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @node_options()
-def demote(*, yes: bool, at: str, timeout: float) -> None:
+def demote(*, yes: bool, at: tuple[str, ...], timeout: float) -> None:
     """Make a cluster a read-only standby.
 
     This changes no data, and dynafast promote undoes it. But the next mirror into the cluster replaces all its keys

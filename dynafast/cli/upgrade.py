@@ -11,7 +11,7 @@ from dynafast.protocol import ATOMIC_PREFIX
 @click.command()
 @json_option
 @node_options()
-def upgrade(*, as_json: bool, at: str, timeout: float) -> None:
+def upgrade(*, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Enable the new data format once all nodes support it.
 
     Items, Redis collections and databases, and last write wins across a partition need it. New clusters have it from

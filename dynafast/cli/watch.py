@@ -30,7 +30,7 @@ SAVE_S = 1.0  # between two saves of the cursor, each of which costs an fsync
 @click.option("--existing", is_flag=True, help="Without a saved cursor, print all existing keys first.")
 @click.option("--once", is_flag=True, help="Exit when the feed has caught up, instead of waiting for more.")
 @node_options(timeout_s=30.0)
-def watch(*, prefix: str, path: Path | None, existing: bool, once: bool, at: str, timeout: float) -> None:
+def watch(*, prefix: str, path: Path | None, existing: bool, once: bool, at: tuple[str, ...], timeout: float) -> None:
     """Print changes as they happen, as JSON lines.
 
     Each line has the state of a key or item that was written; a deleted one has no values. Bytes that are
@@ -46,7 +46,9 @@ def watch(*, prefix: str, path: Path | None, existing: bool, once: bool, at: str
         raise type(error)(str(error).replace(REMEDY, remedy), error.details) from error
 
 
-def _watch(prefix: bytes, path: Path | None, *, existing: bool, once: bool, at: str, timeout: float) -> None:
+def _watch(
+    prefix: bytes, path: Path | None, *, existing: bool, once: bool, at: tuple[str, ...], timeout: float
+) -> None:
     cursor = saved = None if path is None else _load(path)
     saved_at = -SAVE_S
     with open_client(at, timeout) as client, open_stdout() as out:

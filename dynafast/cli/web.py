@@ -5,6 +5,7 @@ from pathlib import Path
 import click
 
 from dynafast.address import Address
+from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import announce, needing, server_options
 
 LISTEN = "127.0.0.1:7480"
@@ -19,6 +20,7 @@ def web(*, at: tuple[str, ...], listen: Address, ca: Path | None, certs: Path | 
     The page shows the ring, the nodes, their latencies, and pending work. The same address has /metrics for
     Prometheus, /ready for load balancers, and the keys: curl -X PUT http://127.0.0.1:7480/keys/cart -d milk
     """
+    check_nodes("--at", at)
     with needing("prometheus_client starlette uvicorn"):
         from dynafast.http.server import AsgiListener
         from dynafast.web.app import make_app

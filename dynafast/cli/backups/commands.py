@@ -54,7 +54,7 @@ def backup(
     pruning: bool,
     rate: int | None,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
 ) -> None:
     """Add a full or incremental backup to DIR.

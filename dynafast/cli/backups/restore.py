@@ -39,7 +39,7 @@ def restore(
     exact: bool,
     rate: int | None,
     as_json: bool,
-    at: str,
+    at: tuple[str, ...],
     timeout: float,
 ) -> None:
     """Restore a backup from the directory DIR.

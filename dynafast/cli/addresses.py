@@ -1,0 +1,69 @@
+"""Options that take addresses. A command uses all that it is given, or says which it leaves out."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import click
+
+from dynafast.address import parse_address, split_addresses
+from dynafast.cli.output import warn
+from dynafast.client.secure import SCHEME
+from dynafast.config import DEFAULT_ADDRESS
+from dynafast.errors import NotReachedError, RequestTimeoutError
+
+Function = TypeVar("Function", bound=Callable[..., object])
+_T = TypeVar("_T")
+
+
+def all_addresses(_ctx: click.Context, _param: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:
+    """Return the addresses of a repeatable option, each of whose values may list several."""
+    return tuple(dict.fromkeys(address for text in texts for address in split_addresses(text)))
+
+
+def last_address(_ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> str | None:
+    """Return the last value of an option that can use only one address, and warn of any others."""
+    if len(set(texts)) > 1:
+        warn(f"{param.opts[0]} takes one address, so only the last one is used")
+    return texts[-1] if texts else None
+
+
+def nodes_option(name: str, cluster: str, **settings: Any) -> Callable[[Function], Function]:
+    """Return an option that names nodes of a cluster. The command must pass them to `check_nodes`."""
+    variable = f"DYNAFAST_{name.upper()}"
+    return click.option(
+        f"--{name}",
+        metavar="[tls://]HOST:PORT",
+        envvar=variable,
+        multiple=True,
+        callback=all_addresses,
+        help=f"A node of {cluster}. For several, repeat this or use commas. {variable} also sets it.",
+        **settings,
+    )
+
+
+def at_option(command: Function) -> Function:
+    """Give a command the option ``--at``."""
+    return nodes_option("at", "the cluster", default=[str(DEFAULT_ADDRESS)], show_default=True)(command)
+
+
+def check_nodes(option: str, addresses: Sequence[str]) -> None:
+    """Raise ConfigError unless all are addresses. Unlike an error in a callback, it is printed as ``--json`` asks."""
+    for address in addresses:
+        parse_address(address.removeprefix(SCHEME), setting=option)
+
+
+def first_response(addresses: Sequence[str], ask: Callable[..., _T], **arguments: object) -> _T:
+    """Call *ask* with each address as its argument ``at``, until a node responds.
+
+    A node that fails is reported once. For the rest of the command, it is asked last.
+    """
+    failed: set[str] = click.get_current_context().meta.setdefault("dynafast.failed", set())
+    *others, last = sorted(addresses, key=lambda address: address in failed)
+    for address in others:
+        try:
+            return ask(at=address, **arguments)
+        except (NotReachedError, RequestTimeoutError):
+            if address not in failed:
+                warn(f"{address} does not respond: asking the next node of --at")
+            failed.add(address)
+    return ask(at=last, **arguments)
