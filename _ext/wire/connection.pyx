@@ -99,6 +99,11 @@ cdef class Connection(MemoryAccount):
         return self.out.size
 
     @property
+    def fails_over(self):
+        """Whether the caller tries another node when this one refuses a request."""
+        return True
+
+    @property
     def unfinished(self):
         """Whether more input must come soon: the HELLO is missing, or a frame or a message in parts is incomplete."""
         return not self.full and (self.role_code == NEW or self.role_code == DIALLING or _in_message(self))
