@@ -174,9 +174,7 @@ cdef class ChangeRequest(Request):
             return self.refuse(self.outcome.code, _PROBLEMS[self.outcome.code])
         if self.end() and not self.client.lost:
             self.table.stats.sample(self.table.now_ns - self.started_ns)
-            self.table.stats.note(
-                self.client, ATOMIC_READING if self.change.action == READ else ATOMIC_CHANGING, self.started_ns
-            )
+            self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.started_ns)
             self.register = register
             if self.change.action == RUN:   # the connection of a redis client takes the replies as they are
                 self.client.reply(
