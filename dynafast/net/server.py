@@ -34,6 +34,7 @@ from dynafast.net.choice import make_sockets
 from dynafast.net.dialling import connect
 from dynafast.net.health import serve_health
 from dynafast.net.logs import configure_logging
+from dynafast.net.names import Names
 from dynafast.net.notify import notify
 from dynafast.net.scripts import Scripts
 from dynafast.net.signals import handled, ignore_early
@@ -57,7 +58,7 @@ SWITCH_S = 0.001
 ERASE_S = 0.5  # between two looks whether the eraser has work
 DAY_S = 86_400.0
 WARN_DAYS = 30
-DIAL_S = 2.0  # time to connect to a peer
+DIAL_S = 2.0  # for each round trip of connecting to a peer
 READY_S = 10.0  # after so long a node says that it is ready, even if it does not have all its seats yet
 BACKLOG = 1024
 GC_COUNT = 50_000  # allocations between two passes of the garbage collector
@@ -179,6 +180,7 @@ class _Server:
         self._redis = redis  # name of the setting -> what listens for Redis clients
         self._health = health
         self._keys = keys
+        self._names = Names()
         self._redis_addresses = {
             name: str(Address(getattr(settings.node, name).host, each.getsockname()[1])) for name, each in redis.items()
         }
@@ -386,10 +388,10 @@ class _Server:
     async def _dial(self, peer: bytes, where: str) -> None:
         """Connect to a peer and serve the connection."""
         try:
-            address = parse_address(where)
-            with trio.fail_after(DIAL_S):
-                stream, tls = await connect(address, self._keys)
-        except (OSError, trio.TooSlowError, DynafastError):
+            stream, tls = await connect(parse_address(where), self._keys, self._names, DIAL_S)
+        except (OSError, DynafastError) as error:
+            if self._duties.dialler.is_news(peer, str(error)):
+                log.info("peer.unreachable", peer=self._node.cluster.peers[peer].name, address=where, reason=str(error))
             self._duties.dialler.failed(peer, time.monotonic_ns())
             return
         self._duties.dialler.connected(peer)

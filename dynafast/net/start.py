@@ -23,7 +23,8 @@ from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_ag
 from dynafast.core.members.join import answer_in, asking, create, enter, hello_in
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
-from dynafast.net.dialling import connect
+from dynafast.net.dialling import connect, receive
+from dynafast.net.names import Names
 from dynafast.protocol import GONE, Op, Status
 from dynafast.security.keys import NodeKeys
 from dynafast.shell.joining import PATIENCE_NS, TRY_NS, Seeds
@@ -98,15 +99,17 @@ async def create_cluster(
 
 
 async def _is_serving(seed: Address, keys: NodeKeys | None) -> bool:
-    with suppress(OSError, trio.TooSlowError, PeerProtocolError), trio.fail_after(CHECK_S):
+    with suppress(OSError, PeerProtocolError):
         with suppress(RefusedError):  # only a running node can refuse
-            await _ask(seed, _greeting(), keys, hello_in)
+            await _greet(seed, keys)
         return True
     return False
 
 
-def _greeting() -> bytes:
-    return frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
+async def _greet(seed: Address, keys: NodeKeys | None) -> dict[str, Any]:
+    """Return the HELLO of *seed*. Raises as `_ask` does."""
+    greeting = frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
+    return await _ask(seed, greeting, keys, Names(), silence_s=CHECK_S, read=hello_in)
 
 
 def _other_seeds(settings: Settings, address: Address) -> list[Address]:
@@ -182,8 +185,8 @@ async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: NodeKeys 
         ConfigError: a seed belongs to another cluster.
     """
     for seed in seeds:
-        with suppress(OSError, trio.TooSlowError, PeerProtocolError, RefusedError), trio.fail_after(CHECK_S):
-            other = (await _ask(seed, _greeting(), keys, hello_in)).get("cluster")
+        with suppress(OSError, PeerProtocolError, RefusedError):
+            other = (await _greet(seed, keys)).get("cluster")
             if isinstance(other, bytes) and other != cluster:
                 raise ConfigError(
                     f"the node of this directory already has a cluster, and {seed} belongs to another one. "
@@ -204,24 +207,24 @@ async def _join(
     request = asking(entry, replace=settings.node.replace, wishes=asdict(settings.cluster))
     problems: dict[str, str] = {}  # seed -> why it did not let this node in when it was last asked
     seeds = Seeds(addresses, time.monotonic_ns())
-    with trio.move_on_after(PATIENCE_NS / 1e9):
-        while True:
-            pause_ns, seed = seeds.next()
-            await trio.sleep(pause_ns / 1e9)
-            try:
-                with trio.fail_after(TRY_NS / 1e9):
-                    answer = await _ask(seed, request, keys)
-            except (OSError, trio.TooSlowError, PeerProtocolError) as error:
-                problem = str(error) or "no response"
-            except RefusedError as error:
-                if not seeds.may_pass(error.code, time.monotonic_ns()):
-                    raise
-                problem = str(error)
-            else:
-                return Start(identity=enter(store, entry, answer), own=entry, created=False)
-            if problems.get(str(seed)) != problem:
-                problems[str(seed)] = problem
-                log.info("join.waits", seed=str(seed), reason=problem)
+    names = Names()
+    deadline = trio.current_time() + PATIENCE_NS / 1e9
+    while trio.current_time() < deadline:
+        pause_ns, seed = seeds.next()
+        await trio.sleep(pause_ns / 1e9)
+        try:
+            answer = await _ask(seed, request, keys, names, silence_s=TRY_NS / 1e9, read=answer_in)
+        except (OSError, PeerProtocolError) as error:
+            problem = str(error)
+        except RefusedError as error:
+            if not seeds.may_pass(error.code, time.monotonic_ns()):
+                raise
+            problem = str(error)
+        else:
+            return Start(identity=enter(store, entry, answer), own=entry, created=False)
+        if problems.get(str(seed)) != problem:
+            problems[str(seed)] = problem
+            log.info("join.waits", seed=str(seed), reason=problem)
     reasons = "; ".join(f"{seed}: {problem}" for seed, problem in problems.items())
     raise NotReachedError(f"could not join within {PATIENCE_NS / 1e9:.0f} s: {reasons}. {_EMPTY_REMEDY}")
 
@@ -230,18 +233,21 @@ async def _ask(
     seed: Address,
     request: bytes,
     keys: NodeKeys | None,
-    read: Callable[[list[Any]], dict[str, Any] | None] = answer_in,
+    names: Names,
+    *,
+    silence_s: float,
+    read: Callable[[list[Any]], dict[str, Any] | None],
 ) -> dict[str, Any]:
-    """Send *request* to one seed and return the answer that *read* finds.
+    """Send *request* to one seed and return the answer that *read* finds. Wait for as long as bytes arrive.
 
     Raises RefusedError, PeerProtocolError or OSError.
     """
-    stream, tls = await connect(seed, keys)
+    stream, tls = await connect(seed, keys, names, silence_s)
     async with stream:
         await stream.send_all(request if tls is None else tls.seal(request))
         reader = FrameReader()
-        while data := await stream.receive_some():
-            for message in reader.feed(bytes(data) if tls is None else tls.open(bytes(data))):
+        while data := await receive(stream, silence_s):
+            for message in reader.feed(data if tls is None else tls.open(data)):
                 answer = read(message)
                 if answer is not None:
                     return answer

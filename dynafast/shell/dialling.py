@@ -1,10 +1,12 @@
 """When to connect to a peer, and how long to wait after a failure. May not: open a connection."""
 
+from collections import deque
 from collections.abc import Callable, Mapping
 
 from dynafast.backoff import Backoff
 
 REDIAL_NS = Backoff(50_000_000, 1_000_000_000)
+REASONS_MAX = 16  # remembered for each peer, whose seeds and addresses may fail in turn
 
 
 class Dialler:
@@ -19,6 +21,7 @@ class Dialler:
         self._uniform = uniform
         self._under_way: set[bytes] = set()
         self._pauses: dict[bytes, tuple[int, int]] = {}  # peer -> (not before, in nanoseconds; retries so far)
+        self._reasons: dict[bytes, deque[str]] = {}  # peer -> why the last dials have failed
 
     @property
     def busy(self) -> bool:
@@ -39,6 +42,15 @@ class Dialler:
         """The peer has accepted the connection."""
         self._under_way.discard(peer)
         self._pauses.pop(peer, None)
+        self._reasons.pop(peer, None)
+
+    def is_news(self, peer: bytes, reason: str) -> bool:
+        """Note why a dial has failed. Return whether to log it: each reason is logged once for each outage."""
+        reasons = self._reasons.setdefault(peer, deque(maxlen=REASONS_MAX))
+        if reason in reasons:
+            return False
+        reasons.append(reason)
+        return True
 
     def arrived(self, peer: bytes) -> None:
         """The peer has connected to this node, so it probably runs again: do not wait before the next try."""

@@ -8,8 +8,8 @@ from typing import Generic, TypeVar
 
 from dynafast.protocol import Next, meaning
 
-PATIENCE_NS = 30_000_000_000  # for all attempts together
-TRY_NS = 5_000_000_000  # for one seed to answer
+PATIENCE_NS = 30_000_000_000  # after this, no further attempt begins
+TRY_NS = 5_000_000_000  # how long a seed may be silent
 PAUSE_NS = 200_000_000  # each time all seeds have been asked
 DYING_NS = 6_000_000_000  # the members may take a node that has just died for alive this long
 

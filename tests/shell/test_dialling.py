@@ -40,3 +40,11 @@ def test_pause_after_a_failure_doubles_up_to_its_maximum_and_begins_anew_after_a
 def test_pause_is_drawn_so_that_two_nodes_do_not_dial_in_step() -> None:
     dialler = Dialler(lambda low, _high: low)
     assert pause_ns(dialler, 0) == REDIAL_NS.first // 2
+
+
+def test_each_reason_is_logged_once_for_each_outage() -> None:
+    dialler = Dialler(longest)
+    reasons = ["refused", "no response", "refused"]
+    assert [dialler.is_news(PEER, reason) for reason in reasons] == [True, True, False]
+    dialler.connected(PEER)
+    assert dialler.is_news(PEER, "refused")
