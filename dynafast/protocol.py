@@ -165,6 +165,7 @@ class Op(IntEnum):
     SAME = 43, "partition root", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PIECES = 44, "partition leaf after last kept", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     RANGE = 45, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    SLOPPY_RANGE = 67, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     SLICE = 46, "key start stop reverse limit bytes digest", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     STREAM = 47, "partition after round", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     UPGRADE = 50, "step for_all", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS

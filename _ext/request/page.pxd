@@ -13,7 +13,8 @@ cdef class RangePage(Request):
     cdef Connection client          # None: it has its response
     cdef uint64_t client_id
     cdef int64_t arrived_ns
-    cdef int replicas               # that have responded
+    cdef int replicas               # primaries that have responded
+    cdef int fallbacks              # that have stood in for others
     cdef Span span
     cdef uint64_t now               # what has expired by this timestamp is left out
     cdef list keys                  # object keys

@@ -124,7 +124,7 @@ cdef class RangePage(Request):
         if self.span.atomic:
             for register in self.rows:
                 count -= register.value is None
-        put_head(out, ARRAY, 4)
+        put_head(out, ARRAY, 5 if self.fallbacks else 4)
         put_head(out, ARRAY, <uint64_t>count)
         for i in range(len(self.rows)):
             key = self.keys[i]
@@ -144,7 +144,8 @@ cdef class RangePage(Request):
         cursor = None if self.last is None else _cursor(self.span.key, self.span.reverse, self.last[skipped:])
         encode_item(out, cursor, 0)
         put_uint(out, self.table.clock.now())
-        return put_uint(out, self.replicas)
+        put_uint(out, self.replicas)
+        return put_uint(out, self.fallbacks) if self.fallbacks else 0
 
 
 cdef class ItemRead(ChangeRequest):

@@ -12,7 +12,8 @@ cdef class Query:
     cdef Proposer proposer
     cdef Span span
     cdef int need                   # seats that must respond
-    cdef list fields                # of the RANGE, for a relay
+    cdef bint sloppy                # fallbacks may stand in, if too few of the key's own replicas can respond
+    cdef list fields                # the request's operation, key and options
     cdef int64_t arrived_ns
     cdef int64_t deadline_ns
     cdef int begin(self, Connection conn, uint64_t id) except -1

@@ -1,10 +1,14 @@
 """Range reads: a get of many items of one key (docs/internals/architecture.md, "Items").
 
 The coordinator reads its own slice, and sends the bounds and a digest to other replicas. They respond that they have
-the same, or with their slice. Only seats count, because a fallback has no more than some of the items.
+the same, or with their slice.
+
+A fallback has only the items that it keeps as hints, so its slice must never take the place of one that a primary could
+give. A read therefore starts strict. A SLOPPY_RANGE turns to fallbacks once the primaries cannot make the quorum, and
+even then it needs one primary: a part of a cart must not look like the whole.
 """
 
-from dynafast.errors import RequestError, StoreError
+from dynafast.errors import RequestError, StoreError, UnavailableError
 from dynafast.protocol import Op, is_uint
 
 from libc.stdint cimport uint8_t, uint64_t
@@ -25,7 +29,7 @@ cdef enum:
     DISPUTE_NS = 40_000_000         # further replicas may save agreements: they get so long, and two more round trips
     REPAIRS_MAX = 128               # records that one range read repairs; anti-entropy does the rest
 
-cdef int _RANGE = Op.RANGE, _SLICE = Op.SLICE
+cdef int _RANGE = Op.RANGE, _SLOPPY_RANGE = Op.SLOPPY_RANGE, _SLICE = Op.SLICE
 
 
 cdef class Query:
@@ -37,6 +41,7 @@ cdef class Query:
         cdef Py_ssize_t partition = table.view.locate(self.span.position)
         cdef RangeRelay relay
         cdef Range read
+        self.sloppy = self.fields[0] == _SLOPPY_RANGE
         if table.view.mine(partition):
             read = Range.__new__(Range)
             read.query = self
@@ -104,6 +109,25 @@ cdef class Range(Get):
             table.commits.await_sync(self)
         return self.ask_all()
 
+    cdef int check_reachable(self) except -1:
+        if injected("range-prefers-fallback") and self.query.sloppy: self.strict = False
+        if self.query.sloppy and self.hopeless():
+            self.strict = False
+        return Quorum.check_reachable(self)
+
+    cdef int give_up(self) except -1:
+        """Turn to fallbacks, if the client allows them and they can make the quorum. Otherwise fail."""
+        cdef int place, first_fallback = self.count
+        if not (self.query.sloppy and self.strict):
+            return Get.give_up(self)
+        try:
+            self.check_reachable()
+        except UnavailableError:
+            return Get.give_up(self)
+        for place in range(first_fallback, self.count):
+            self.ask(place)
+        return 0
+
     cdef int covered(self) except -1:
         cdef int mine = self.place(self.table.me)
         if self.table.pending.has(self):
@@ -134,7 +158,7 @@ cdef class Range(Get):
         result = decode_item(rest.at, rest.end - rest.at)
         if not isinstance(result, list) or len(result) < 4 or not is_uint(result[0]) or not is_uint(result[1]):
             raise ValueError("the result of SLICE must be [seats, epoch, complete, rows]")
-        if result[0] & 0xFF == 0:           # it has no seat any more
+        if result[0] & 0xFF == 0 and self.slots[place].target < 0:      # it has no seat any more
             self.reroute()
             return self.fail(place)
         if result[3] is True and self.own is not None:
@@ -152,13 +176,15 @@ cdef class Range(Get):
     cdef int count_slice(self, int place, int seats, Slice found) except -1:
         self.slots[place].state = DONE
         self.slots[place].stated = <uint8_t>seats
+        self.slots[place].kept = self.slots[place].target >= 0
         self.slices[place] = found
         return 0
 
     cdef bint met(self) noexcept:
         if self.differs and self.query.span.atomic and not self.impatient and self.waits():
             return False
-        return Quorum.met(self)
+        if injected("range-from-fallbacks-alone"): return Quorum.met(self)
+        return Quorum.met(self) and self.seats(primaries=True, pending=False, synced=False) > 0
 
     cdef int expired(self) except -1:
         self.impatient = self.differs
@@ -224,6 +250,7 @@ cdef class Range(Get):
         page.table, page.client, page.client_id, page.memory = self.table, self.client, self.client_id, self.memory
         page.span, page.arrived_ns, page.deadline_ns = self.query.span, self.arrived_ns, self.deadline_ns
         page.replicas = self.seats(primaries=True, pending=False, synced=False)
+        page.fallbacks = self.seats(primaries=False, pending=False, synced=False) - page.replicas
         if not self.differs:
             page.fill(self.own.keys, self.own.records, None, last)
             return page.settle(self.query.proposer)
@@ -251,6 +278,8 @@ cdef class Range(Get):
             if table.replica.is_over(record) or table.replica.was_reaped(key, record):
                 continue
             for place in self.slices:
+                if not self.slots[<int>place].stated:       # a fallback
+                    continue
                 if left and (place not in copies or (<Record>copies[place]).hash() != record.hash()):
                     self.repair_replica(<Peer>self.slots[<int>place].peer, key, record)
                     left -= 1
@@ -271,12 +300,14 @@ cdef class RangeRelay(Forward):
     cdef Peer asked
 
     cdef int next(self) except -1:
-        key, options = self.query.fields
+        op, key, options = self.query.fields
         self.asked = self.next_reachable()
         if self.asked is None:
             return self.fail("unavailable", "no replica of the key can serve the range", None)
         left_ms = max(1, (self.deadline_ns - self.table.now_ns) // 1_000_000)
-        self.asked.link.request(_RANGE, self.rid, [key, {**options, "timeout": left_ms}])
+        if not self.table.node.knows(self.asked, op):
+            op = _RANGE
+        self.asked.link.request(op, self.rid, [key, {**options, "timeout": left_ms}])
         return 0
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:

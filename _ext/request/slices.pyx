@@ -133,7 +133,9 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     if table.refuses_early(conn, id):
         return 0
     try:
-        found = read_slice(table, span) if seats else Slice.__new__(Slice)
+        # A node without a seat may be a fallback, whose hints add to a range of ordinary items.
+        found = read_slice(table, span) if seats or not span.atomic else Slice.__new__(Slice)
+        if injected("range-without-hints") and not seats: found = Slice.__new__(Slice)
     except StoreError as error:
         return table.fail_store(conn, id, error)
     if found.last is None and digest == found.digest:

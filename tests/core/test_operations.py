@@ -22,6 +22,7 @@ COMPILED = {Op.GET, Op.PUT, Op.CHANGE, Op.FETCH, Op.STORE, Op.REPLACE, Op.PREPAR
 ASKS_FOR_OUTSIDE = {
     Op.SCAN: [{"prefix": OUTSIDE}],
     Op.RANGE: [OUTSIDE, None],
+    Op.SLOPPY_RANGE: [OUTSIDE, None],
     Op.FEED: [OUTSIDE, None, 0],
     Op.STATES: [[OUTSIDE]],
     Op.PAGE: [OUTSIDE, None, None, True, None],
@@ -109,7 +110,7 @@ def test_a_row_grants_nothing_by_default() -> None:
 
 def test_only_these_operations_need_no_admin() -> None:
     """A second look at the table, since the matrix believes it: opening an operation to tokens shows up here."""
-    reading = {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE", "FEED", "STATES", "PAGE"}
+    reading = {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE", "SLOPPY_RANGE", "FEED", "STATES", "PAGE"}
     assert {op.name for op in Op if op.right < Level.WRITE} == reading
     assert {op.name for op in Op if op.right is Level.WRITE} == {
         "APPLY",

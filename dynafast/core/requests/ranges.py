@@ -1,5 +1,6 @@
-"""Checks RANGE and SLICE, and passes them to the request path (`dynafast._ext.request.ranges`)."""
+"""Checks RANGE, SLOPPY_RANGE and SLICE, and passes them to the request path (`dynafast._ext.request.ranges`)."""
 
+from functools import partial
 from typing import Any
 
 from dynafast._ext.keys import item_key, item_start
@@ -30,13 +31,19 @@ class Ranges(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.RANGE: self._range, Op.SLICE: self._slice}
+        return {
+            Op.RANGE: partial(self._range, Op.RANGE),
+            Op.SLOPPY_RANGE: partial(self._range, Op.SLOPPY_RANGE),
+            Op.SLICE: self._slice,
+        }
 
-    def _range(self, connection: Connection, id: int, fields: list[Any]) -> None:
-        """RANGE [key, options] -> [rows, cursor, time, replicas]."""
+    def _range(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
+        """RANGE [key, options] -> [rows, cursor, time, replicas]. SLOPPY_RANGE adds the number of fallbacks."""
         key, options = fields[0], _checked(fields[1])
         if not isinstance(key, bytes):
             raise BadRequestError("the key must be a byte string")
+        if op is Op.SLOPPY_RANGE and any(options.get(name) for name in ("atomic", "majority", "pr")):
+            raise BadRequestError("options atomic, majority and pr exclude fallbacks: send RANGE, not SLOPPY_RANGE")
         if connection.prefix:
             options = _permitted(key, options, connection.prefix)
         stored = item_key(key, b"")
@@ -51,9 +58,8 @@ class Ranges(BackgroundTask):
         elif options.get("majority"):
             need = max(need, facts.replicas // 2 + 1)
         self.cluster.clock.observe(options.get("time", 0))
-        self.runner.requests.read_range(
-            connection, id, self._span(stored, options), need, options.get("timeout", TIMEOUT_MS), [key, options]
-        )
+        span, timeout_ms = self._span(stored, options), options.get("timeout", TIMEOUT_MS)
+        self.runner.requests.read_range(connection, id, span, need, timeout_ms, [op.value, key, options])
 
     def _span(self, stored: bytes, options: dict[str, Any]) -> Span:
         """Return the span that the bounds, the prefix and the cursor leave."""
