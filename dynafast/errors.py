@@ -116,6 +116,10 @@ class UnavailableError(RequestError):
     code = "unavailable"
     advice = ""
 
+    def _lacks(self, what: str) -> bool:
+        """Whether *what*, such as "primaries", is the part of the quorum that is lacking. Only the message tells."""
+        return str(self.args[0]).startswith(f"needed {self.details.get('needed')} {what}")
+
     def __str__(self) -> str:
         return f"{super().__str__()}. {self.advice}" if self.advice else super().__str__()
 

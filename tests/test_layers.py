@@ -18,7 +18,18 @@ REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "rep
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
     "": ["bugs", "xxh3", "codec", "checksum", "clock", "keys", "states"],
-    "client": ["arguments", "messages", "ring", "link", "core", "probe", "exchange", "caller", "limiter"],
+    "client": [
+        "arguments",
+        "messages",
+        "ring",
+        "link",
+        "core",
+        "probe",
+        "degradation",
+        "exchange",
+        "caller",
+        "limiter",
+    ],
     "data": ["record", "change", "atomic", "values", "cache", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),

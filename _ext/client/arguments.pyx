@@ -103,7 +103,7 @@ def ttl_ms(ttl):
     return max(1, round(ttl * 1000))
 
 
-def read_options(r, pr, sloppy, *, newest=False):
+def read_options(r, pr, sloppy, degrade=None, *, newest=False):
     """Return the options of a get, without those that are None."""
     cdef dict options = {}
     if newest:
@@ -112,10 +112,12 @@ def read_options(r, pr, sloppy, *, newest=False):
         options["r"] = _check_integer("r", r, REPLICAS_MAX_COUNT)
     if pr is not None:
         options["pr"] = _check_integer("pr", pr, REPLICAS_MAX_COUNT)
-    return _add_sloppy(options, sloppy)
+    _add_flag(options, "sloppy", sloppy)
+    _add_flag(options, "degrade", degrade)
+    return options
 
 
-def write_options(w, pw, dw, sloppy, overwrite=False, ttl=None):
+def write_options(w, pw, dw, sloppy, overwrite=False, ttl=None, degrade=None):
     """Return the options of a put, without those that are None."""
     cdef dict options = {}
     if w is not None:
@@ -124,7 +126,8 @@ def write_options(w, pw, dw, sloppy, overwrite=False, ttl=None):
         options["pw"] = _check_integer("pw", pw, REPLICAS_MAX_COUNT)
     if dw is not None:
         options["dw"] = _check_integer("dw", dw, REPLICAS_MAX_COUNT)
-    _add_sloppy(options, sloppy)
+    _add_flag(options, "sloppy", sloppy)
+    _add_flag(options, "degrade", degrade)
     if overwrite:
         options["overwrite"] = True
     if ttl is not None:
@@ -132,12 +135,12 @@ def write_options(w, pw, dw, sloppy, overwrite=False, ttl=None):
     return options
 
 
-cdef dict _add_sloppy(dict options, sloppy):
-    if sloppy is not None:
-        if not isinstance(sloppy, bool):
-            raise TypeError(f"sloppy must be a boolean, not {type(sloppy).__name__}")
-        options["sloppy"] = sloppy
-    return options
+cdef int _add_flag(dict options, str name, flag) except -1:
+    if flag is not None:
+        if not isinstance(flag, bool):
+            raise TypeError(f"{name} must be a boolean, not {type(flag).__name__}")
+        options[name] = flag
+    return 0
 
 
 cdef object _check_integer(str name, number, most):

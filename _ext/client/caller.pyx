@@ -99,7 +99,7 @@ cdef class Caller:
     cdef Exchange exchange(self, Request request, key):
         cdef Exchange exchange = Exchange.__new__(Exchange)
         exchange.core = self._core
-        exchange.request = request
+        exchange.take(request)
         exchange.deadline = self._deadline
         exchange.owner = self._owner
         exchange.key = key if type(key) is bytes else bytes(key)     # a subclass of bytes is as good

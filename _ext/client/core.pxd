@@ -46,7 +46,10 @@ cdef class Core:
     cpdef Ticket send(self, str address, Request request, double deadline, owner)
     cpdef Link link(self, str address)
     cpdef str choose(self, bytes key, tried, bint poor)
-    cpdef str first(self, bytes key, bint near=*)
+    cpdef str first(self, bytes key, bint near=*, besides=*)
+    cdef bint has_replica(self, bytes key, besides) except -1
+    cdef str not_ruled_out(self, tried)
+    cdef int confirm(self, str address) except -1
     cpdef refresh(self)
     cdef Turn await_link_change(self, owner)
     cdef int link_changed(self) except -1

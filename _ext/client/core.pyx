@@ -37,6 +37,7 @@ FAR_S = 10.0  # how long a node must insist on a time from the far future, while
 cdef double PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
 cdef double PATIENCE_MIN_S = 0.25
 cdef double TRIP_MAX_S = 0.5  # a slower hello comes from a stall, not from distance
+cdef double QUIET_S = 1.0  # a connection on which nothing has arrived for so long may have died unnoticed
 cdef double _RING_AGE_MAX_S = RING_AGE_MAX_S
 
 __all__ = [
@@ -314,16 +315,18 @@ cdef class Core:
         self.agreed = True
         return self.hear(link.time, link.address)
 
-    cpdef str first(self, bytes key, bint near=False):
+    cpdef str first(self, bytes key, bint near=False, besides=None):
         """Return the address of the first node that serves *key* and is up, even if it is busy; None: there is none.
 
-        With *near*, the nodes in the client's zone come first.
+        With *near*, the nodes in the client's zone come first. The addresses in *besides* are left out.
         """
         cdef double now = self.now()
         cdef Health health
         if self.ring is None:
             return None
         for address in self.ring.nearest(key) if near else self.ring.serving(key):
+            if besides is not None and address in besides:
+                continue
             health = self._health.get(address)
             if self.is_up(address, now) or (health is not None and not health.failures and not self.closed):
                 return address
@@ -364,6 +367,41 @@ cdef class Core:
                 if last_resort is None:
                     last_resort = address
         return last_resort if poor and not self.closed else None
+
+    cdef bint has_replica(self, bytes key, besides) except -1:
+        """Whether a replica of *key* may be up, besides those at the given addresses."""
+        if self.ring is None:
+            return len(besides) < len(self.seeds)
+        return self.first(key, near=False, besides=besides) is not None
+
+    cdef str not_ruled_out(self, tried):
+        """Return a node that is not in *tried*, and that this client has not seen fail; None: there is none.
+
+        That other nodes cannot reach it proves nothing, since they may be the ones that are cut off. All such nodes are
+        dialled at once, so that the unreachable ones cost one wait together.
+        """
+        cdef str found = None
+        cdef Link link
+        if self.closed:
+            return None
+        for address in self.seeds if self.ring is None else self.ring.addresses:
+            if address in tried or self.health(address).failures:
+                continue
+            link = self.link(address)
+            if link.state != OPEN and self.now() - link.since > TRIP_MAX_S:
+                self.set_back(address, "did not accept the connection")
+            elif found is None:
+                found = address
+        return found
+
+    cdef int confirm(self, str address) except -1:
+        """If the connection to a node has been quiet, send no request on it until the node has responded to a PING."""
+        cdef Link link = self.links.get(address)
+        cdef double now = self.now()
+        if link is not None and link.state == OPEN and not link.unconfirmed and now - link.heard_at > QUIET_S:
+            link.unconfirmed = True
+            link.ping(now)
+        return 0
 
     def spare(self, str name):
         """Avoid the node with that name or id for a while, as long as there are others to ask."""

@@ -1,6 +1,7 @@
 """One request until its answer, at the level of C. See ``_ext/client/exchange.pyx``."""
 
 from dynafast._ext.client.core cimport Core
+from dynafast._ext.client.degradation cimport Degradation
 from dynafast._ext.client.link cimport Ticket
 from dynafast._ext.client.messages cimport Request
 from dynafast._ext.client.probe cimport Probe
@@ -37,7 +38,11 @@ cdef class Exchange(Steps):
     cdef int asks                   # nodes that have answered in this round
     cdef object failure             # of the last try
     cdef object unknown             # the failure of the first try whose outcome is unknown
+    cdef bint sloppy_range          # the request is a RANGE that may become a SLOPPY_RANGE
+    cdef bint may_degrade
+    cdef Degradation degradation    # once a node has refused a request that may degrade
 
+    cdef int take(self, Request request) except -1
     cdef bint is_due(self, double now) except -1
     cdef bint may_ask(self) except -1
     cdef int pause(self) except -1
@@ -48,6 +53,9 @@ cdef class Exchange(Steps):
     cdef int lose_track(self) except -1
     cdef bint send_anew(self, error) except -1
     cdef str next(self, bint poor)
+    cdef str next_or_degrade(self)
+    cdef str decider(self)
+    cdef int allow_fallbacks(self) except -1
     cdef double pause_s(self) except? -1
 
 

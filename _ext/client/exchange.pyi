@@ -43,6 +43,7 @@ class Exchange(Steps[_A]):
         key: bytes | None = None,
         effect: bool = False,
         only: str | None = None,
+        sloppy_range: bool = False,
     ) -> None: ...
 
 @final

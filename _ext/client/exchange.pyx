@@ -24,8 +24,9 @@ from dynafast.protocol import Next, Op, is_uint, meaning
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport CHANGE
+from dynafast._ext.client.messages cimport CHANGE, Answer
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
@@ -33,6 +34,7 @@ cdef extern from "Python.h":
 UNREACHED_ROUNDS = 4  # how often all nodes are tried when none can be reached
 UNAVAILABLE_ASKS = 4  # other nodes to ask in a round after one has said that the quorum cannot be reached
 UNAVAILABLE_ROUNDS = 4  # such rounds: while a seat changes hands, no node serves it for some milliseconds
+LOYAL_ROUNDS = 2  # rounds in which an update waits for its usual node, if that lacks a quorum for no known reason
 PAUSES_S = Backoff(0.05, 0.5)  # between two rounds
 
 cdef double _FOREVER = float("inf")
@@ -100,12 +102,13 @@ cdef class Exchange(Steps):
 
     Args:
         core: what all calls of the client share.
-        request: the request.
+        request: the request. Its option ``degrade`` is for this class, and is not sent.
         deadline: when to give up.
         owner: who waits for the answer; the core names it in the effect `Wake`.
         key: the nodes that serve this key are asked first; None: any node.
         effect: whether the request changes something. If so, after an unknown outcome only a success is an answer.
         only: the address of the only node to ask; None: all nodes may be asked.
+        sloppy_range: whether fallbacks may take part in this RANGE, once no replica can serve it without them.
 
     Raises:
         WriteUncertainError: the request changes something, and its outcome is unknown.
@@ -117,15 +120,23 @@ cdef class Exchange(Steps):
 
     def __init__(
         self, Core core not None, Request request not None, double deadline, owner, *,
-        bytes key=None, bint effect=False, str only=None,
+        bytes key=None, bint effect=False, str only=None, bint sloppy_range=False,
     ):
         self.core = core
-        self.request = request
+        self.take(request)
         self.deadline = deadline
         self.owner = owner
         self.key = key
         self.effect = effect
         self.only = only
+        self.sloppy_range = sloppy_range
+
+    cdef int take(self, Request request) except -1:
+        self.request = request
+        if request.options and "degrade" in request.options:
+            request.options = dict(request.options)     # the requests of a batch share their options
+            self.may_degrade = request.options.pop("degrade")
+        return 0
 
     cdef bint proceed(self) except -1:
         if self.address is None and self.probe is None:
@@ -133,6 +144,8 @@ cdef class Exchange(Steps):
                 self.rounds += 1
                 self.asks = 0
                 self.tried.clear()
+                if self.degradation is not None:
+                    self.degradation.restore()
             elif self.core.agreed:
                 self.core.refresh()
         while True:
@@ -191,8 +204,12 @@ cdef class Exchange(Steps):
         """Send the request to the next node; return False if there must be a pause first."""
         cdef Core core = self.core
         cdef bint unavailable = self.failure is not None and _is_unavailable(self.failure)
-        cdef str address = self.next(not unavailable)
+        cdef str address
         cdef double now
+        if self.degradation is not None and self.degradation.refusal is not None:
+            address = self.next_or_degrade()
+        else:
+            address = self.next(not unavailable)
         if address is None or (unavailable and self.asks > UNAVAILABLE_ASKS):
             self.pause()
             return False
@@ -201,6 +218,10 @@ cdef class Exchange(Steps):
         now = core.now()
         self.patience_s = core.patience_s(self.deadline - now)
         self.look_at = now + self.patience_s
+        if self.sloppy_range and self.request.preferred is None and not core.has_replica(self.key, self.tried):
+            self.allow_fallbacks()
+        if self.may_degrade and self.effect:
+            core.confirm(address)       # the last node cannot retry a write that a dead connection has made uncertain
         self.ticket = core.send(address, self.request, self.deadline, self.owner)
         return True
 
@@ -223,6 +244,7 @@ cdef class Exchange(Steps):
         if ticket.answer is not None:
             if isinstance(ticket.answer, self.request.result):
                 self.answer = ticket.answer
+                (<Answer>self.answer).degraded = self.degradation is not None and self.degradation.lowered
                 return True
             if not isinstance(ticket.answer, RequestError):
                 raise PeerProtocolError(f"not a response to a {Op(self.request.op).name}")
@@ -253,6 +275,9 @@ cdef class Exchange(Steps):
             raise _outcome(self, error)
         self.asks += 1
         self.core.refused(self.address, error)
+        if self.may_degrade:
+            self.degradation = self.degradation or Degradation(self.request)
+            self.degradation.note(self.address, error)
         return 0
 
     cdef int lose_track(self) except -1:
@@ -280,17 +305,51 @@ cdef class Exchange(Steps):
         cdef str first
         if self.only is not None:
             return None if self.only in self.tried or self.core.closed else self.only
-        if self.key is not None and (
-            self.request.op == CHANGE or (self.request.options and self.request.options.get("only"))
-        ):
-            # Updates are exact as long as one node decides on them, so only the first that is up is asked, even if it is
-            # busy. Those of atomic keys are exact anywhere, but take least time where the last one was made.
-            first = self.core.first(self.key, near=self.request.op == CHANGE)
+        if self.key is not None and self.request.op == CHANGE:
+            # Changes of atomic keys are exact anywhere, but take least time where the last one was made.
+            first = self.core.first(self.key, near=True)
             if first is not None and first not in self.tried:
                 return first
-            if first is not None and self.request.op != CHANGE:
-                return None
-        return self.core.choose(self.key, self.tried, poor)
+        elif self.key is not None and self.request.options and self.request.options.get("only"):
+            first = self.decider()
+            if first is not None:
+                return None if first in self.tried else first
+        if not poor:                    # the node that has refused may be the one that is cut off
+            return self.core.choose(self.key, self.tried, False) or self.core.not_ruled_out(self.tried)
+        return self.core.choose(self.key, self.tried, True)
+
+    cdef str decider(self):
+        """Return the node that decides on updates of the key, which are exact as long as all clients ask the same one.
+
+        That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
+        from its peers counts as down.
+        """
+        cdef Core core = self.core
+        if _is_unavailable(self.failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):
+            return core.first(self.key, near=False, besides=self.tried)
+        return core.first(self.key)
+
+    cdef str next_or_degrade(self):
+        """Return a node that may have the quorum. If none is left, lower the quorum for the best node that has refused."""
+        cdef str address = None
+        if self.asks <= UNAVAILABLE_ASKS:
+            address = self.next(False) or self.core.not_ruled_out(self.tried)
+        if injected("degrade-at-first-refusal"): address = None
+        if address is not None:
+            return address
+        if self.sloppy_range and self.request.preferred is None:
+            self.allow_fallbacks()      # with them, the usual quorum may still be met
+            self.degradation.restore()
+        elif not self.degradation.lower():
+            return None
+        self.asks = 0
+        self.tried.clear()
+        return self.degradation.address
+
+    cdef int allow_fallbacks(self) except -1:
+        """Send SLOPPY_RANGE from now on, to the nodes that know it."""
+        self.request.preferred = Request(Op.SLOPPY_RANGE, self.request.fields, self.request.options, timed=True)
+        return 0
 
     cdef double pause_s(self) except? -1:
         """Return the seconds to pause before all nodes are asked again; negative: give up."""

@@ -177,7 +177,7 @@ cdef class Link:
         cdef Request request
         cdef Py_ssize_t before
         cdef double left_s
-        if self.state == OPEN and self.queue:
+        if self.state == OPEN and self.queue and not self.unconfirmed:
             for ticket in PyDict_Values(self.queue):        # a copy, since the loop takes from the queue
                 if (self.out.size and self.out.size >= OUTPUT_SIZE) or not self.has_room(now):
                     break
@@ -210,6 +210,7 @@ cdef class Link:
         if self.state == CLOSED:
             return []
         self.heard_at = now
+        self.unconfirmed = False
         self.reader.splitter.begin(<const uint8_t *>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         while self.reader.splitter.next(&body):
             self.take(body.at, body.end - body.at, now)

@@ -36,7 +36,7 @@ cdef class Request:
 
 
 cdef class Answer:
-    pass
+    cdef public bint degraded
 
 
 cdef class Done(Answer):

@@ -29,7 +29,9 @@ class Request:
         resolver: Callable[[list[bytes]], bytes] | None = None,
     ) -> None: ...
 
-class Answer: ...
+@disjoint_base
+class Answer:
+    degraded: bool
 
 @final
 class Done(Answer):

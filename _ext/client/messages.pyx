@@ -113,7 +113,11 @@ cdef class Request:
 
 
 cdef class Answer:
-    """What a node has answered, unless it is an error."""
+    """What a node has answered, unless it is an error.
+
+    Attributes:
+        degraded: the client has lowered the quorums of the request to get this response.
+    """
 
 
 cdef class Done(Answer):
@@ -150,6 +154,7 @@ cdef class Receipted(Answer):
         for i in range(RECEIPT_SIZE - 1):
             self.receipt_numbers[i] = fields[i]
         self.receipt_numbers[5] = SLOPPY * bool(fields[5]) + FORWARDED * bool(fields[6])
+        self.degraded = getattr(fields, "degraded", False)
         return 0
 
 
@@ -428,6 +433,7 @@ def read_listed(list rows not None, type kind not None, receipt, resolver):
             first.set_receipt(receipt)
         else:
             memcpy(found.receipt_numbers, first.receipt_numbers, RECEIPT_SIZE * sizeof(uint64_t))
+            found.degraded = first.degraded
         listed.append((row[0], found))
     return listed
 

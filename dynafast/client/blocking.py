@@ -55,8 +55,8 @@ class Client(Lifecycle):
         token: for ``tls://`` addresses: what gives the client its rights; ``dynafast certs token`` makes one. If tokens
             are replaced before they expire: a function that returns the present one, and takes no time.
         zone: the zone in which this program runs. Requests go to the key's replica in that zone, if there is one.
-        r, w, pr, pw, dw, sloppy: defaults for every call on ordinary keys and items that takes such an option, and is
-            given None. `get` and `put` explain them. They do not apply to atomic keys, the change feed or backups.
+        r, w, pr, pw, dw, sloppy, degrade: defaults for every call on ordinary keys and items that takes such an option,
+            and is given None. `get` and `put` explain them. Atomic keys, the change feed and backups ignore them.
 
     Attributes:
         atomic: the atomic keys, with compare-and-set, counters and locks.
@@ -87,8 +87,9 @@ class Client(Lifecycle):
         pw: int | None = None,
         dw: int | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> None:
-        self._defaults = Defaults().replaced(r=r, w=w, pr=pr, pw=pw, dw=dw, sloppy=sloppy)
+        self._defaults = Defaults().replaced(r=r, w=w, pr=pr, pw=pw, dw=dw, sloppy=sloppy, degrade=degrade)
         plain, encrypt = read_addresses(addresses, ca, token)
         timeout_s = as_seconds(timeout)
         self._core = Core(
@@ -125,6 +126,7 @@ class Client(Lifecycle):
         pr: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> GetResult:
         """Read a key. The result is false if the key has no value.
 
@@ -134,8 +136,10 @@ class Client(Lifecycle):
             pr: how many of them must be primaries, the nodes that serve the key; None: any number.
             timeout: seconds for this call; None: the timeout of the client.
             sloppy: whether a fallback may answer in place of a primary that cannot be reached; None: yes.
+            degrade: if no node can meet the quorums, read from the replicas that are reachable; None: no. The result is
+                then marked as ``degraded``, and may be stale.
         """
-        return self._run(lambda call: call.get(key, r=r, pr=pr, timeout=timeout, sloppy=sloppy))
+        return self._run(lambda call: call.get(key, r=r, pr=pr, timeout=timeout, sloppy=sloppy, degrade=degrade))
 
     def put(
         self,
@@ -148,6 +152,7 @@ class Client(Lifecycle):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
     ) -> PutResult:
@@ -165,12 +170,24 @@ class Client(Lifecycle):
             dw: how many must have synced the value to disk; None: the nodes' durability setting decides.
             timeout: seconds for this call; None: the timeout of the client.
             sloppy: whether a fallback may store the value for a primary that cannot be reached; None: yes.
+            degrade: if no node can meet the quorums, write to the replicas that are reachable; None: no. The result is
+                then marked as ``degraded``, and the value may be on one disk until other nodes return.
             overwrite: replace all values of the key, unseen. Of overwrites at the same time, the last one wins.
             ttl: seconds after which the value expires. None: never.
         """
         return self._run(
             lambda call: call.put(
-                key, value, context, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, overwrite=overwrite, ttl=ttl
+                key,
+                value,
+                context,
+                w=w,
+                pw=pw,
+                dw=dw,
+                timeout=timeout,
+                sloppy=sloppy,
+                degrade=degrade,
+                overwrite=overwrite,
+                ttl=ttl,
             ),
             size=check_value(value),
         )
@@ -187,6 +204,7 @@ class Client(Lifecycle):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> PutResult | None:
         """Delete a key. With the context of a read, delete what that read found; without one, what is there now.
 
@@ -194,7 +212,7 @@ class Client(Lifecycle):
         first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it
         also takes what was written in between, or earlier on the other side of a partition.
         """
-        options: ChangeOptions = {"r": r, "pr": pr, "w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
+        options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
         return self._run(lambda call: call.delete(key, context=context, **options))
 
     def update(
@@ -209,6 +227,7 @@ class Client(Lifecycle):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
     ) -> PutResult:
@@ -225,7 +244,7 @@ class Client(Lifecycle):
             ConflictError: the key has several values, and the client no resolver. That can happen when nodes have lost
                 sight of each other. A resolver for counters must combine the values, not choose one of them.
         """
-        options: ChangeOptions = {"r": r, "pr": pr, "w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
+        options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
         return self._run(lambda call: call.update(key, function, ttl=ttl, keep_ttl=keep_ttl, **options))
 
     def touch(
@@ -240,6 +259,7 @@ class Client(Lifecycle):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> PutResult | None:
         """Let the value of a key expire *ttl* seconds from now; None: never. Return None if the key has no value.
 
@@ -247,7 +267,9 @@ class Client(Lifecycle):
         merged as by an `update`, which has the same options and errors.
         """
         return self._run(
-            lambda call: call.touch(key, ttl, r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy)
+            lambda call: call.touch(
+                key, ttl, r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade
+            )
         )
 
     def get_many(
@@ -258,13 +280,14 @@ class Client(Lifecycle):
         pr: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> Iterator[tuple[bytes, GetResult | DynafastError]]:
         """Read many keys, of an iterable of any length; yield each with its result, or with the error of its read.
 
         The requests are pipelined, which is faster than a `get` for each key. The options are those of `get`.
         """
         for batch, _ in key_batches(keys):
-            begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy)
+            begin = partial(Call.get_many, keys=batch, r=r, pr=pr, timeout=timeout, sloppy=sloppy, degrade=degrade)
             yield from self._run(begin)
 
     def put_many(
@@ -276,6 +299,7 @@ class Client(Lifecycle):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
     ) -> dict[bytes, DynafastError]:
@@ -288,7 +312,7 @@ class Client(Lifecycle):
             DynafastError: ten thousand keys have failed. The rest was not tried.
         """
         options: dict[str, Any] = {"w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
-        options |= {"overwrite": overwrite, "ttl": ttl}
+        options |= {"degrade": degrade, "overwrite": overwrite, "ttl": ttl}
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(items):
             self._run(partial(Call.put_many, items=batch, failed=failed, **options), size=size)
@@ -305,6 +329,7 @@ class Client(Lifecycle):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> dict[bytes, DynafastError]:
         """Delete many keys, of an iterable of any length. Return the error of each key that failed.
 
@@ -314,7 +339,7 @@ class Client(Lifecycle):
             DynafastError: ten thousand keys have failed. The rest was not tried.
         """
         failed: dict[bytes, DynafastError] = {}
-        options: dict[str, Any] = {"r": r, "pr": pr, "w": w, "pw": pw, "dw": dw, "timeout": timeout, "sloppy": sloppy}
+        options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
         for batch, _ in key_batches(keys):
             self._run(partial(Call.delete_many, keys=batch, failed=failed, **options))
         return failed
@@ -525,7 +550,7 @@ class Client(Lifecycle):
                 ``(encode, decode)``. The first turns a value into bytes or text, and the second bytes into a value.
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.
-            defaults: *r*, *w*, *pr*, *pw*, *dw* and *sloppy* for the view's calls. Each replaces the client's default.
+            defaults: *r*, *w*, *pr*, *pw*, *dw*, *sloppy* and *degrade* for the view's calls, instead of the client's.
         """
         check_names("typed()", defaults, Quorums)
         coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec), resolver, self._resolver)

@@ -67,6 +67,32 @@ class Page(NamedTuple, Generic[_T]):
     items: list[_T]
     cursor: bytes | None
 
+    @property
+    def sloppy(self) -> bool:
+        """Whether fallbacks stood in for some of the key's replicas, so that the page may be stale."""
+        return False
+
+    @property
+    def degraded(self) -> bool:
+        """Whether the option *degrade* has lowered the quorum, so that the page may be stale."""
+        return False
+
+
+class SloppyPage(Page[_T]):
+    """A page without a strict quorum. Its marks are not fields, because programs unpack pages."""
+
+    sloppy = False
+    degraded = False
+
+
+def marked_page(items: list[_T], cursor: bytes | None, *, sloppy: bool, degraded: bool) -> Page[_T]:
+    """Return a page with these fields and marks."""
+    if not (sloppy or degraded):
+        return Page(items, cursor)
+    page = SloppyPage(items, cursor)
+    page.sloppy, page.degraded = sloppy, degraded
+    return page
+
 
 class Receipt(NamedTuple):
     """How many replicas an answer rests on.
@@ -88,6 +114,18 @@ class Receipt(NamedTuple):
     synced: int
     sloppy: bool
     forwarded: bool
+
+    @property
+    def degraded(self) -> bool:
+        """Whether the option *degrade* has lowered the quorums. `needed` is then the lower number."""
+        return False
+
+
+class DegradedReceipt(Receipt):
+    """The receipt of a degraded call. That mark is not a field, because programs unpack receipts."""
+
+    __slots__ = ()
+    degraded = True
 
 
 def lww(values: list[_T]) -> _T:
@@ -180,6 +218,7 @@ class GetResult(_Fields, Found):
             context. None: no replica that answered has ever had the key.
         receipt: how many replicas have answered.
         resolver: the client's, which makes one `value` of several versions.
+        degraded: the option *degrade* has lowered the quorums, so the result may be stale.
     """
 
     __slots__ = ()
@@ -202,7 +241,7 @@ class GetResult(_Fields, Found):
     @property
     def receipt(self) -> Receipt:
         """How many replicas have answered."""
-        return Receipt(*self._receipt())
+        return (DegradedReceipt if self.degraded else Receipt)(*self._receipt())
 
     def __bool__(self) -> bool:
         return self._count > 0
@@ -248,6 +287,7 @@ class PutResult(_Fields, Written):
         context: pass it to the next put of this key, which then replaces this write. None if the key has other values:
             read the key first.
         receipt: how many replicas have stored the write.
+        degraded: the option *degrade* has lowered the quorums, so the write may be on one disk.
     """
 
     __slots__ = ()
@@ -262,4 +302,4 @@ class PutResult(_Fields, Written):
     @property
     def receipt(self) -> Receipt:
         """How many replicas have stored the write."""
-        return Receipt(*self._receipt())
+        return (DegradedReceipt if self.degraded else Receipt)(*self._receipt())

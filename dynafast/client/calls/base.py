@@ -90,9 +90,10 @@ class BaseCalls(Caller):
         pw: int | None = None,
         dw: int | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> tuple[dict[str, object], dict[str, object]]:
         """Return the options of the read and of the write, for a call that reads and then writes."""
-        return self._read_options(r, pr, sloppy), self._write_options(w, pw, dw, sloppy)
+        return self._read_options(r, pr, sloppy, degrade), self._write_options(w, pw, dw, sloppy, degrade=degrade)
 
     def _check_may_write(self) -> None:
         """Raise AccessDeniedError if the client has a read token; for writes that may find nothing to send."""

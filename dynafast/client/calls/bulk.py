@@ -33,9 +33,10 @@ class BulkCalls(BaseCalls):
         pr: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> Generator[Step, Any, list[tuple[bytes, GetResult | DynafastError]]]:
         """Read several keys at the same time: each with its result, or with the error of its read."""
-        options = self._read_options(r, pr, sloppy, newest=self._resolver is lww)
+        options = self._read_options(r, pr, sloppy, degrade, newest=self._resolver is lww)
         return list(zip(keys, (yield from self._get_all(keys, options, timeout)), strict=True))
 
     def _get_all(
@@ -54,11 +55,12 @@ class BulkCalls(BaseCalls):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
     ) -> Generator[Step, Any, None]:
         """Write several pairs of key and value at the same time, and add to *failed* the error of each that failed."""
-        options = self._write_options(w, pw, dw, sloppy, overwrite, ttl)
+        options = self._write_options(w, pw, dw, sloppy, overwrite, ttl, degrade)
         self._limit(timeout)
         written = yield from self._together(
             self._writing, [(PutResult, key, value, None, options, None) for key, value in items]

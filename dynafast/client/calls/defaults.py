@@ -15,12 +15,13 @@ class Defaults(NamedTuple):
     pw: int | None = None
     dw: int | None = None
     sloppy: bool | None = None
+    degrade: bool | None = None
 
     def replaced(self, **options: Any) -> Self:
         """Return these defaults with those *options* that are not None. Raises `ConfigError` for a bad value."""
         new = self._replace(**{name: value for name, value in options.items() if value is not None})
         try:
-            read_options(new.r, new.pr, new.sloppy)
+            read_options(new.r, new.pr, new.sloppy, new.degrade)
             write_options(new.w, new.pw, new.dw, None)
         except (BadRequestError, TypeError) as error:
             raise ConfigError(str(error)) from None
@@ -28,8 +29,9 @@ class Defaults(NamedTuple):
 
     def read_options(self, *options: Any, **rest: Any) -> dict[str, object]:
         """Return the options of a get. Those of the call win."""
-        return read_options(self.r, self.pr, self.sloppy) | read_options(*options, **rest)
+        return read_options(self.r, self.pr, self.sloppy, self.degrade) | read_options(*options, **rest)
 
     def write_options(self, *options: Any, **rest: Any) -> dict[str, object]:
         """Return the options of a put. Those of the call win."""
-        return write_options(self.w, self.pw, self.dw, self.sloppy) | write_options(*options, **rest)
+        defaults = write_options(self.w, self.pw, self.dw, self.sloppy, degrade=self.degrade)
+        return defaults | write_options(*options, **rest)

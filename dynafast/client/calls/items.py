@@ -12,7 +12,7 @@ from dynafast.client.calls.atomic import atomic_value
 from dynafast.client.calls.base import BATCH_COUNT, Step
 from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
 from dynafast.client.calls.scan import ScanCalls, listed_results
-from dynafast.client.results import GetResult, Page, PutResult
+from dynafast.client.results import GetResult, Page, PutResult, marked_page
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError
 from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
 from dynafast.protocol import Op, is_uint
@@ -65,6 +65,8 @@ class ItemCalls(BulkCalls, ScanCalls):
         limit: int | None = None,
         r: int | None = None,
         pr: int | None = None,
+        sloppy: bool | None = None,
+        degrade: bool | None = None,
         timeout: float | timedelta | None = None,
         bare: bool = False,
     ) -> Generator[Step, Any, Page[Any]]:
@@ -72,9 +74,9 @@ class ItemCalls(BulkCalls, ScanCalls):
 
         With *bare*, an atomic item is ``(name, value, version)`` instead, which costs less.
         """
-        items.check_options(r=r, pr=pr)
-        options = self._read_options(r, pr, None)
-        options.pop("sloppy", None)  # a default: fallbacks never count in a range
+        items.check_options(r=r, pr=pr, sloppy=sloppy, degrade=degrade)
+        options = self._read_options(r, pr, sloppy, degrade)
+        sloppy = bool(options.pop("sloppy", True)) and "pr" not in options and not items.atomic
         start = None if start is None else as_bytes(start, "start")
         stop = None if stop is None else as_bytes(stop, "stop")
         if cursor is not None and not isinstance(cursor, bytes):
@@ -93,12 +95,17 @@ class ItemCalls(BulkCalls, ScanCalls):
             options["limit"] = min(limit, RANGE_MAX_COUNT)
         self._limit(timeout)
         request = Request(Op.RANGE, (items.key,), options, timed=True)
-        exchange: Exchange[Done] = Exchange(self._core, request, self._deadline, self._owner, key=items.head)
-        match (yield from exchange).result:
-            case [list(rows), None | bytes() as cursor, _, replicas, *_] if is_uint(replicas):
+        exchange: Exchange[Done] = Exchange(
+            self._core, request, self._deadline, self._owner, key=items.head, sloppy_range=sloppy
+        )
+        response = yield from exchange
+        match response.result:
+            case [list(rows), None | bytes() as cursor, _, primaries, *more] if is_uint(primaries):
                 if items.atomic:
                     return Page(_atomic_rows(rows, bare=bare), cursor)
-                return Page(listed_results(rows, replicas, self._resolver), cursor)
+                fallbacks = more[0] if more and is_uint(more[0]) else 0
+                found = listed_results(rows, primaries, self._resolver, fallbacks=fallbacks, degraded=response.degraded)
+                return marked_page(found, cursor, sloppy=fallbacks > 0, degraded=response.degraded)
         raise PeerProtocolError("a response to RANGE must be [rows, cursor, time, replicas]")
 
     def put_items(
@@ -177,8 +184,11 @@ class ItemCalls(BulkCalls, ScanCalls):
         items.check_options(**quorum)
         _, options = self._change_options(**quorum)
         self._check_may_write()
+        reads: dict[str, Any] = {"r": r, "pr": pr}
+        if not items.atomic:
+            reads |= {"sloppy": False, "degrade": False}  # an item that the read misses would pass for deleted
         found, cursor = yield from self.range_page(
-            items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, r=r, pr=pr, timeout=timeout
+            items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout, **reads
         )
         removals = [(item, None if items.atomic else result.context) for item, result in found]
         _raise_first((yield from self._remove(items, removals, options, timeout)))

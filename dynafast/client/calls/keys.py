@@ -28,10 +28,11 @@ class KeyCalls(BaseCalls):
         pr: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
     ) -> CallSteps[GetResult]:
         """Read a key."""
         self._limit(timeout)
-        options = self._read_options(r, pr, sloppy, newest=self._resolver is lww)
+        options = self._read_options(r, pr, sloppy, degrade, newest=self._resolver is lww)
         return self._reading(GetResult, key, options)
 
     def put(
@@ -45,12 +46,13 @@ class KeyCalls(BaseCalls):
         dw: int | None = None,
         timeout: float | timedelta | None = None,
         sloppy: bool | None = None,
+        degrade: bool | None = None,
         overwrite: bool = False,
         ttl: float | timedelta | None = None,
     ) -> CallSteps[PutResult]:
         """Write a key. The write takes effect once, however often it must be sent."""
         value = as_value(value)
-        options = self._write_options(w, pw, dw, sloppy, overwrite, ttl)
+        options = self._write_options(w, pw, dw, sloppy, overwrite, ttl, degrade)
         self._limit(timeout)
         return self._writing(PutResult, key, value, context, options, None)
 

@@ -16,7 +16,7 @@ from dynafast._ext.client.ring import RingMap
 from dynafast._ext.keys import items_prefix, split_item
 from dynafast.client.calls.atomic import AtomicCalls, atomic_value
 from dynafast.client.calls.base import Step
-from dynafast.client.results import AtomicValue, GetResult, Receipt, Resolver, Version
+from dynafast.client.results import AtomicValue, DegradedReceipt, GetResult, Receipt, Resolver, Version
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
@@ -236,9 +236,12 @@ class ScanCalls(AtomicCalls):
         return found
 
 
-def listed_results(rows: list[Any], replicas: int, resolver: Resolver | None) -> list[tuple[bytes, GetResult]]:
+def listed_results(
+    rows: list[Any], replicas: int, resolver: Resolver | None, *, fallbacks: int = 0, degraded: bool = False
+) -> list[tuple[bytes, GetResult]]:
     """Return the names and results in the rows of a SCAN or RANGE, which *replicas* primaries have answered."""
-    receipt = Receipt(replicas, replicas, replicas, 0, 0, sloppy=False, forwarded=False)
+    kind, total = DegradedReceipt if degraded else Receipt, replicas + fallbacks
+    receipt = kind(total, total, replicas, fallbacks, 0, sloppy=fallbacks > 0, forwarded=False)
     return read_listed(rows, GetResult, receipt, resolver)
 
 

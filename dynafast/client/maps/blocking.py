@@ -60,7 +60,8 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
             prefix: only names that begin with it.
             reverse: begin with the highest name.
             limit: stop after this many items.
-            r, pr: for ordinary items, how many replicas must respond. Fallbacks never count.
+            r, pr, sloppy, degrade: for ordinary items, as for `Client.get`. Fallbacks count only if fewer than *r* of
+                the key's own replicas can respond, and never with *pr*. One of its own replicas must always respond.
             timeout: seconds for each page.
         """
         check_names("a range", options, RangeOptions)
@@ -115,7 +116,8 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted.
 
         The items are read and deleted page by page, so one that is added meanwhile may stay. After an error, some are
-        deleted already: call it again. The other options are those of `delete_many`.
+        deleted already: call it again. The other options are those of `delete_many`, but the read neither counts
+        fallbacks nor degrades, since it could then miss items.
         """
         check_names("delete_range()", options, DeleteRangeOptions)
         return length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))

@@ -17,6 +17,7 @@ class ReadOptions(Timeout, total=False):
     r: int | None
     pr: int | None
     sloppy: bool | None
+    degrade: bool | None
 
 
 class ScanOptions(Timeout, total=False):
@@ -34,6 +35,7 @@ class Quorums(TypedDict, total=False):
     pw: int | None
     dw: int | None
     sloppy: bool | None
+    degrade: bool | None
 
 
 class ChangeOptions(Quorums, Timeout, total=False):
@@ -54,6 +56,7 @@ class PutOptions(Timeout, total=False):
     pw: int | None
     dw: int | None
     sloppy: bool | None
+    degrade: bool | None
     overwrite: bool
     ttl: float | timedelta | None
 
@@ -88,13 +91,11 @@ class Bounds(Timeout, total=False):
     prefix: bytes | str
 
 
-class RangeOptions(Bounds, total=False):
+class RangeOptions(Bounds, ReadOptions, total=False):
     """Those of a range read."""
 
     reverse: bool
     limit: int | None
-    r: int | None
-    pr: int | None
 
 
 class DeleteRangeOptions(Bounds, ChangeOptions, total=False):

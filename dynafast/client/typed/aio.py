@@ -26,7 +26,7 @@ from dynafast.client.maps.options import (
     check_names,
 )
 from dynafast.client.paging import async_entries
-from dynafast.client.results import Page, PutResult, Resolver
+from dynafast.client.results import Page, PutResult, Resolver, marked_page
 from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedResult
 from dynafast.errors import BadRequestError, DynafastError
 
@@ -198,8 +198,9 @@ class _Map(_Bulk[_T], AsyncOperators[str, _T, _T], Generic[_T, _Found]):
 
     async def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[str, _Found]]:
         """Read one page of `range`, in one request. For the next one, pass its cursor with the same options."""
-        listed, cursor = await self._raw.page(cursor=cursor, **options)
-        return Page([self._entry(*entry) for entry in listed], cursor)
+        page = await self._raw.page(cursor=cursor, **options)
+        listed = [self._entry(*entry) for entry in page.items]
+        return marked_page(listed, page.cursor, sloppy=page.sloppy, degraded=page.degraded)
 
     def keys(self, **options: Unpack[RangeOptions]) -> AsyncIterator[str]:
         """Yield the names of the items of a `range`."""

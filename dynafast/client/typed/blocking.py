@@ -27,7 +27,7 @@ from dynafast.client.maps.options import (
     check_names,
 )
 from dynafast.client.paging import entries
-from dynafast.client.results import Page, PutResult, Resolver
+from dynafast.client.results import Page, PutResult, Resolver, marked_page
 from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedResult
 from dynafast.errors import BadRequestError, DynafastError
 
@@ -191,8 +191,9 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
 
     def page(self, *, cursor: bytes | None = None, **options: Unpack[RangeOptions]) -> Page[tuple[str, _Found]]:
         """Read one page of `range`, in one request. For the next one, pass its cursor with the same options."""
-        listed, cursor = self._raw.page(cursor=cursor, **options)
-        return Page([self._entry(*entry) for entry in listed], cursor)
+        page = self._raw.page(cursor=cursor, **options)
+        listed = [self._entry(*entry) for entry in page.items]
+        return marked_page(listed, page.cursor, sloppy=page.sloppy, degraded=page.degraded)
 
     def keys(self, **options: Unpack[RangeOptions]) -> Iterator[str]:
         """Yield the names of the items of a `range`."""

@@ -135,6 +135,11 @@ class TypedResult(Generic[_T]):
         return self.raw.found
 
     @property
+    def degraded(self) -> bool:
+        """Whether the option *degrade* has lowered the quorums, so that the result may be stale."""
+        return self.raw.degraded
+
+    @property
     def expires(self) -> float | None:
         """When the last value expires, in seconds of Unix time; None: never, or it has none now."""
         return self.raw.expires

@@ -269,12 +269,14 @@ class Client(Program):
         """Read a range of ordinary items, and report a get of each."""
         inside = [(name, one) for one in self._keys if (name := read.name_in(one.key)) is not None]
         readings = [history.begin_read() for _, history in inside]
-        quorum = {name: value for name, value in self._options(Op.GET).items() if name != "sloppy"}
+        quorum = self._options(Op.GET)
         pages = yield from self._range_pages(read, atomic=False, **quorum)
         if pages is None:
             return
-        found = read.check(pages, [history.key for _, history in inside])
+        found = read.check([page.items for page in pages], [history.key for _, history in inside])
         strict = "r" not in quorum and self._sim.is_strict(Op.GET, [self._sim.options.r, 0, 0, 0, 0, 0])
+        if quorum.get("sloppy", True) and any(page.sloppy for page in pages):
+            strict = False
         for (name, history), reading in zip(inside, readings, strict=True):
             result = found.get(name)
             rows, context = ([], None) if result is None else ([list(one) for one in result.versions], result.context)
@@ -287,17 +289,18 @@ class Client(Program):
         started_ns, histories = self.now, self._sim.atomics
         pages = yield from self._range_pages(read, atomic=True)
         if pages is not None:
-            read.note_atomic(histories, read.check(pages, [one.key for one in histories]), started_ns, self.now)
+            found = read.check([page.items for page in pages], [one.key for one in histories])
+            read.note_atomic(histories, found, started_ns, self.now)
 
     def _range_pages(self, read: RangeRead, *, atomic: bool, **quorum: Any) -> Script[list[Any] | None]:
-        """Return the items of each page of a range, or None if a page has failed."""
+        """Return the pages of a range, or None if a page has failed."""
         items, pages, cursor = Items(read.key, atomic=atomic), [], None
         while True:
             steps = Call(self.core, self, _union).range_page(items, cursor, **read.options(), **quorum)
             page = yield from self._try("atomic range" if atomic else "range", steps)
             if page is None:
                 return None
-            pages.append(page.items)
+            pages.append(page)
             if (cursor := page.cursor) is None:
                 return pages
 
