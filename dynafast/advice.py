@@ -11,6 +11,11 @@ _STALE = "the read may then miss acknowledged writes"
 _UNSEEN = "until the other replicas have the write, reads may miss it"
 
 
+def lacks_own_replica(message: str) -> bool:
+    """Whether the *message* of an unavailable get says that only fallbacks have responded."""
+    return message.startswith("needed 1 primaries")
+
+
 def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     """Return the advice for a request that has failed with *error*; none if its quorum is not the caller's choice."""
     if op == Op.CHANGE or options.get("atomic"):
@@ -24,6 +29,8 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
         return first
     # Only the node's message says which part of the quorum is lacking.
     reason = str(error.args[0])
+    if lacks_own_replica(reason) and not options.get(names[1]):
+        return f"{first}: none of the key's own replicas can be reached"
     if reason.startswith(f"needed {needed} primaries") and op != Op.RANGE:
         remedy = f"pass {names[1]}={reachable}" if reachable else f"do without {names[1]}"
         return f"{first}, or {remedy}: {cost}"

@@ -25,6 +25,7 @@ class Coordinator(Handler):
     new_format: bool
     has_items: bool
     has_ranks: bool
+    certain_until_ns: int
     write_guard: Callable[[Connection, int], bool] | None
     def __init__(
         self,

@@ -267,11 +267,12 @@ cdef class Coordinator(RequestTable):
         return 0
 
     cdef bint may_be_split(self) noexcept:
-        if self.has_ranks:
-            for peer in self.view.peers:
-                if not (<Peer>peer).reachable():
-                    return True
-        return False
+        if not self.has_ranks:
+            return False
+        for peer in self.view.peers:
+            if not (<Peer>peer).reachable():
+                return True
+        return self.now_ns >= self.certain_until_ns
 
     cdef int proceed(self, Connection conn) except -1:
         return start_waiting(self, conn)

@@ -8,13 +8,14 @@ from contextlib import suppress
 
 from dynafast.errors import RequestError, StoreError
 
-from cpython.bytes cimport PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
+from dynafast._ext.keys cimport name_offset
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
 from dynafast._ext.request.quorum cimport (
     ASKED,
@@ -44,6 +45,7 @@ from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connect
 cdef enum:
     READ_PATIENCE_NS = 50_000_000   # how long a get waits for this node's disk before it asks the other replicas
     LINGER_NS = 100_000_000         # beyond their usual latency, how long a get waits for late replicas, to repair them
+    SEARCH_NS = 250_000_000         # how long a get may look for a missing item beyond its quorum
     HEDGE_FACTOR = 4                # spare replicas are asked after so many times the usual latency of the others
     POSITION_SIZE = 8               # bytes of an object key before the key
     SAMPLE_BITS = 5                 # one of 2**SAMPLE_BITS gets asks all replicas
@@ -53,14 +55,58 @@ cdef inline bytes _context(RequestTable table, bytes key, Record found):
     return close_context(found, key, table.seal) if found.entry_count else None
 
 
-cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record found, bint newest) except -1:
-    """Encode the fields of FOUND that precede the receipt. Return the flags that tell a client how to write next."""
+cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record found, bint newest, Get get) except -1:
+    """Encode the fields of FOUND that precede the receipt. Return the flags that tell a client how to write next.
+
+    *get* is None if this node's record was enough.
+    """
     cdef int count = put_live(out, found, table.clock.now(), newest)
     put_context(out, found, key, table.seal)
     if count:
         return FLAG_TOUCH if table.has_ranks else 0
     if injected("delete-nothing"): return 0
-    return FLAG_SPLIT if table.may_be_split() else 0
+    if table.may_be_split() or (table.has_ranks and get is not None and not _is_unanimous(get)):
+        return FLAG_SPLIT
+    return 0
+
+
+cdef bint _is_unanimous(Get get) noexcept:
+    """Whether only the key's own replicas have responded, and all with the same record.
+
+    Otherwise a miss may rest on a fallback that knows nothing, or on the only copy of a delete that has failed.
+    """
+    cdef uint64_t digest = 0
+    cdef bint first = True
+    cdef int i
+    if injected("trust-lone-tombstone"): return True
+    for i in range(get.count):
+        if get.slots[i].state == DONE:
+            if get.slots[i].target >= 0 or (not first and get.slots[i].digest != digest):
+                return False
+            digest, first = get.slots[i].digest, False
+    return True
+
+
+cdef inline bint _is_of_item(Get get) noexcept:
+    return type(get) is Get and name_offset(<const uint8_t *>PyBytes_AS_STRING(get.key), PyBytes_GET_SIZE(get.key))
+
+
+cdef bint _keeps_searching(Get get) except -1:
+    """If the quorum has not found an item while the node is in doubt, wait briefly for all other replicas too.
+
+    The delete of an item removes only what its read has seen, so that read must not miss a copy within reach.
+    """
+    cdef RequestTable table = get.table
+    cdef int64_t until_ns
+    if injected("item-quorum-only"): return False
+    if get.replied or get.found.live_count(table.clock.now()) or not table.may_be_split() or not get.met():
+        return False
+    until_ns = get.started_ns + min(<int64_t>SEARCH_NS, (get.deadline_ns - get.started_ns) // 2)
+    if table.now_ns + BUCKET_NS >= until_ns:
+        return False
+    get.ask_spares()
+    table.pending.remind(get, until_ns)
+    return get.waits()
 
 
 cdef class Reader(Outcome):
@@ -101,7 +147,7 @@ cdef class Reader(Outcome):
         return _context(self.table, self.key, self.found)
 
     cdef int fields(self, Buffer out) except -1:
-        cdef int flags = _put_found(out, self.table, self.key, self.found, self.newest)
+        cdef int flags = _put_found(out, self.table, self.key, self.found, self.newest, None)
         put_receipt(out, 1, 1, 0, 0, flags | (FLAG_FORWARDED if self.forwarded else 0))
         return put_uint(out, self.table.clock.now())
 
@@ -214,6 +260,8 @@ cdef class Get(Quorum):
         return Quorum.ask_fallback(self, place)
 
     cdef int check_quorum(self) except -1:
+        if _is_of_item(self) and _keeps_searching(self):
+            return 0
         if self.spares and self.met():
             return self.conclude()
         if self.spares and self.hopeless():
@@ -370,7 +418,7 @@ cdef class Get(Quorum):
         return _context(self.table, self.key, self.found)
 
     cdef int fields(self, Buffer out) except -1:
-        self.receipt(out, _put_found(out, self.table, self.key, self.found, self.newest))
+        self.receipt(out, _put_found(out, self.table, self.key, self.found, self.newest, self))
         return put_uint(out, self.table.clock.now())
 
     cdef int settle(self) except -1:
@@ -422,6 +470,8 @@ cdef class Get(Quorum):
     cdef int expired(self) except -1:
         if self.replied:
             return self.settle()
+        if _is_of_item(self) and self.met():
+            return self.check_quorum()
         if self.table.now_ns + BUCKET_NS < self.deadline_ns:     # a replica or this node's disk is slow
             return self.ask_spares() if self.spread else self.ask_all()
         what, needed, have = self.lacking(pending=False)

@@ -3,10 +3,12 @@
 # The operations on an atomic key travel to its coordinator as one change. Those on a last-write-wins key run here:
 # between a get and a put that no concurrent write may precede, or for SET without the get.
 
+from dynafast.advice import lacks_own_replica
 from dynafast.limits import TTL_MAX_MS
 
 from libc.string cimport memset
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport time_to_ms
 from dynafast._ext.codec cimport ARRAY, decode_item, put_head, read_bytes, read_expect, read_null, read_uint, store_be
 from dynafast._ext.data.change cimport RUN, Change
@@ -15,6 +17,7 @@ from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, FOUND, OK,
 
 cdef enum:
     RETRIES_MAX = 100               # of a request, after others have written the key or this node has lost its seat
+    IN_DOUBT = 16                   # a flag in the receipt of a get: its miss is no proof
 
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
 
@@ -152,7 +155,8 @@ cdef inline KeyRequest _request_of(RespConnection conn, uint64_t id):
 
 
 cdef int _on_found(
-    RespConnection conn, uint64_t id, const uint8_t *data, Py_ssize_t size, uint64_t expiry, bytes context
+    RespConnection conn, uint64_t id, const uint8_t *data, Py_ssize_t size, uint64_t expiry, bytes context,
+    bint in_doubt,
 ) except -1:
     """Take the newest version that a get has found; *size* is -1 if the key does not exist."""
     cdef KeyRequest request = _request_of(conn, id)
@@ -174,10 +178,19 @@ cdef int _on_found(
         if request.operations[0][0] == b"GET":
             return _respond(conn, id, [found], 0)
         value = _run_operations(conn, request, found, expiry)
-    if value.written or (request.overwrite and conn.handler.may_be_split()):    # another side may have the key
+    if value.written or (request.overwrite and in_doubt):
         _send_value(conn, id, request, value, context)
         return 0
     return _respond(conn, id, request.replies, 0)
+
+
+cdef int _on_nothing_to_delete(RespConnection conn, uint64_t id, Outcome outcome) except -1:
+    """Take the miss of a delete's read as if it were relayed, since only its receipt says whether it is in doubt."""
+    cdef Buffer response = Buffer()
+    cdef Cursor fields
+    outcome.fields(response)
+    fields.at, fields.end = response.data, response.data + response.size
+    return _on_relayed_value(conn, id, &fields)
 
 
 cdef int _on_written(RespConnection conn, uint64_t id) except -1:
@@ -194,6 +207,10 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
         return _fail(conn, id, code, message, details, conn.kinds[id & SLOT_MASK] == PLAIN_SET)
     if code == "conflict" and request.version is not None:
         return _on_conflict(conn, id)
+    if code == "unavailable" and request.overwrite and lacks_own_replica(message) and conn.handler.may_be_split():
+        if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
+        conn.outstanding += 1               # `_on_found` settles a request, and so does the caller
+        return _on_found(conn, id, NULL, -1, 0, None, in_doubt=True)
     if code == ("no-seat" if request.atomic else "conflict"):   # nothing was done
         request.retries += 1
         request.writing = False
@@ -234,7 +251,7 @@ cdef int _on_relayed(RespConnection conn, uint64_t id, int op, uint64_t fields, 
 
 cdef int _on_relayed_value(RespConnection conn, uint64_t id, Cursor *c) except -1:
     """Take the newest version from a FOUND of another coordinator, which has it alone."""
-    cdef uint64_t count = 0, fields = 0, number = 0, time = 0, end = 0, j
+    cdef uint64_t count = 0, fields = 0, number = 0, time = 0, end = 0, flags = 0, j
     cdef const uint8_t *value = NULL
     cdef const uint8_t *sealed = NULL
     cdef Py_ssize_t size = -1, sealed_size = 0
@@ -253,12 +270,15 @@ cdef int _on_relayed_value(RespConnection conn, uint64_t id, Cursor *c) except -
     for j in range(fields):
         if not read_uint(c, &number):
             raise ValueError("a receipt must have integers")
+        if j == 5:
+            flags = number
     if not read_uint(c, &time):
         raise ValueError("a FOUND must have a time")
     conn.time = max(conn.time, time)
     return _on_found(
         conn, id, value, size, end,
         None if sealed == NULL else PyBytes_FromStringAndSize(<const char *>sealed, sealed_size),
+        in_doubt=flags & IN_DOUBT != 0,
     )
 
 

@@ -3,6 +3,7 @@
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.changes import Changes
+from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.failure_detector import FailureDetector
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.join_server import JoinServer
@@ -42,6 +43,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     TreeBuilding,
     LeafCutting,
     FailureDetector,
+    Doubt,
     Alarms,
     Gossip,
     JoinServer,

@@ -15,6 +15,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import bare, hinted_for, record_of, stored_as
+from dynafast.sim.machines.network import REDIS_CLIENTS
 from dynafast.sim.machines.world import MS, START_NS
 from dynafast.sim.workloads.ranges import label
 
@@ -79,6 +80,8 @@ class Film:
         if now >= self._next_ns:
             self._next_ns = now + LOOK_NS
             self._look(self._sim, now)
+        if REDIS_CLIENTS in (end.owner.place, end.far.owner.place):
+            return
         for message in self._readers.setdefault(end, FrameReader()).feed(data):
             op, id = message[0], message[1]
             if op in KINDS:

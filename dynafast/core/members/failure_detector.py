@@ -19,6 +19,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
+from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint
@@ -176,6 +177,7 @@ class FailureDetector(BackgroundTask):
             self.cluster.reports[watch.peer.id] = Report(keys, size, sequence, told_sentences(result.get("warnings")))
             watch.peer.full = result.get("full") is True
             self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
+            self.runner.task(Doubt).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
         self.runner.call(watch.peer, Op.PING, [], ANSWER_MS, done)
@@ -194,6 +196,7 @@ class FailureDetector(BackgroundTask):
                 "stalled_ms": stalled_ns // 1_000_000,
                 "warnings": self.runner.task(Alarms).sentences(),
                 "full": self.cluster.store.full,
+                "settled": self.runner.task(Doubt).is_settled(),
                 **self.runner.task(Timekeeper).report(to_peer=True),
             }
         connection.reply(id, answer)

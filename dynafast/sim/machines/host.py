@@ -26,7 +26,7 @@ from dynafast.sim.checks.clocks import ClockWatch, offset_of
 from dynafast.sim.checks.derived import check_derived, check_digests
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.disk import Disk
-from dynafast.sim.machines.network import Network
+from dynafast.sim.machines.network import REDIS_CLIENTS, Network
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, US, World
 from dynafast.sim.options import Options
 
@@ -313,7 +313,9 @@ class Process:
 
     def accepted(self, end: End) -> None:
         """See `Owner`."""
-        self._adopt(end, self.node.accept())
+        connection = self.node.accept_redis() if end.far.owner.place == REDIS_CLIENTS else self.node.accept()
+        assert connection is not None  # the node is never crowded
+        self._adopt(end, connection)
 
     def _adopt(self, end: End, connection: Connection) -> None:
         end.tag = connection

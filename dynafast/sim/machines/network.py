@@ -12,6 +12,7 @@ from dynafast._ext.sim.wires import End, Wires
 from dynafast.sim.machines.world import MS, SECOND, US, World
 
 DIAL_TIMEOUT_NS = 2 * SECOND
+REDIS_CLIENTS = "redis"  # owners at this place connect to the port of ``--resp``
 REGIONS = ("east", "west", "south")
 
 

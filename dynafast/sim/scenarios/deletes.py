@@ -1,0 +1,113 @@
+"""Scenarios of deletes whose read finds nothing, although the key has a value somewhere."""
+
+from dynafast._ext.keys import item_key
+from dynafast.client.calls.keys import MAY_BE_SPLIT
+from dynafast.protocol import Op
+from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.sessions import HOUR_MS
+from dynafast.sim.scenarios.stage import KEY, Stage, shaped
+from dynafast.sim.workloads.programs import Program
+from dynafast.sim.workloads.redis import RedisConnection
+
+ITEM = item_key(b"cart", b"book")
+
+
+def logout_before_the_hints(stage: Stage) -> None:
+    """All members are up again, but a login still waits as a hint, for minutes. A logout must outlast it."""
+    replicas = stage.holders(KEY)
+    _write_during_outage(stage, KEY, replicas)
+    _logout(stage, replicas[0])
+    stage.wait(90)
+    _expect_deleted(stage, KEY)
+
+
+def logout_at_replicas_that_were_frozen(stage: Stage) -> None:
+    """The replicas are frozen during a login. They take a logout before a heartbeat tells them what they missed."""
+    replicas, fallback = stage.holders(KEY), stage.others(KEY)[0]
+    stage.wait(2)
+    for host in replicas:
+        host.running.pause()
+    stage.wait(2)
+    stage.put(fallback, KEY, b"ada", overwrite=True, ttl=HOUR_MS)
+    stage.part(replicas)
+    stage.wait(4)
+    for host in replicas:
+        host.running.resume()
+    _logout(stage, replicas[0])
+    _expect_deleted(stage, KEY)
+
+
+@shaped(nodes=3)
+def logout_after_one_that_failed(stage: Stage) -> None:
+    """A logout reaches one disk, and its node restarts. The next logout must not rely on that single tombstone."""
+    one = stage.holders(KEY)[0]
+    stage.put(one, KEY, b"ada", overwrite=True, w=3)
+    _hold_repair(stage)
+    stage.part([one])
+    stage.put(one, KEY, None, overwrite=True, w=1)
+    for end in list(stage.sim.network.ends.values()):
+        stage.sim.network.reset(end)
+    one.kill()
+    stage.unite()
+    stage.restart(one)
+    stage.wait(1.5)
+    flags = stage.ask(one, Op.GET, KEY, None)[4][5]
+    stage.expect(flags & MAY_BE_SPLIT, "the miss is in doubt")
+    _expect_deleted(stage, KEY)
+
+
+def del_without_a_replica(stage: Stage) -> None:
+    """A Redis client deletes a key while all its replicas are down. The key stays deleted when they return."""
+    replicas, fallback = stage.holders(KEY), stage.others(KEY)[0]
+    _redis(stage, fallback, [b"SET", KEY, b"ada"], b"+OK")
+    stage.take_down(*replicas)
+    _redis(stage, fallback, [b"DEL", KEY], b":0")
+    stage.heal()
+    _redis(stage, fallback, [b"GET", KEY], b"$-1")
+
+
+def item_that_only_one_replica_has(stage: Stage) -> None:
+    """Two replicas return without an item. The read of its delete must wait for the third, which is slower."""
+    one, two, three = stage.holders(ITEM)
+    stage.sim.network.lag_ns[one.name] = 10_000_000
+    _write_during_outage(stage, ITEM, [two, three])
+    stage.put(two, stage.key_in(stage.partition(ITEM)), b"times the replicas", w=3)
+    seen = stage.get(two, ITEM)
+    stage.expect(seen.values, "the item is found")
+    stage.put(two, ITEM, None, seen)
+    _expect_deleted(stage, ITEM)
+
+
+def _hold_repair(stage: Stage) -> None:
+    for host in stage.hosts:
+        host.starved = True
+
+
+def _write_during_outage(stage: Stage, key: bytes, away: list[Host]) -> None:
+    """Write a key while some machines are down. They return, but get no hints yet."""
+    stage.take_down(*away)
+    _hold_repair(stage)
+    stage.put(stage.sim.running[0], key, b"ada", overwrite=True, ttl=HOUR_MS)
+    stage.wait(4)
+    stage.start(*away)
+    stage.settle()
+    stage.wait(1)
+    stage.expect(not any(stage.stores(host, key) for host in away), "the hints are not delivered yet")
+
+
+def _logout(stage: Stage, host: Host) -> None:
+    if stage.ask(host, Op.GET, KEY, None)[4][5] & MAY_BE_SPLIT:
+        stage.put(host, KEY, None, overwrite=True)
+
+
+def _redis(stage: Stage, host: Host, words: list[bytes], expected: bytes) -> None:
+    task = Program(stage.sim, f"redis.{stage.world.events}").spawn(RedisConnection(host).command(*words))
+    stage.until(lambda: task.done, "the command ends")
+    stage.expect(task.result == expected + b"\r\n", f"the reply to {words} is {expected!r}, not {task.result}")
+
+
+def _expect_deleted(stage: Stage, key: bytes) -> None:
+    for host in stage.hosts:
+        host.starved = False
+    found = stage.outcome(key)
+    stage.expect(not found, f"the outcome is no value, not {found}")
