@@ -14,7 +14,7 @@ from dynafast.dynamodb.restore import Mode, Restore
 from dynafast.dynamodb.saved import SavedTables
 from dynafast.dynamodb.steps import Address, Write
 from dynafast.dynamodb.streams import appender, batches, outbox
-from dynafast.dynamodb.streams.publisher import Publisher
+from dynafast.dynamodb.streams.publisher import BURST_COUNT, GATHER_S, QUIET_S, Publisher
 from dynafast.dynamodb.streams.redaction import without_records
 from dynafast.dynamodb.streams.requests import ITERATOR_S
 from dynafast.dynamodb.tables import catalog, integrity
@@ -408,3 +408,20 @@ def test_malformed_data_stops_no_other_item_and_leads_to_no_other_table(service)
     forged = service.memory.contents()[address].replace(b'"prefix":"things/', b'"prefix":"others/')
     service.memory.perform(Write(address, forged.replace(b"others/", b"things/", 1), None))
     assert "outside its table" in service.send("DescribeStream", {"StreamArn": service.arn})["message"]
+
+
+@pytest.mark.parametrize("items", [1, 10], ids=["one hot item", "many items"])
+def test_the_publisher_gathers_records_only_while_the_table_is_busy(service, items):
+    publisher, numbers = Publisher(service.memory.context(), service.streams()[-1]), iter(range(1000))
+
+    def pause_after(writes, seconds):
+        service.memory.advance(seconds)
+        for index in range(writes):
+            service.call("PutItem", Item=item(pk="p", sk=index % items, n=next(numbers)))
+        return service.memory.run(publisher.follow())
+
+    assert {pause_after(10, 0.5) for _ in range(30)} == {QUIET_S}
+    assert pause_after(BURST_COUNT // 2, 0) == QUIET_S
+    assert [pause_after(30, 0.1) for _ in range(10)][-5:] == [GATHER_S] * 5
+    assert pause_after(1, 1.1) == QUIET_S
+    assert sorted(service.numbers()) == list(range(next(numbers)))

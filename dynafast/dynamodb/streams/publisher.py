@@ -28,7 +28,10 @@ LEASE = Address(layout.JANITOR_KEY, b"publisher")
 LEASE_S = 5.0
 LOOK_S = 0.5  # pause between two looks at the catalog
 RETRY_S = 0.2
-GATHER_S = 0.1  # pause between two pages of the feed: each batch costs two writes, so it should not be tiny
+QUIET_S = 0.002  # pause between two pages of the feed while the table is quiet
+QUIET_RATE = 50  # records per second up to which a table is quiet,
+BURST_COUNT = 200  # and how many more it may have in a burst
+GATHER_S = 0.1  # the pause for a busy table: each batch costs two writes, so it should not be tiny
 BEHIND_S = 0.02  # the pause while there is much to publish,
 BEHIND_SIZE = 256 * 1024  # such as items of so many bytes
 CHORES_S = 1.0
@@ -63,6 +66,24 @@ def supervise(context: Context, is_wanted: Callable[[], bool]) -> Operation[None
     return duties.repeat(look, LOOK_S)
 
 
+class _Load:
+    """Tells a busy table from a quiet one. It is a leaky bucket of records."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock, self._leaked_at = clock, clock()
+        self._level = 0.0
+
+    def add(self, records: int) -> None:
+        self._level += records
+
+    def is_busy(self) -> bool:
+        """Whether the bucket overflows. It stops doing so within a second of the last record."""
+        now = self._clock()
+        level = self._level - (now - self._leaked_at) * QUIET_RATE
+        self._level, self._leaked_at = min(max(level, 0), BURST_COUNT + QUIET_RATE), now
+        return self._level > BURST_COUNT
+
+
 class Publisher:
     """Publishes one stream.
 
@@ -83,6 +104,7 @@ class Publisher:
         self._follow: Follow | None = None
         self._scan: Bookmark | None = None  # of a pass that is still needed for the changes before the feed's
         self._resumed = False
+        self._load = _Load(context.monotonic)
         self._saved_at = context.monotonic()
 
     def run(self) -> Operation[None]:
@@ -92,15 +114,15 @@ class Publisher:
 
     def _keep_following(self) -> Operation[None]:
         while self.wanted:
-            yield Pause(BEHIND_S if (yield from self.follow()) >= BEHIND_SIZE else GATHER_S)
+            yield Pause((yield from self.follow()))
 
     def _keep_up(self) -> Operation[None]:
         if self._context.monotonic() - self._saved_at >= SAVE_S:
             yield from self.save()
         yield from self.do_chores()
 
-    def follow(self) -> Operation[int]:
-        """Take in the next page of the feed, start publishing it, and return its size."""
+    def follow(self) -> Operation[float]:
+        """Take in the next page of the feed, start publishing it, and return how long to pause before the next."""
         if not self._resumed:
             yield from self._resume()
         yield from self._make_room()
@@ -109,7 +131,7 @@ class Publisher:
             changes, cursor = yield step
         except (FeedGapError, BadCursorError):
             self._cursor = None
-            return 0
+            return GATHER_S
         for address, value in changes:
             self._suspects.pop(address, None)
             self._note(address, value)
@@ -117,7 +139,9 @@ class Publisher:
         if is_first:
             yield from self.start_scan()
         yield from self._wake()
-        return sum(len(value or b"") for _, value in changes)
+        if not self._load.is_busy():
+            return QUIET_S
+        return BEHIND_S if sum(len(value or b"") for _, value in changes) >= BEHIND_SIZE else GATHER_S
 
     def _resume(self) -> Operation[None]:
         value, _ = yield Read(self._checkpoint)
@@ -174,6 +198,7 @@ class Publisher:
         state = held.old if isinstance(held, Lock) else held
         if appender.has_records(self._stream, state):
             self._appenders.add(address, len(value or b""))
+            self._load.add(len(state.outbox))
         if isinstance(held, Lock):
             self.suspect(address, LOCKED_S)
         elif state.item is not None and state.epoch < self._stream.epoch and is_enabled:

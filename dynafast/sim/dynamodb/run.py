@@ -149,7 +149,7 @@ def run(sim: Simulation) -> Phases:
         workload.few_shards(),
         patch.object(lifecycle, "ON_DEMAND_SHARDS", workload.SHARDS),
         patch.object(janitor, "SWEEP_REST", 1),  # or a sweep would rest for minutes after each stall
-        patch.multiple(publisher, SAVE_S=1.0, LOOK_S=2.0, GATHER_S=0.1),  # seldom polls, and frequent checkpoints
+        patch.multiple(publisher, SAVE_S=1.0, LOOK_S=2.0, QUIET_S=0.1),  # seldom polls, and frequent checkpoints
         streams.strict(),
     ):
         yield
