@@ -74,18 +74,30 @@ class Listener:
         """
         if self._certs is None:
             return None
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        files = self._certs / NODE_CERTIFICATE, self._certs / NODE_KEY
+        certs = self._certs
+        try:
+            listening = current = _load(certs)
+        except OSError as error:
+            raise ConfigError(f"--certs {certs}: {error.strerror or error}") from error
 
         def reload(*_: object) -> None:
+            nonlocal current
             try:
-                context.load_cert_chain(*files)
+                current = _load(certs)
             except OSError as error:
-                print(f"the new certificates cannot be used: {error.strerror or error}", file=sys.stderr, flush=True)  # noqa: T201
+                message = f"the new certificates cannot be used: {error.strerror or error}. The old ones stay in use"
+                print(message, file=sys.stderr, flush=True)  # noqa: T201
 
-        try:
-            context.load_cert_chain(*files)
-        except OSError as error:
-            raise ConfigError(f"--certs {self._certs}: {error.strerror or error}") from error
+        def use_current(connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
+            connection.context = current
+
+        listening.sni_callback = use_current  # called in every handshake, even if the client names no server
         signal.signal(signal.SIGHUP, reload)
-        return context
+        return listening
+
+
+def _load(certs: Path) -> ssl.SSLContext:
+    """Return a new context. A failed load into one that is in use could leave it with a certificate but no key."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certs / NODE_CERTIFICATE, certs / NODE_KEY)
+    return context
