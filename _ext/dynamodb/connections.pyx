@@ -11,8 +11,10 @@ A request knows when it arrived. A gateway that was paused reads it much later, 
 """
 
 import asyncio
+import fcntl
 import socket
 import struct
+import termios
 import time
 from email.utils import formatdate
 from functools import lru_cache
@@ -32,7 +34,7 @@ CLOSING_S = 0.5
 STALLED_S = 120.0  # from one response to the next: idling, sending a request, waiting, reading the response
 COPIED_MAX = 64 * 1024  # a larger body is not joined to its headers
 
-_TCP_INFO = struct.Struct("52xI")  # Linux's struct tcp_info up to tcpi_last_data_recv: milliseconds since data arrived
+_TCP_INFO = struct.Struct("44xI4xI")  # of Linux's struct tcp_info: milliseconds since data was sent, and received
 _INVALID = (400, b"content-type: text/plain\r\n", b"Invalid HTTP request")
 _CLOSE = b"connection: close\r\n"
 
@@ -76,6 +78,7 @@ cdef class Connection:
     cdef Request _receiving             # the one whose body is arriving; None: the body is discarded
     cdef object _handler                # of the first request
     cdef bint _wants_body, _is_paused, _is_full, _is_stopping, _is_idle
+    cdef bint _is_lingering             # the last response is written, and all further input is discarded
     cdef bytes _url
     cdef dict _headers
     cdef Py_ssize_t _head_size
@@ -118,11 +121,13 @@ cdef class Connection:
 
     def data_received(self, bytes data):
         """See `asyncio.Protocol`."""
+        if self._is_lingering:
+            return
         self._is_idle = False
         self._unparsed += len(data)
         try:
             info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-            self._lag_s = _TCP_INFO.unpack(info)[0] / 1000
+            self._lag_s = _TCP_INFO.unpack(info)[1] / 1000
         except OSError:  # TLS may deliver the rest of what a closed socket has received
             self._lag_s = 0.0
         self._waited_s += self._lag_s
@@ -134,6 +139,7 @@ cdef class Connection:
                 data = self._decline_upgrade() + data[upgrade.args[0] :]
             except HttpParserError:
                 self._write(_INVALID, keep_alive=False, is_head=False)
+                self._linger()
                 return
         if self._unparsed > HEADERS_MAX:
             self.transport.abort()
@@ -143,7 +149,16 @@ cdef class Connection:
             self._continue()
 
     def eof_received(self):
-        """Let the transport close."""
+        """Return whether to stay open, for a client that has closed its sending side and awaits responses.
+
+        The event loop's TLS has no half-closed connections.
+        """
+        complete = [request for request in self._queue if request.arrived is not None]
+        if not complete or not self.transport.can_write_eof():
+            return False
+        (<Request>complete[len(complete) - 1]).keep_alive = False
+        self._queue = complete
+        return True
 
     def pause_writing(self):
         """Begin no request until the client has read the last response."""
@@ -251,8 +266,13 @@ cdef class Connection:
         self._responded_s, self._is_idle = time.monotonic(), not self._queue
         keep_alive = request.keep_alive and not self._is_stopping
         self._write(response, keep_alive=keep_alive, is_head=request.method == b"HEAD")
-        if self._queue:
-            asyncio.get_running_loop().call_soon(self._continue)
+        if keep_alive:
+            if self._queue:
+                asyncio.get_running_loop().call_soon(self._continue)
+        elif request.arrived is None or self._queue:
+            self._linger()
+        else:
+            self.transport.close()
 
     cdef _write(self, tuple response, bint keep_alive, bint is_head):
         status, lines, body = response
@@ -264,17 +284,48 @@ cdef class Connection:
             self.transport.write(head if is_head else head + body)
         else:
             self.transport.writelines((head, body))
-        if not keep_alive:
-            self.transport.close()
 
     # ---- closing
 
+    cdef _linger(self):
+        """End a connection whose client may still be sending. `_check_progress` bounds the wait for it.
+
+        Closing a socket that has unread input resets the connection, and the client would lose the response.
+        """
+        self._is_lingering = True
+        self._queue.clear()
+        self._regulate()
+        if self.transport.is_closing():
+            return
+        if self.transport.can_write_eof():
+            self.transport.write_eof()
+        else:
+            self.transport.close()  # TLS itself discards input until the client closes too
+
     def shutdown(self):
-        """Close the connection once it is idle. With TLS that waits for the client, which may not be listening."""
+        """Close the connection once the response in progress is sent."""
         self._is_stopping = True
         if not self._queue:
-            self.transport.close()
-            asyncio.get_running_loop().call_later(CLOSING_S, self.transport.abort)
+            if not self.transport.is_closing():
+                self.transport.close()
+            self._watchdog.cancel()
+            self._watchdog = asyncio.get_running_loop().call_later(CLOSING_S, self._abort_if_sent)
+
+    def _abort_if_sent(self):
+        """Stop waiting for the client to close its side of TLS. An idle client in a pool never does."""
+        if self._is_sending():
+            self._watchdog = asyncio.get_running_loop().call_later(CLOSING_S, self._abort_if_sent)
+        else:
+            self.transport.abort()
+
+    cdef _is_sending(self):
+        """Ask the kernel, since a TLS transport does not count the output that it has encrypted already."""
+        try:
+            unacknowledged, = struct.unpack("i", fcntl.ioctl(self._socket, termios.TIOCOUTQ, bytes(4)))
+            info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        except OSError:
+            return False
+        return unacknowledged > 0 or _TCP_INFO.unpack(info)[0] / 1000 < CLOSING_S / 2
 
     def _check_progress(self):
         silent_s = time.monotonic() - self._responded_s
