@@ -1,6 +1,7 @@
 """The asynchronous client on asyncio and uvloop: callbacks and transports. Only connecting takes a task."""
 
 import asyncio
+import sys
 from collections.abc import Callable
 from contextvars import Context
 from ipaddress import ip_address
@@ -64,6 +65,16 @@ class AsyncioLoop:
         return socket
 
 
+def _has_happy_eyeballs(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether the loop can try several addresses of a host at once. Otherwise it tries one after the other.
+
+    uvloop cannot. Before Python 3.13.1, asyncio may fail an assertion of its own if a task factory makes eager tasks.
+    """
+    if (3, 12) <= sys.version_info < (3, 13, 1) and loop.get_task_factory() is not None:
+        return False
+    return isinstance(loop, asyncio.BaseEventLoop)
+
+
 class _Socket(asyncio.BufferedProtocol):
     def __init__(self, connection: Connection, buffer: memoryview) -> None:
         self._connection, self._buffer = connection, buffer
@@ -88,7 +99,7 @@ class _Socket(asyncio.BufferedProtocol):
         try:
             ip_address(host)
         except ValueError:
-            if isinstance(loop, asyncio.BaseEventLoop):  # uvloop tries one address after the other
+            if _has_happy_eyeballs(loop):
                 options["happy_eyeballs_delay"] = NEXT_ADDRESS_S
         await loop.create_connection(lambda: self, host, port, **options)
 
