@@ -66,9 +66,9 @@ class Rollout:
         done = self._run(words, self._token)
         if done.returncode == REFUSED:
             sys.exit(f"the cluster refuses the token: {done.stderr.strip()}")
-        if not done.stdout.startswith("{"):
-            raise NotYet(f"dynafast check failed in {pod}: {done.stderr.strip()}")
-        found = json.loads(done.stdout)
+        found = _parse(done, f"dynafast check failed in {pod}")
+        if "error" in found:
+            raise NotYet(f"dynafast check failed in {pod}: {found['error']['message']}")
         if down := [name for name in found["unreachable"] if name != target]:
             raise NotYet(f"unreachable: {', '.join(down)}")
         if found["divergent"]:
@@ -91,7 +91,7 @@ class Rollout:
         done = self._run(list(words), stdin)
         if done.returncode:
             raise NotYet(done.stderr.strip())
-        return json.loads(done.stdout)
+        return _parse(done, f"kubectl {words[0]} failed")
 
     def _run(self, words: list[str], stdin: str) -> CompletedProcess[str]:
         command = [*self._kubectl, "--namespace", self._namespace, *words]
@@ -99,6 +99,14 @@ class Rollout:
             return run(command, input=stdin, capture_output=True, text=True, timeout=KUBECTL_S, check=False)
         except TimeoutExpired:
             raise NotYet(f"kubectl {words[0]} did not finish within {KUBECTL_S} s") from None
+
+
+def _parse(done: CompletedProcess[str], failure: str) -> Any:
+    """Return a command's output. It is missing or truncated if the connection to the pod or the API server broke."""
+    try:
+        return json.loads(done.stdout)
+    except ValueError:
+        raise NotYet(f"{failure}: {done.stderr.strip() or 'its output is not JSON'}") from None
 
 
 def _is_ready(pod: dict[str, Any]) -> bool:

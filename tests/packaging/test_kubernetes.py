@@ -210,6 +210,8 @@ def test_a_bad_release_reaches_one_pod_and_is_rolled_back(cluster: Installed, ob
     [
         ('"hints": 0', '"hints": 7', "hints are pending"),
         ('"divergent": []', '"divergent": [7]', "replicas differ"),
+        ('"divergent": [], "unreachable": [], "hints": 0', '"error": {"message": "no node"}', "check failed.*no node"),
+        ('"hints": 0}', '"hin', "check failed.*not JSON"),
         ('"generation": 1', '"generation": 2', "has not seen the latest change"),
         ('"availableReplicas": 3', '"availableReplicas": 2', "ready for less than 30 s"),
         ('"replicas": 3', '"replicas": 4', "being created or deleted: dynafast-3"),
