@@ -124,6 +124,27 @@ def test_a_server_that_neither_counts_its_keys_nor_has_databases_is_read_once(ur
     assert sorted((one.database, one.key) for one in RedisSource(url).read()) == [(0, key) for key in sorted(KEYS)]
 
 
+def test_cursors_may_be_text(url, monkeypatch) -> None:
+    """Those of Kvrocks are, with redis-cursor-compatible no."""
+    connect(url).hset("hash", mapping=dict.fromkeys(KEYS, bytes(100)))
+    connect(url).sadd("set", *KEYS)
+    expected, real, resumed = read(url), Server.pipeline, set()
+
+    def reply(server, command):
+        if command[0] not in ("HSCAN", "SSCAN"):
+            return real(server, [command])[0]
+        name, key, cursor, *options = command
+        if cursor:
+            resumed.add(key)
+            cursor = cursor.split(b"_")[1]
+        cursor, members = real(server, [(name, key, cursor, *options)])[0]
+        return [cursor if cursor == b"0" else b"_" + cursor, members]
+
+    monkeypatch.setattr(Server, "pipeline", lambda server, commands, *_: [reply(server, one) for one in commands])
+    assert read(as_user(url, "-memory")) == expected
+    assert resumed == expected[0].keys() == {b"hash", b"set"}
+
+
 def test_a_scan_that_kvrocks_begins_again_is_given_up(url, monkeypatch) -> None:
     connect(url).mset(dict.fromkeys(KEYS, 1))
     replace_reply(monkeypatch, "INFO", b"kvrocks_version:2.14.0\r\n")

@@ -79,7 +79,7 @@ class _Key(NamedTuple):
     name: bytes
     commands: _Commands
     size: int
-    cursor: int | None = None
+    cursor: int | bytes | None = None
     measured: int = 0
 
 
@@ -164,21 +164,18 @@ class ValueReader:
 
     def _measure(self, keys: list[_Key]) -> _Found:
         """Read the next few members of each collection; at first only one, since each may be huge."""
-        slices = [(key, key.cursor or 0, SLICE_COUNT if key.cursor else 1) for key in keys]
-        asked: list[Command] = [
-            (key.commands.members, key.name, at, *((at + count - 1,) if _has_ranks(key) else ("COUNT", count)))
-            for key, at, count in slices
-        ]
-        for (key, at, count), reply in zip(slices, self._server.pipeline(asked, REPLIES_MAX), strict=True):
+        counts = [SLICE_COUNT if key.cursor else 1 for key in keys]
+        replies = self._server.pipeline(list(map(_slice_command, keys, counts)), REPLIES_MAX)
+        for key, count, reply in zip(keys, counts, replies, strict=True):
             if isinstance(reply, ReplyError):
                 yield self._skipped(key.name, reply)
                 continue
-            cursor, members = (at + count if len(reply) == count else 0, reply) if _has_ranks(key) else reply
+            cursor, members = _parse_slice(key, count, reply)
             size = sum(map(len, members)) + len(members)
             if (measured := key.measured + size) > 2 * COLLECTION_MAX:  # a scan may repeat members
                 yield self._large_collection(key)
-            elif int(cursor):
-                yield key._replace(size=size * SLICE_COUNT // count, cursor=int(cursor), measured=measured)
+            elif cursor is not None:
+                yield key._replace(size=size * SLICE_COUNT // count, cursor=cursor, measured=measured)
             else:
                 yield key._replace(size=measured, cursor=None)
 
@@ -243,6 +240,21 @@ class ValueReader:
 
 def _has_ranks(key: _Key) -> bool:
     return key.commands.kind in (LIST, ZSET)
+
+
+def _slice_command(key: _Key, count: int) -> Command:
+    at = key.cursor or 0
+    if _has_ranks(key):
+        return key.commands.members, key.name, at, int(at) + count - 1
+    return key.commands.members, key.name, at, "COUNT", count
+
+
+def _parse_slice(key: _Key, count: int, reply: Any) -> tuple[int | bytes | None, list[bytes]]:
+    """Return the next cursor, or None at the end, and the members. A server's cursor is opaque: Kvrocks's is text."""
+    if _has_ranks(key):
+        return int(key.cursor or 0) + count if len(reply) == count else None, reply
+    cursor, members = reply
+    return None if cursor == b"0" else cursor, members
 
 
 def _bad_type(kind: bytes) -> str:
