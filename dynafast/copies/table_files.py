@@ -10,7 +10,7 @@ from random import SystemRandom
 from typing import Any
 
 from dynafast.copies.formats import s3, typed
-from dynafast.copies.formats.rows import Row, Warnings, check, excerpt, name_list
+from dynafast.copies.formats.rows import Row, Warnings, check, excerpt, find_name, name_list
 from dynafast.copies.formats.source import Source
 from dynafast.dynamodb.data import keys
 from dynafast.dynamodb.data.values import ITEM_MAX, Item, item_size, normal_item
@@ -23,6 +23,7 @@ from dynafast.dynamodb.tables.schema import Definition, Sized, Table
 from dynafast.errors import BadRequestError
 
 KEY_TEXT_MAX = 200  # bytes of a key that the check for duplicates keeps
+_UNITS = ("CapacityUnits", "RequestUnits", "UnitsPerSecond")  # how the names of a description's numbers end
 _LEFT_OUT = {"SSEDescription": "KMS key", "Replicas": "replicas in other regions"}
 
 
@@ -31,7 +32,7 @@ def read_description(path: Path, name: str, warn: Callable[[str], object], encod
     fields = {member: value for one in s3.objects_in(path, typed.OBJECT_MAX, encoding) for member, value in one.items()}
     try:
         fields = typed.model_description(fields, name) if "DataModel" in fields else fields
-        description = fields.get("Table") or fields.get("TableDescription") or fields
+        description = _unquoted(fields.get("Table") or fields.get("TableDescription") or fields)
         if "KeySchema" not in description:
             raise ValueError("it has no KeySchema")
         blueprint = Blueprint.described(description)
@@ -45,7 +46,7 @@ def read_description(path: Path, name: str, warn: Callable[[str], object], encod
         if ttl.get("TimeToLiveStatus") in ("ENABLED", "ENABLING"):
             blueprint = replace(blueprint, ttl=str(ttl["AttributeName"]))
         _table_of(blueprint, name)
-    except (ApiError, *MALFORMED) as error:
+    except (ApiError, RecursionError, *MALFORMED) as error:
         raise BadRequestError(
             f"{str(path)!r} describes no table that can be created: {error}."
             " Correct it, or save the output of aws dynamodb describe-table"
@@ -54,6 +55,22 @@ def read_description(path: Path, name: str, warn: Callable[[str], object], encod
         if description.get(member):
             warn(f"table {name} gets no {feature}, which dynafast does not support. Its items are not affected")
     return blueprint
+
+
+def _unquoted(value: Any, member: str = "") -> Any:
+    """Return a description with real numbers and booleans. Templates often have them in quotes."""
+    if member.endswith(_UNITS):
+        try:
+            return int(str(value).removesuffix(".0"))
+        except ValueError:
+            raise ValueError(f"{member} must be a whole number, not {excerpt(str(value))}") from None
+    if member.endswith("Enabled"):
+        if str(value).lower() not in ("true", "false"):
+            raise ValueError(f"{member} must be true or false, not {excerpt(str(value))}")
+        return str(value).lower() == "true"
+    if isinstance(value, dict):
+        return {name: _unquoted(inner, name) for name, inner in value.items() if inner is not None}
+    return [_unquoted(inner) for inner in value] if isinstance(value, list) else value
 
 
 def _own_tags(fields: dict[str, Any]) -> Iterator[Any]:
@@ -137,7 +154,7 @@ class TableSource:
             if not self._table.covers(attributes):
                 rules.key_of(self._table, attributes)
         except (ApiError, *MALFORMED) as error:
-            cause = _fault(fields) or f"the item does not fit the table's key: {error}. It has {name_list([*fields])}"
+            cause = _fault(fields) or _key_fault(self._table, [*fields], error)
             raise BadRequestError(f"line {line}: {cause}") from error
         if size > ITEM_MAX:
             raise BadRequestError(f"line {line}: the item has {size:,} bytes, and the limit is {ITEM_MAX:,}: split it")
@@ -179,6 +196,17 @@ def _fault(fields: Any) -> str | None:
         except ApiError as error:
             return f"{where} is invalid: {error}. Its value is {excerpt(json.dumps(value))}"
     return None
+
+
+def _key_fault(table: Table, names: list[str], error: Exception) -> str:
+    """Say why an item with valid attributes has no valid key."""
+    for key in table.key.names:
+        if key not in names and (similar := find_name(names, key)) is not None:
+            return (
+                f"the table's key is {excerpt(key)}, but the file has {excerpt(names[similar])}."
+                " Attribute names are case-sensitive: correct them in the file"
+            )
+    return f"the item does not fit the table's key: {error}. It has {name_list(names)}"
 
 
 def _key_text(table: Table, attributes: Item) -> bytes:

@@ -237,6 +237,9 @@ def test_the_files_of_amazons_tools_are_loaded(load, content):
         (HIVE + "rest", "line 5: .*Data Pipeline"),
         ('"pk","sk"\n"a","1"\n', "this is CSV.*aws dynamodb scan.*--format csv"),
         ('"pk (S)","sk (N)","on (BOOL)"\n"a","1","maybe"\n', "line 2: the attribute 'on' is invalid"),
+        ('"PK (S)","SK (N)"\n"a","1"\n', "key is 'pk', but the file has 'PK'.*case-sensitive"),
+        ('"pk (S)","Sk (N)"\n"a","1"\n', "key is 'sk', but the file has 'Sk'"),
+        ('"pk (N)","sk (N)"\n"1","1"\n', "does not fit the table's key.*mismatch"),
         ('$ion_1_0 {Item:{pk:"a"}}', "Amazon Ion"),
     ],
 )
@@ -262,6 +265,38 @@ def test_csv_takes_its_types_from_its_header_or_else_from_the_table(load):
         "parts": {"L": [{"N": "1"}]},
     }
     assert load(header + row) == ([item(pk="7", sk=1) | rich], "")
+
+
+def test_a_csv_header_that_differs_from_the_table(load):
+    assert load("pk (s),sk (n),PK (n)\na,1,\n") == ([item(pk="a", sk=1)], "")
+    with pytest.raises(BadRequestError, match="the file has 'PK'"):
+        load("PK,SK\na,1\n", ",")
+    with pytest.raises(BadRequestError, match=r"no field 'pk'.*the table's partition key"):
+        load("id,sk\na,1\n", ",")
+
+
+@pytest.mark.parametrize("content", ["", "\ufeff\r\n", '""\n', '"pk","sk"\n', '"pk (S)","sk (N)"\n'])
+def test_an_empty_csv_file_has_no_items(tmp_path, description, content):
+    path, warnings = tmp_path / "results.csv", []
+    path.write_text(content)
+    asked = s3.TableFiles(path, "copy", description, None, False, "things", None)
+    TableSource(asked, None, warnings.append).check(print)
+    assert warnings == ["there are no items"]
+
+
+def test_a_description_may_have_numbers_and_booleans_in_quotes(tmp_path):
+    def described(units, enabled):
+        capacity = {"ProvisionedThroughput": {"ReadCapacityUnits": units, "WriteCapacityUnits": units}}
+        table = TABLE | capacity | {"BillingMode": "PROVISIONED", "StreamSpecification": {"StreamEnabled": enabled}}
+        table["GlobalSecondaryIndexes"] = [index | capacity for index in TABLE["GlobalSecondaryIndexes"]]
+        (tmp_path / "table.json").write_text(json.dumps(table))
+        return read_description(tmp_path / "table.json", "things", print)
+
+    assert described("5", "false") == described(5.0, None) == described(5, False)
+    with pytest.raises(BadRequestError, match="ReadCapacityUnits must be a whole number, not 'five'"):
+        described("five", False)
+    with pytest.raises(BadRequestError, match="StreamEnabled must be true or false"):
+        described(5, "no")
 
 
 def test_a_data_pipeline_export_must_have_the_files_of_its_manifest(load, tmp_path):

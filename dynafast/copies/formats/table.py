@@ -59,10 +59,13 @@ class Table:
         source: the file.
         field: the name of the key column.
         delimiters: the candidates, the most likely first.
+        remedy: what to advise if no column has that name.
     """
 
-    def __init__(self, source: Source, field: str, delimiters: str = DELIMITERS) -> None:
-        self._source, self._field, self._delimiters = source, field, delimiters
+    def __init__(
+        self, source: Source, field: str, delimiters: str = DELIMITERS, remedy: str = "name one of them with --key"
+    ) -> None:
+        self._source, self._field, self._delimiters, self._remedy = source, field, delimiters, remedy
         self._unnamed: int | None = None  # the column that has data but no name, like the index that pandas writes
 
     def rows(self, warnings: Warnings) -> Iterator[Row]:
@@ -140,7 +143,7 @@ class Table:
         other = "make the header the first row" if len(cells) > 1 else "name the separator with --delimiter"
         raise BadRequestError(
             f"line {line}: there is no field {self._field!r}. The columns are {name_list(cells)}:"
-            f" name one of them with --key, or {other}"
+            f" {self._remedy}, or {other}"
         )
 
     def _candidates(self, delimiter: str) -> Iterator[_Header]:

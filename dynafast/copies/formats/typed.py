@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from dynafast.copies.formats.objects import Window
-from dynafast.copies.formats.rows import Warnings, name_list
+from dynafast.copies.formats.rows import Warnings, fold, name_list
 from dynafast.copies.formats.source import INVALID, Source
 from dynafast.copies.formats.table import DELIMITERS, Table
 from dynafast.errors import BadRequestError
@@ -29,7 +29,7 @@ _SIGNS = re.compile(rf'{_TYPED}|"Items"\s*:\s*\[\s*\]|"(?:dataFileS3Key|exportAr
 _EXPORT_LINE = re.compile(r'\s*\[?\s*\{[^{]*"(?:key|item_of)(?:_b64)?"\s*:\s*"')
 _CONTINUATIONS = ("LastEvaluatedKey", "NextToken")
 _PIPELINE_TYPES = {name.lower(): name for name in _TYPES.split("|")} | {"nullvalue": "NULL"}
-_TYPED_COLUMN = re.compile(rf"(.+) \(({_TYPES})\)", re.DOTALL)
+_TYPED_COLUMN = re.compile(rf"(.+) \(({_TYPES})\)", re.DOTALL | re.IGNORECASE)
 _PICK = "Name one with --table, and add --as NAME to load it under another name"
 
 Items = Iterator[tuple[int, Any]]  # the line and the attributes of each item, unchecked
@@ -53,8 +53,7 @@ def is_model(source: Source) -> bool:
 def is_csv(source: Source, key: str) -> bool:
     """Whether a file is CSV or a variant, by its name or because its first line has a column for the table's *key*."""
     first, kind = source.head().lstrip().partition("\n")[0], source.detect_format()
-    has_column = re.search(rf'(^|[{DELIMITERS}])"?{re.escape(key)}( \(\w\))?"?([{DELIMITERS}]|\r?$)', first)
-    return kind in ("csv", "tsv") or bool(has_column and first[0] not in "{[" and "\x03" not in first)
+    return kind in ("csv", "tsv") or bool(_key_column(first, key) and first[0] not in "{[" and "\x03" not in first)
 
 
 class TypedReader:
@@ -90,18 +89,23 @@ class TypedReader:
             types: those of the keys of the table and its indexes.
             delimiters: the candidates. None: the user has not asked for CSV, so its header must name the types.
         """
-        if (column := f"{key} ({types[key]})") not in source.head():
-            column = key
-            if delimiters is None:
-                raise BadRequestError(
-                    "this is CSV, as DynamoDB's console saves it, and does not tell numbers, sets and maps from"
-                    " strings. For an exact copy, import the output of aws dynamodb scan. Or add --format csv, which"
-                    " stores every attribute but the keys of the table and its indexes as a string"
-                )
-            self._warnings.add("untyped files", 1, "CSV has no types, so all attributes but the keys become strings")
-        for row in Table(source, column, delimiters or DELIMITERS).rows(self._warnings):
+        column = _key_column(source.head(), key, delimiters or DELIMITERS) or key
+        has_types = fold(column) != fold(key)
+        table = Table(
+            source, column, delimiters or DELIMITERS, "give one of them the name of the table's partition key"
+        )
+        for number, row in enumerate(table.rows(self._warnings)):
+            if number == 0 and not has_types:
+                if delimiters is None:
+                    raise BadRequestError(
+                        "this is CSV, as DynamoDB's console saves it, and does not tell numbers, sets and maps from"
+                        " strings. For an exact copy, import the output of aws dynamodb scan. Or add --format csv,"
+                        " which stores every attribute but the keys of the table and its indexes as a string"
+                    )
+                text = "CSV has no types, so all attributes but the keys become strings"
+                self._warnings.add("untyped files", 1, text)
             cells = ((name, cell) for name, cell in json.loads(row.versions[0].value).items() if cell)
-            yield row.line, dict(_attribute(name, cell, None if column != key else types) for name, cell in cells)
+            yield row.line, dict(_attribute(name, cell, None if has_types else types) for name, cell in cells)
 
     def finish(self) -> None:
         """Judge what the files have together."""
@@ -288,11 +292,20 @@ def _hive_lines(source: Source) -> Items:
 # ---- CSV
 
 
+def _key_column(text: str, key: str, delimiters: str = DELIMITERS) -> str | None:
+    """Return the cell of *text* that names *key*. One with a type is preferred, and then one in the same case."""
+    name, edge = re.escape(key), f"[{re.escape(delimiters)}\r\n\ufeff]"
+    for cell in (rf"{name} \(\w\)", rf"(?i:{name}) \(\w\)", name, f"(?i:{name})"):
+        if found := re.search(rf'(?:^|{edge}) *"?({cell})"? *(?:{edge}|$)', text):
+            return found[1]
+    return None
+
+
 def _attribute(column: str, cell: str, types: Mapping[str, str] | None) -> tuple[str, Any]:
     """Return the name and value of a cell. Without *types*, the column has one in its name, as in "height (N)"."""
     if types is not None or (typed := _TYPED_COLUMN.fullmatch(column)) is None:
         return column, {(types or {}).get(column, "S"): cell}
-    name, kind = typed.groups()
+    name, kind = typed[1], typed[2].upper()
     with suppress(ValueError, RecursionError):  # the check of the item then refuses the text
         if kind not in ("S", "N", "B"):
             text = f"[{cell.strip()[1:-1]}]" if kind in ("SS", "NS", "BS") else cell
