@@ -3,7 +3,7 @@
 Source: Dynamo (SOSP 2007), sections 4.3, 4.5, 4.6 and 5: one state machine per client request. The roles:
 
 * coordinator of a client's request: `get`, `put` and `retry`, on top of `quorum`; `dots` issues versions;
-* `relay`, for keys that this node does not serve;
+* `relay`, for keys that this node does not serve, or cannot write;
 * `responder`, the replica's side;
 * for ranges of items `ranges` and `page`, and on the replica's side `slices`;
 * for atomic keys `register`, `agreement` and `acceptor`, on top of `ballot`.
@@ -37,7 +37,7 @@ from dynafast._ext.request.put cimport Writer
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.ranges cimport Query, Range
 from dynafast._ext.request.register cimport coordinate_change
-from dynafast._ext.request.relay cimport Relay, Relayer
+from dynafast._ext.request.relay cimport Relay, Relayer, relays_writes
 from dynafast._ext.request.responder cimport on_fetch, on_store
 from dynafast._ext.request.slices cimport Span, on_slice
 from dynafast._ext.request.table cimport (
@@ -157,7 +157,7 @@ cdef class Coordinator(RequestTable):
     ) except -1:
         cdef uint64_t position = position_in(self, key)
         cdef Py_ssize_t partition = self.view.locate(position)
-        if self.view.mine(partition):
+        if self.view.mine(partition) and not (self.me.full and relays_writes(self, conn, partition)):
             return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, None)
         return self.relayer.put(conn, id, key, partition, value, context, write_id, options)
 

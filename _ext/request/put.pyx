@@ -48,6 +48,7 @@ from dynafast._ext.request.table cimport (
     Deferred,
     Operation,
     RequestTable,
+    deadline_of,
     position_in,
 )
 from dynafast._ext.request.view cimport Peer
@@ -133,7 +134,7 @@ cdef class Writer:
         except StoreBusyError:
             return put.pause()
         except StoreError as error:
-            return table.fail_store(conn, id, error)
+            return _store_failed(put, error)
         table.commits.bound_staged()
         return 0
 
@@ -265,7 +266,7 @@ cdef class Put(Quorum):
     cdef int full_disks(self) noexcept:
         cdef int i, full = 0
         for i in range(self.count):
-            full += (<Peer>self.slots[i].peer).full
+            full += (<Peer>self.slots[i].peer).full and not (<Peer>self.slots[i].peer).me
         return full
 
     cdef bint can_ask(self, Peer who) noexcept:
@@ -550,7 +551,7 @@ cdef class Put(Quorum):
         self.finish()
         if isinstance(error, StoreBusyError):
             return self.pause()
-        return self.table.fail_store(self.client, self.client_id, error)
+        return _store_failed(self, error)
 
     cdef int give_up(self) except -1:
         """Answer that the outcome is unknown: too few replicas are left, but this node and perhaps others have it."""
@@ -598,6 +599,13 @@ cdef class Vote(Operation):
 
     cdef int covered(self) except -1:
         return self.put.vote(synced=True) if self.put.table.pending.has(self.put) else 0
+
+
+cdef int _store_failed(Put put, object error) except -1:
+    """Refuse or relay a put that this node's store has not taken, like one whose record could not be read."""
+    cdef Deferred later = put.deferred()
+    later.deadline_ns = deadline_of(put.table.now_ns, put.options.timeout_ms)
+    return later.arrived(error)
 
 
 cdef int _fate_in(Record record, const Version *version) except -1:

@@ -16,7 +16,7 @@ from dynafast._ext.request.agreement cimport Proposer, readable
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot, count_bits
-from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
+from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
     ATOMIC_CHANGING,
@@ -59,7 +59,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
 cdef int _coordinate(
     Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, bint may_follow
 ) except -1:
-    """Do as `coordinate_change`. With *may_follow*, a replica leaves a contested key to one that precedes it."""
+    """Do as `coordinate_change`. With *may_follow*, a replica may leave the request to a better one."""
     cdef RequestTable table = proposer.table
     cdef ChangeRequest request
     cdef AtomicRead read
@@ -85,6 +85,8 @@ cdef int _coordinate(
         return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
     alone = _is_alone(table, partition)
     if not alone and may_follow and proposer.is_contested(object_key):
+        return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
+    if table.me.full and may_follow and relays_writes(table, conn, partition):  # reads too: they may need an agreement
         return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
     request = LoneChange.__new__(LoneChange) if alone and change.name else ChangeRequest.__new__(ChangeRequest)
     request.client = conn
@@ -127,7 +129,8 @@ cdef int _relay_change(
     relay.change = change
     relay.memory = memory
     relay.arrived_ns = table.arrival()
-    relay.left = by_speed(table.view.holders[partition], only=True)
+    relay.holders = table.view.holders[partition]
+    relay.left = by_speed(relay.holders, only=True)
     table.enlist(relay, timeout_ms)
     return relay.next()
 
@@ -299,6 +302,7 @@ cdef class ChangeRelay(Forward):
     cdef Proposer proposer
     cdef bytes key
     cdef Change change
+    cdef tuple holders
     cdef Peer asked
 
     cdef int next(self) except -1:
@@ -307,8 +311,8 @@ cdef class ChangeRelay(Forward):
         cdef bint for_update
         self.asked = self.next_reachable() if left_ms > 0 else None
         if self.asked is None:
-            return self.fail("unavailable", "no replica of the key can be reached", None)
-        if self.asked.me:                   # a replica that relays a contested key has nobody before it
+            return self.fail("unavailable", no_majority(self.holders), None)
+        if self.asked.me:                   # this node is a replica, and no better one is left
             self.table.pending.remove(self)
             self.change.timeout_ms, self.memory = <uint64_t>left_ms, None
             return _coordinate(self.proposer, self.client, self.client_id, self.key, self.change, False)

@@ -49,9 +49,12 @@ cdef class Relay(Forward):
     cdef int64_t started_ns         # after `arrived_ns` if the request was deferred
     cdef int next(self) except -1
     cdef int begin(self) except -1
+    cdef bint may_take_over(self) except -1
     cdef int take_over(self) except -1
     cdef int await_memory(self, Py_ssize_t size) except -1
 
 
 cdef list by_speed(tuple holders, bint only)
 cdef bint asks_another(object code) except -1
+cdef bint relays_writes(RequestTable table, Connection conn, Py_ssize_t partition) except -1
+cdef str no_majority(tuple holders)

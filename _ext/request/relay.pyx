@@ -1,4 +1,4 @@
-"""Gets and puts for keys that this node does not serve: it passes them on to a replica."""
+"""Gets and puts for keys that this node does not serve, or cannot write: it passes them on to a replica."""
 
 from dynafast.protocol import ERRORS, Next
 
@@ -57,6 +57,35 @@ cdef bint asks_another(object code) except -1:
     return code in _ASK_ANOTHER
 
 
+cdef bint relays_writes(RequestTable table, Connection conn, Py_ssize_t partition) except -1:
+    """Whether this node, whose store has lately refused a write, leaves a write of its own partition to a peer.
+
+    Native clients try another node after a refusal, which saves a hop. So their writes are relayed only if they would
+    otherwise wait for a stalled store.
+    """
+    cdef Peer peer
+    if conn.role_code == PEER or not table.view.mine(partition):
+        return False
+    if conn.fails_over and not table.backlog.store.pauses:
+        return False
+    for peer in <tuple>table.view.holders[partition]:
+        if peer.reachable() and not peer.full:
+            return True
+    return False
+
+
+cdef str no_majority(tuple holders):
+    """Return the message for a request about an atomic key on which *holders* could not agree."""
+    cdef Peer peer
+    cdef int up = 0, full = 0
+    for peer in holders:
+        if peer.reachable():
+            up += 1
+            full += peer.full
+    message = f"a majority of the replicas cannot be reached: {up} of {len(holders)} {'is' if up == 1 else 'are'} up"
+    return f"{message}, but {full} cannot write" if full else message
+
+
 cdef bytes _put_fields(bytes key, object value, bytes context, const uint8_t *write_id):
     """Encode the fields of a PUT between its id and its options."""
     cdef Buffer out = Buffer()
@@ -77,7 +106,7 @@ cdef list by_speed(tuple holders, bint only):
     """Return the holders that can be reached, the best last. Slow ones come first, whatever their preference.
 
     With *only*, slow ones keep their place in the preference list, because puts with that option are exact while
-    one node coordinates all puts of a key.
+    one node coordinates all puts of a key. That is not so for a node that is `full` or `slow`, which all nodes avoid.
     """
     cdef double fastest = 0
     cdef Peer peer
@@ -88,7 +117,9 @@ cdef list by_speed(tuple holders, bint only):
             reachable.append(peer)
             if peer.latency_ns and (fastest == 0 or peer.latency_ns < fastest):
                 fastest = peer.latency_ns
-    slow = [peer for peer in reachable if not only and (<Peer>peer).latency_ns > SLOW_FACTOR * fastest]
+    slow = [
+        peer for peer in reachable if peer.full or peer.slow or (not only and peer.latency_ns > SLOW_FACTOR * fastest)
+    ]
     return [*slow[::-1], *[peer for peer in reversed(reachable) if peer not in slow]]
 
 
@@ -148,6 +179,8 @@ cdef class Relayer:
         relay.options = options[0]
         relay.asked = []
         relay.left = by_speed(self.table.view.holders[partition], options.only)
+        if self.table.me in relay.left:     # see `relays_writes`
+            relay.left.remove(self.table.me)
         relay.need = options.need or (self.table.read_quorum if op == GET else self.table.write_quorum)
         relay.started_ns = self.table.now_ns
         relay.arrived_ns = self.table.arrival()
@@ -266,10 +299,17 @@ cdef class Relay(Forward):
         """Ask the next replica. If none can be asked, coordinate the request here, or refuse it with sloppy=false."""
         if self.next() or self.asked:
             return 0
-        if not self.options.strict:
+        if self.may_take_over():
             return self.take_over()
         return self.fail("unavailable", f"needed {self.need} replicas, reachable 0",
                          {"needed": self.need, "reachable": 0})
+
+    cdef bint may_take_over(self) except -1:
+        """Whether this node may coordinate the request. A put that its store has refused would be relayed again."""
+        cdef RequestTable table = self.table
+        if self.op == PUT and table.me.full and table.view.mine(table.view.locate(position_in(table, self.key))):
+            return False
+        return not self.options.strict
 
     cdef int take_over(self) except -1:
         """Coordinate the request at this node, as a fallback: no replica can be asked, and none has done anything."""
@@ -297,7 +337,7 @@ cdef class Relay(Forward):
                 self.asked.remove(who)
                 if self.next() or self.asked:
                     return 0
-                if not self.options.strict:
+                if self.may_take_over():
                     return self.take_over()
         elif not (op == FOUND and fields == 6 if self.op == GET else op == WRITTEN and fields == 8):
             raise ValueError("no response to the request")

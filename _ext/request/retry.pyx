@@ -9,6 +9,7 @@ from libc.string cimport memcpy
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.quorum cimport Quorum
+from dynafast._ext.request.relay cimport relays_writes
 from dynafast._ext.request.table cimport BUCKET_NS, ID_SIZE, Deferred, RequestTable, position_in, timeout_of
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
@@ -22,6 +23,16 @@ cdef class DeferredPut(Deferred):
     cdef uint8_t[16] write_id
     cdef Options options
     cdef Record remote                      # of a retry: the record that other nodes have; else None
+
+    cdef int arrived(self, object error) except -1:
+        """See `Deferred`. After an *error* of the store, relay the put if its client would not try another node."""
+        cdef RequestTable table = self.table
+        if error is not None and not self.conn.fails_over:
+            table.me.full = True
+            partition = table.replica.partition_of(self.object_key)
+            if relays_writes(table, self.conn, partition) and self.conn.hold_back(self.id):
+                error = self.remote = None
+        return Deferred.arrived(self, error)
 
     cdef int begin(self) except -1:
         self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)

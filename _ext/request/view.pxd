@@ -18,6 +18,7 @@ cdef class Peer:
     cdef public Connection link     # the connection for requests to it; None: there is none
     cdef public bint suspected      # by this node's failure detector
     cdef public bint full           # its disk takes no writes
+    cdef public bint slow           # most of its peers find it slow
     cdef public bint knows_replace  # its HELLO has listed REPLACE
     cdef public int64_t heard_ns    # when anything last came over the link
     cdef public double latency_ns   # of its answers on the request path, smoothed; 0: no answer yet

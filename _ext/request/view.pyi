@@ -11,6 +11,7 @@ class Peer:
     link: Connection | None
     suspected: bool
     full: bool
+    slow: bool
     knows_replace: bool
     heard_ns: int
     latency_ns: float

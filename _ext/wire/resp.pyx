@@ -89,6 +89,7 @@ cdef class RespConnection(Connection):
     cdef Batch batch                # the last command, while some of its requests are not sent yet
     cdef Procedure delayed          # the next command, which must wait for earlier ones
     cdef bint barred                # a command is in flight for which all later ones wait
+    cdef uint64_t fence             # new commands wait until all before this one have their replies
     # See ``resp_order.pxi``.
     cdef uint64_t head              # the oldest command without a reply
     cdef uint64_t tail              # the next command
@@ -234,7 +235,7 @@ cdef class RespConnection(Connection):
             return HANDLED
         if self.reader.count > WORDS_LIMIT:
             return self._reject(b"-ERR a command may have %d words at most\r\n" % WORDS_LIMIT)
-        if self.barred:
+        if self.barred or self.head < self.fence:
             return MUST_WAIT
         if self.level < MAY_WRITE or self.prefix is not None:
             try:
@@ -322,6 +323,17 @@ cdef class RespConnection(Connection):
         return size < LARGE or self.lost or _reserve(self, id, size)
 
     # ---- what the request path calls: see `Connection`
+
+    @property
+    def fails_over(self):
+        """See `Connection`: a Redis client stays with its node after an error."""
+        return False
+
+    def hold_back(self, uint64_t id):
+        """Make later commands wait for a put that is to start again. Return False if one may have overtaken it."""
+        cdef uint64_t slot = id & SLOT_MASK
+        self.fence = self.tail
+        return slot == (self.tail - 1) & SLOT_MASK or self.buckets[slot] != UNMARKED
 
     def reply(self, uint64_t id, result):
         """See `Connection`: the response to a change of an atomic key, or to a SCAN."""

@@ -211,6 +211,9 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
         if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
         conn.outstanding += 1               # `_on_found` settles a request, and so does the caller
         return _on_found(conn, id, NULL, -1, 0, None, in_doubt=True)
+    if code == "store-error" and request.atomic and not request.retries:    # now the node relays it, if it can
+        request.retries += 1
+        return _send_change(conn, id, request)
     if code == ("no-seat" if request.atomic else "conflict"):   # nothing was done
         request.retries += 1
         request.writing = False
