@@ -24,7 +24,8 @@ from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
-from dynafast._ext.request.quorum cimport ASKED
+from dynafast._ext.request.quorum cimport ASKED, FAILED
+from dynafast._ext.request.relay cimport no_majority
 from dynafast._ext.request.table cimport BUCKET_NS, STALE_WAIT_NS, RequestTable, max_age
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
@@ -183,13 +184,28 @@ cdef class Agreement(Ballot):
             return self.rest()
         if self.shed:
             self.recall()
-        if self.register is not None and self.may_step():
+        if self.register is not None and self.may_step() and self.expects_majority():
             return self.propose(self.register, self.ballot + 1)
         return self.prepare()
 
     cdef bint may_step(self) noexcept:
         """Whether the promise allows another proposal: no GC has begun since, and its ballots are not used up."""
         return self.round == self.table.replica.round and (self.ballot + 1) % STEPS != 0
+
+    cdef bint expects_majority(self) except -1:
+        """Whether a majority of the replicas is up and takes writes, as far as this node knows.
+
+        If not, nothing is sent. A failed ACCEPT leaves the outcome unknown, and a failed PREPARE leaves promises that
+        keep the key from being read. Peers that cannot write are marked as failed.
+        """
+        cdef Peer peer
+        cdef int i
+        self.enter_holders()
+        for i in range(self.count):
+            peer = <Peer>self.slots[i].peer
+            if peer.full and not peer.me:
+                self.slots[i].state = FAILED
+        return self.majority(pending=True, same=False, digest=0)
 
     cdef bint is_current(self, Record own) noexcept:
         """Whether a record has the last state, and no promise to another node."""
@@ -227,6 +243,8 @@ cdef class Agreement(Ballot):
         self.phase = PREPARING
         try:
             self.open(AGREE_MS)
+            if not self.expects_majority():
+                return self.abandon("unavailable", no_majority(self.holders))
             own = table.peek(self.object_key, &local)
             if own is None:
                 table.backlog.check_deferred(0)
@@ -415,7 +433,7 @@ cdef class Agreement(Ballot):
         self.high = max(self.high, self.told_ballot)
         if self.told_ballot or self.told_round:
             return self.again()
-        return self.abandon("unavailable", "a majority of the replicas cannot be reached")
+        return self.abandon("unavailable", no_majority(self.holders))
 
     cdef int again(self) except -1:
         """Start again, after a pause that grows, since another node leads too or a round has begun."""
@@ -456,6 +474,7 @@ cdef class Agreement(Ballot):
 
     cdef int refuse_all(self, object error) except -1:
         """Answer all who wait that this node cannot lead: its store, which may be full, does not take a new time."""
+        self.table.me.full = True           # see `relays_writes`
         return self.abandon("store-error", f"{self.table.me.name}: {error}")
 
     cdef int abandon(self, str code, str message) except -1:
