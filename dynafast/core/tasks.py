@@ -2,10 +2,12 @@
 
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.members.alarms import Alarms
+from dynafast.core.members.availability import Availability
 from dynafast.core.members.changes import Changes
 from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.failure_detector import FailureDetector
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.health import Health
 from dynafast.core.members.join_server import JoinServer
 from dynafast.core.members.leave import Leave
 from dynafast.core.members.plan import Plan
@@ -45,6 +47,8 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     FailureDetector,
     Doubt,
     Alarms,
+    Health,
+    Availability,
     Gossip,
     JoinServer,
     SyncServer,

@@ -81,6 +81,7 @@ _WARNINGS = frozenset(
         "store.refused",
         "actor.amnesia",
         "clock.wrong",
+        "node.stepped-down",
         "cluster.foreign-caller",
     }
 )

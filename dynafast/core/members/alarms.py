@@ -52,6 +52,11 @@ class Alarms(BackgroundTask):
         self._copies: dict[bytes, int] = {}  # node that ran on an old copy -> when this node last refused it
         self._stranger: tuple[str, int] | None = None  # the warning about another cluster, and until when it is shown
 
+    @property
+    def unwritable(self) -> bool:
+        """Whether the store takes no writes, for whatever reason."""
+        return self.cluster.store.full or bool(self.cluster.store.refusal) or self._stalled
+
     def sentences(self) -> list[str]:
         """Return the alarms, a sentence each."""
         entries, since_ns = self.cluster.membership.entries, self.runner.now_ns - REMEMBER_NS

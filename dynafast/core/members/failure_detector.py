@@ -20,6 +20,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
 from dynafast.core.members.doubt import Doubt
+from dynafast.core.members.health import Health
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint
@@ -112,6 +113,7 @@ class FailureDetector(BackgroundTask):
             return
         look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._round))
         ping_ns = max(PING_NS, PING_EACH_NS * len(self._round))
+        outliers = self.runner.task(Health).outliers
         while self._round and self._round[0].look_ns <= now_ns:
             watch = self._round.popleft()
             if self._watches.get(watch.peer.id) is not watch or watch.peer.link is None:
@@ -119,7 +121,7 @@ class FailureDetector(BackgroundTask):
             watch.look_ns = now_ns + look_ns
             self._round.append(watch)
             self._judge(watch, now_ns)
-            if not watch.waits and now_ns - watch.sent_ns >= ping_ns:
+            if not watch.waits and (now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id)):
                 self._send(watch, now_ns)
 
     def ping_all(self) -> None:
@@ -176,6 +178,7 @@ class FailureDetector(BackgroundTask):
             )
             self.cluster.reports[watch.peer.id] = Report(keys, size, sequence, told_sentences(result.get("warnings")))
             watch.peer.full = result.get("full") is True
+            self.runner.task(Health).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.task(Doubt).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
@@ -195,7 +198,8 @@ class FailureDetector(BackgroundTask):
                 "sequence": self.cluster.replica.journal.last,
                 "stalled_ms": stalled_ns // 1_000_000,
                 "warnings": self.runner.task(Alarms).sentences(),
-                "full": self.cluster.store.full,
+                "full": self.runner.task(Alarms).unwritable,
+                "health": self.runner.task(Health).report(),
                 "settled": self.runner.task(Doubt).is_settled(),
                 **self.runner.task(Timekeeper).report(to_peer=True),
             }

@@ -2,6 +2,7 @@
 
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.health import Fault, Health
 from dynafast.core.members.starts import Starts
 from dynafast.protocol import Status
 
@@ -20,6 +21,10 @@ class Readiness:
             return own.status.value
         if self._runner.requests.starting:
             return "starting"
+        if cluster.clock.ahead:
+            return Fault.CLOCK_AHEAD.value
+        if self._runner.task(Health).fault is Fault.PARTLY_CUT_OFF:
+            return Fault.PARTLY_CUT_OFF.value
         reached = [entry for entry in cluster.members() if entry.id != own.id and cluster.peers[entry.id].usable]
         hosts = len({entry.host for entry in (own, *reached)})
         needed = min(max(cluster.facts.read_quorum, cluster.facts.write_quorum), cluster.view.most)

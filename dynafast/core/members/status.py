@@ -15,6 +15,7 @@ from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
 from dynafast.core.members.alarms import Alarms
+from dynafast.core.members.health import Health
 from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import HASH_NAME, NO_NODE, Op, partition_at
@@ -99,6 +100,7 @@ class StatusAnswers(BackgroundTask):
                 "weight": entry.weight,
                 "status": entry.status.value,
                 "alive": self.cluster.peers[entry.id].usable,
+                **({"slow": True} if self.cluster.peers[entry.id].slow else {}),
             }
             for entry in self.cluster.members()
         ]
@@ -133,7 +135,7 @@ class StatusAnswers(BackgroundTask):
         cluster = self.cluster
         if self._first is None:
             self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
-        first = self._first
+        first, health = self._first, self.runner.task(Health)
         members: list[dict[str, object]] = []
         for shown in sorted(cluster.members(), key=lambda entry: entry.name):
             id, own = shown.id, shown.id == cluster.own.id
@@ -146,6 +148,7 @@ class StatusAnswers(BackgroundTask):
                     "address": shown.address,
                     "status": shown.status.value,
                     "alive": alive,
+                    "slow": cluster.peers[id].slow,
                     "weight": shown.weight,
                     "zone": shown.zone,
                     "host": shown.host,
@@ -153,7 +156,7 @@ class StatusAnswers(BackgroundTask):
                     "seats": len(shown.seats) // SEAT_SIZE if alive else None,
                     "keys": report.keys if alive else None,
                     "bytes": report.bytes if alive else None,
-                    "warnings": report.warnings if alive else [],
+                    "warnings": report.warnings + health.warnings(id) if alive else [],
                 }
             )
         return members

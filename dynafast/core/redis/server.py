@@ -6,7 +6,7 @@ from dynafast._ext.data.values import CommandError
 from dynafast.core.redis.census import ORDINARY
 from dynafast.core.redis.connection import REDIS_VERSION
 from dynafast.core.redis.patterns import glob
-from dynafast.core.redis.replies import Reply, as_text, time_reply
+from dynafast.core.redis.replies import NULL_ARRAY, Reply, as_text, time_reply
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.table import COMMANDS, LWW, NO_AUTH, PUBSUB, READ, WRITE, Command, Kind, Words, command, find
 from dynafast.limits import WIRE_VERSION
@@ -38,7 +38,7 @@ def _settings(session: Session) -> dict[str, str]:
 
 
 def _port(session: Session) -> str:
-    return _settings(session).get("redis" if session.all_atomic else "resp", "").rpartition(":")[2]
+    return _settings(session).get(session.setting, "").rpartition(":")[2]
 
 
 @command("CONFIG|GET pattern [pattern ...]", -3, LWW, kind=Kind.NODE)
@@ -56,6 +56,7 @@ def _sections(session: Session) -> dict[str, dict[str, object]]:
     members, uptime_s = cluster.members(), (node.runner.now_ns - node.started_ns) // 10**9
     # A token with a prefix learns nothing about other keys, not even their size.
     cached, stored = (cluster.replica.hot.size, cluster.store.usage()[1]) if _sees_all(session) else (0, 0)
+    role = "master" if node.failover.is_master(session.setting) else "slave"
     return {
         "Server": {
             "redis_version": REDIS_VERSION,
@@ -89,7 +90,7 @@ def _sections(session: Session) -> dict[str, dict[str, object]]:
             "total_commands_processed": node.finished + sum(each.commands for each in node.connections),
             "evicted_keys": 0,
         },
-        "Replication": {"role": "master", "connected_slaves": 0},
+        "Replication": {"role": role, "connected_slaves": 0},
         "Cluster": {
             "cluster_enabled": 0,
             "cluster_id": cluster.facts.cluster.hex(),
@@ -130,26 +131,28 @@ def info(session: Session, args: Words) -> Reply:
     ).encode()
 
 
-# ---- as a sentinel whose only master is this node, so that clients continue at the next node when one dies
+# ---- as a sentinel (`dynafast.core.redis.failover`), so that clients continue at another node when one fails
 
 
 @command("SENTINEL|GET-MASTER-ADDR-BY-NAME name", 3, LWW, kind=Kind.NODE)
 def master_address(session: Session, _args: Words) -> Reply:
-    """Return the address of this node."""
-    host = session.node.cluster.own.address.rpartition(":")[0].strip("[]")  # the Redis port may be on all interfaces
-    return [host.encode(), _port(session).encode()]
+    """Return the address of the master: this node, unless it has stepped down."""
+    named = session.node.failover.name_master(session.setting)
+    return NULL_ARRAY if named.down else named.address()
 
 
 @command("SENTINEL|MASTER name", 3, LWW, kind=Kind.NODE)
 def master(session: Session, args: Words) -> Reply:
-    """Describe this node as the master."""
-    host, port = master_address(session, args)
-    return {b"name": args[0], b"ip": host, b"port": port, b"flags": b"master", b"num-other-sentinels": b"0"}
+    """Describe the master."""
+    named = session.node.failover.name_master(session.setting)
+    host, port = named.address()
+    flags = b"s_down,o_down,master" if named.down else b"master"
+    return {b"name": args[0], b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": b"0"}
 
 
 @command("SENTINEL|MASTERS", 2, LWW, kind=Kind.NODE)
 def masters(session: Session, _args: Words) -> Reply:
-    """Describe this node as the master, by the names mymaster and dynafast."""
+    """Describe the master, by the names mymaster and dynafast."""
     return [master(session, [name]) for name in MASTERS]
 
 

@@ -17,10 +17,12 @@ from dynafast.access import Level
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.access import CHECK_MS, Access
+from dynafast.core.members.health import Health
 from dynafast.core.members.upgrade import Upgrade
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_single, shaped
+from dynafast.core.redis.failover import Failover
 from dynafast.core.redis.operations import check
 from dynafast.core.redis.replies import Reply, from_script
 from dynafast.core.redis.session import Services, Session
@@ -67,6 +69,7 @@ class Redis:
             access=access,
             channels=runner.task(Channels),
             census=Census(cluster, runner),
+            failover=Failover(cluster, runner.task(Health)),
             upgrade=runner.task(Upgrade),
             settings=settings,
         )
@@ -77,12 +80,13 @@ class Redis:
         return self._node.connections
 
     def tick(self, now_ns: int) -> None:
-        """Note when the node has started, disconnect subscribers whose tokens have ended, and end long waits."""
+        """Note when the node has started, end long waits, and disconnect clients that may not stay."""
         node = self._node
         node.started_ns = node.started_ns or now_ns
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
             self._turns.expire(now_ns)
+            node.failover.tick(now_ns, node.connections)
             node.channels.close_if(partial(node.access.has_ended, now_ms=node.cluster.clock.system_ms))
 
     def accept(self, *, all_atomic: bool) -> RespConnection:

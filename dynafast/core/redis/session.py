@@ -13,6 +13,7 @@ from dynafast.core.members.access import Access
 from dynafast.core.members.upgrade import Upgrade
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
+from dynafast.core.redis.failover import Failover
 from dynafast.core.redis.table import Command, Words
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix
@@ -35,6 +36,7 @@ class Services:
     access: Access
     channels: Channels
     census: Census
+    failover: Failover
     upgrade: Upgrade
     settings: Mapping[str, object]
     scripts: dict[bytes, bytes] = field(default_factory=dict)
@@ -84,6 +86,11 @@ class Session:
         self.queued_size = 0
         self.watch: Watch | None = None
         self.select(0)
+
+    @property
+    def setting(self) -> str:
+        """The name of the setting for the port that the client came through."""
+        return "redis" if self.all_atomic else "resp"
 
     @property
     def databases(self) -> int:

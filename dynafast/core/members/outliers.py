@@ -1,0 +1,79 @@
+"""Finds the peers that respond to heartbeats much later than comparable peers do.
+
+Distance is no fault. A peer's *delay* is therefore its round-trip time beyond the best that any peer of its zone has
+shown. It is compared with the delays of the other hosts in that zone, or with those of all other hosts if the zone has
+no other. So a distant zone has no outliers, and neither has a cluster in which every node is slow.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from statistics import median
+
+from dynafast.core.cluster.membership import Entry
+
+WINDOW = 32  # heartbeats
+LATE_COUNT = 4  # late heartbeats in the window that make a peer an outlier. One pause delays only one.
+LATE_MIN_NS = 100_000_000  # a heartbeat is late if its delay is above this,
+LATE_FACTOR = 4  # and above this many times that of comparable peers
+STAY_NS = 15_000_000_000  # a peer remains slow for this long after it last stood out
+BEST_DECAY = 2000  # the best time follows a longer route within about this many heartbeats
+
+
+@dataclass(slots=True)
+class _RoundTrips:
+    best_ns: int
+    recent_ns: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
+
+
+class Outliers:
+    """One node's opinion of its peers.
+
+    Attributes:
+        slow: the id of each slow peer -> until when it counts as slow.
+    """
+
+    def __init__(self) -> None:
+        self.slow: dict[bytes, int] = {}
+        self._trips: dict[bytes, _RoundTrips] = {}
+
+    def record(self, peer: bytes, took_ns: int) -> None:
+        """Note the round-trip time of a heartbeat."""
+        trips = self._trips.get(peer)
+        if trips is None:
+            trips = self._trips[peer] = _RoundTrips(took_ns)
+        trips.best_ns = min(took_ns, trips.best_ns + (took_ns - trips.best_ns) // BEST_DECAY)
+        trips.recent_ns.append(took_ns)
+
+    def was_late(self, peer: bytes) -> bool:
+        """Whether a peer has lately responded late. More frequent heartbeats then show sooner whether it is slow."""
+        trips = self._trips.get(peer)
+        return trips is not None and max(trips.recent_ns) > trips.best_ns + LATE_MIN_NS
+
+    def judge(self, connected: Iterable[Entry], now_ns: int) -> None:
+        """Compare the *connected* peers on other hosts with each other, and forget the times of all others."""
+        peers = [peer for peer in connected if peer.id in self._trips]
+        trips = self._trips = {peer.id: self._trips[peer.id] for peer in peers}
+        peers = [peer for peer in peers if len(trips[peer.id].recent_ns) >= LATE_COUNT]
+        best_ns: dict[str, int] = {}
+        for peer in peers:
+            own_ns = trips[peer.id].best_ns
+            best_ns[peer.zone] = min(own_ns, best_ns.get(peer.zone, own_ns))
+
+        def delay_ns(peer: Entry, count: int) -> int:
+            """Return the delay that *count* of the recent heartbeats have reached."""
+            return sorted(trips[peer.id].recent_ns)[-count] - best_ns[peer.zone]
+
+        self.slow = {id: until_ns for id, until_ns in self.slow.items() if now_ns < until_ns}
+        late = [peer for peer in peers if delay_ns(peer, LATE_COUNT) > LATE_MIN_NS]
+        # When all peers become slow, one is the first to reach the count. So half the count is enough for the others.
+        usual_ns = {peer.id: delay_ns(peer, LATE_COUNT // 2) for peer in peers} if late else {}
+        for peer in late:
+            others = _comparable(peer, peers)
+            if others and delay_ns(peer, LATE_COUNT) > LATE_FACTOR * median(usual_ns[other.id] for other in others):
+                self.slow[peer.id] = now_ns + STAY_NS
+
+
+def _comparable(peer: Entry, peers: list[Entry]) -> list[Entry]:
+    others = [other for other in peers if other.host != peer.host]
+    return [other for other in others if other.zone == peer.zone] or others

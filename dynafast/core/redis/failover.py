@@ -1,0 +1,83 @@
+"""Moves Redis clients away from a node that has stepped down (`dynafast.core.members.health`).
+
+Every node acts as a sentinel, and usually names itself as the master. After stepping down it names a healthy peer. If
+it is cut off, it knows of none, and reports its master as down, so that clients ask the next sentinel. Clients ask only
+when they connect. So the node also closes their connections, as Sentinel does when it demotes a master.
+
+Commands are still served. A client that knows only this node's address has nowhere else to go.
+"""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from dynafast._ext.wire.resp import RespConnection
+from dynafast.core.cluster.membership import Entry
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.health import REDIS_SETTINGS, Fault, Health
+
+# A load balancer keeps sending clients back until its probes have failed, so connections are closed repeatedly.
+CLOSE_AGAIN_NS = 3_000_000_000
+
+
+class Master(NamedTuple):
+    """The node that the clients of a port should use. If it is *down*, they should ask another sentinel."""
+
+    node: Entry
+    port: int
+    down: bool = False
+
+    def address(self) -> list[bytes]:
+        """Return the host and the port. The host is that of the node, since the port may be on all interfaces."""
+        return [self.node.address.rpartition(":")[0].strip("[]").encode(), b"%d" % self.port]
+
+
+class Failover:
+    """Chooses the master for each Redis port of one node. A port is named by its setting, ``redis`` or ``resp``."""
+
+    def __init__(self, cluster: ClusterState, health: Health) -> None:
+        self._cluster, self._health = cluster, health
+        self._asked: set[str] = set()  # the ports that have had Sentinel clients
+        self._closed_ns: dict[str, int] = {}  # port with another master -> when its connections were last closed
+
+    def name_master(self, setting: str) -> Master:
+        """Return the master to name to a Sentinel client."""
+        self._asked.add(setting)
+        return self._master(setting)
+
+    def is_master(self, setting: str) -> bool:
+        """Whether clients of a port should use this node."""
+        master = self._master(setting)
+        return master.node.id == self._cluster.own.id and not master.down
+
+    def _master(self, setting: str) -> Master:
+        own, health = self._cluster.own, self._health
+        if health.stepped_down and (others := [Master(*successor) for successor in health.successors(setting)]):
+            return min(others, key=lambda other: (other.node.zone != own.zone, other.node.id))
+        return Master(own, health.redis_ports().get(setting, 0), down=not self._can_serve(setting))
+
+    def _can_serve(self, setting: str) -> bool:
+        facts, health = self._cluster.facts, self._health
+        if health.fault is Fault.CUT_OFF:  # ordinary keys may need less than a majority
+            return setting == "resp" and health.reached_hosts >= max(facts.read_quorum, facts.write_quorum)
+        return health.fault is not Fault.CLOCK_AHEAD
+
+    def tick(self, now_ns: int, connections: Collection[RespConnection]) -> None:
+        """Close those of the open *connections* that should move. Their commands in flight still get replies."""
+        if not self._health.stepped_down:
+            self._closed_ns.clear()
+            return
+        for setting in REDIS_SETTINGS:
+            if self.is_master(setting):
+                self._closed_ns.pop(setting, None)
+            elif self._is_due(setting, now_ns):
+                repeated = setting in self._closed_ns
+                self._closed_ns[setting] = now_ns
+                for connection in connections:  # subscribers that have come back would only lose messages
+                    if connection.session.setting == setting and not (repeated and connection.subscriptions):
+                        connection.finish()
+
+    def _is_due(self, setting: str, now_ns: int) -> bool:
+        fault, closed_ns = self._health.fault, self._closed_ns.get(setting)
+        if fault is Fault.SLOW:  # commands succeed, so clients that cannot move are disturbed as little as possible
+            return closed_ns is None and setting in self._asked
+        return fault is not None and (closed_ns is None or now_ns >= closed_ns + CLOSE_AGAIN_NS)

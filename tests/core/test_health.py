@@ -1,0 +1,315 @@
+"""A sick node relays writes or sends its Redis clients away, and STATUS says what the cluster can serve."""
+
+from dataclasses import replace
+
+import pytest
+
+from dynafast.core.members.health import Fault, Health
+from dynafast.core.members.outliers import WINDOW, Outliers
+from dynafast.core.members.readiness import Readiness
+from dynafast.errors import StoreBusyError, StoreError
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from tests.core.harness import MS, Cluster, ColdStore
+from tests.core.redis import RedisPipe
+from tests.core.stories import run_ms
+from tests.oracle import resp
+
+both_ports = pytest.mark.parametrize("all_atomic", [True, False], ids=["redis", "resp"])
+
+
+def with_ports(count, **options):
+    cluster = Cluster(count, **options)
+    for number, member in enumerate(cluster.members):
+        member.node.runner.settings.update(redis=f"host:{6000 + number}", resp=f"host:{7000 + number}")
+    run_ms(cluster, 1_500)
+    return cluster
+
+
+def master(member, *, all_atomic=True):
+    """Return the number of the node that *member* names as the master, or None."""
+    address = RedisPipe(member, all_atomic=all_atomic).ask(b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"mymaster")
+    return int(address[1]) - (6000 if all_atomic else 7000) if isinstance(address, list) else None
+
+
+def status(cluster, number=0):
+    return cluster.client(number).ask(Op.STATUS, None)[2]
+
+
+def cut(cluster, number, others):
+    for other in others:
+        cluster.hold(cluster.members[number], cluster.members[other])
+        cluster.hold(cluster.members[other], cluster.members[number])
+
+
+def heal(cluster):
+    for near in cluster.members:
+        for far in cluster.members:
+            cluster.release(near, far)
+
+
+def break_store(member, error=StoreError, **state):
+    """Let the store refuse every write, and give it the attributes *state*."""
+
+    def refuse(store, *_, **__):
+        store.staged.clear()
+        raise error("the disk refuses")
+
+    member.store.__class__ = type("Broken", (ColdStore,), {"_accept": refuse, **state})
+
+
+def put(client, key):
+    return client.ask(Op.PUT, key, b"value", None, client.member.cluster.rng.randbytes(16), {})
+
+
+def increment(client, key):
+    return client.ask(Op.CHANGE, key, "add", 1, client.member.cluster.rng.randbytes(16), {})
+
+
+# ---- a store that takes no writes
+
+
+@both_ports
+@pytest.mark.parametrize(
+    "fault",
+    [{"full": True}, {"refusal": "read-only"}, {"error": StoreBusyError, "pauses": True}],
+    ids=["full", "read-only", "stalled"],
+)
+def test_a_node_that_cannot_write_relays_a_pipeline_in_order(fault, all_atomic):
+    cluster = with_ports(3)
+    sick = cluster.members[0]
+    pipe = RedisPipe(sick, all_atomic=all_atomic)
+    break_store(sick, **fault)
+    run_ms(cluster, 6_000)
+    for key in "abcd":
+        lines = ["SET {} 1", "SET {} 2 EX 60", "GET {}", "PERSIST {}", "DEL {}", "GET {}", "MSET {} 3 z 4", "GET {}"]
+        pipe.send_raw(b"".join(resp.command(*line.format(key).encode().split()) for line in lines))
+        assert pipe.wait(len(lines)) == ["OK", "OK", b"2", 1, 1, None, "OK", b"3"]
+    assert master(sick) == 0
+    sick.store.__class__ = ColdStore
+    cluster.run_until(lambda: not sick.node.cluster.me.full, limit_ms=6_000)
+
+
+@both_ports
+@pytest.mark.parametrize("idle_ms", [0, 2_000], ids=["at the commit", "at saving the clock"])
+def test_the_write_that_discovers_the_fault_is_relayed_too(all_atomic, idle_ms):
+    cluster = Cluster(3)
+    pipe = RedisPipe(cluster.members[0], all_atomic=all_atomic)
+    assert pipe.ask(b"SET", b"key", b"old") == "OK"
+    break_store(cluster.members[0])
+    run_ms(cluster, idle_ms)
+    cluster.delays = {("n0", "n1"): 20 * MS, ("n0", "n2"): 20 * MS}
+    pipe.send(b"SET", b"key", b"new")
+    pipe.send(b"GET", b"key")
+    assert pipe.wait(2) == ["OK", b"new"]
+
+
+def test_a_write_that_a_later_command_has_overtaken_is_not_relayed():
+    cluster = Cluster(3)
+    pipe = RedisPipe(cluster.members[0])
+    assert pipe.ask(b"SET", b"key", b"old") == "OK"
+    break_store(cluster.members[0])
+    pipe.send_raw(resp.command(b"SET", b"key", b"new") + resp.command(b"GET", b"key"))
+    refusal, value = pipe.wait(2)
+    assert "the disk refuses" in str(refusal)
+    assert value == pipe.ask(b"GET", b"key") == b"old"
+
+
+def test_a_native_put_does_not_wait_for_a_store_that_stays_stalled():
+    cluster = Cluster(3)
+    break_store(cluster.members[0], StoreBusyError, pauses=True)
+    run_ms(cluster, 6_000)
+    assert [put(cluster.client(0), key)[0] for key in (b"a", b"b")] == [Op.WRITTEN] * 2
+
+
+@both_ports
+@pytest.mark.parametrize("full", [2, 3])
+def test_with_too_many_full_disks_writes_fail_at_once_and_reads_continue(full, all_atomic):
+    cluster = with_ports(3)
+    pipe = RedisPipe(cluster.members[0], all_atomic=all_atomic)
+    assert pipe.ask(b"SET", b"key", b"old") == "OK"
+    for member in cluster.members[:full]:
+        break_store(member, full=True)
+    run_ms(cluster, 3_000)
+    assert pipe.ask(b"GET", b"key") == b"old"
+    began_ns = cluster.now_ns
+    refusal = str(pipe.ask(b"SET", b"key", b"new"))
+    assert "UNAVAILABLE" in refusal or "STORE-ERROR" in refusal
+    assert cluster.now_ns - began_ns < 100 * MS
+    assert pipe.ask(b"GET", b"key") == b"old"
+    assert [master(member) for member in cluster.members] == [0, 1, 2]
+
+
+# ---- stepping down
+
+
+@both_ports
+def test_a_node_that_is_cut_off_steps_down_and_returns_slowly(all_atomic):
+    cluster = with_ports(3)
+    sick = cluster.members[0]
+    pipe = RedisPipe(sick, all_atomic=all_atomic)
+    cut(cluster, 0, [1, 2])
+    cluster.run_until(lambda: pipe.connection.lost, limit_ms=5_000)
+    assert [master(member, all_atomic=all_atomic) for member in cluster.members] == [None, 1, 2]
+    assert status(cluster)["members"][0]["warnings"] == [Fault.CUT_OFF.value]
+    back = RedisPipe(sick, all_atomic=all_atomic)
+    assert b"role:slave" in back.ask(b"INFO", b"replication")
+    assert "UNAVAILABLE" in str(back.ask(b"SET", b"key", b"value"))
+    cluster.run_until(lambda: back.connection.lost, limit_ms=4_000)
+    heal(cluster)
+    run_ms(cluster, 5_000)
+    assert master(sick, all_atomic=all_atomic) in {1, 2}
+    run_ms(cluster, 7_000)
+    assert master(sick, all_atomic=all_atomic) == 0
+
+
+def test_after_an_outage_of_the_whole_network_there_is_a_master_at_once():
+    cluster = with_ports(3)
+    cut(cluster, 0, [1, 2])
+    cut(cluster, 1, [2])
+    run_ms(cluster, 4_500)
+    assert [master(member) for member in cluster.members] == [None] * 3
+    heal(cluster)
+    run_ms(cluster, 1_000)
+    assert [master(member) for member in cluster.members] == [0, 1, 2]
+
+
+def test_a_node_that_reaches_only_one_of_its_peers_names_that_one():
+    cluster = with_ports(4)
+    cut(cluster, 0, [1, 2])
+    run_ms(cluster, 5_000)
+    assert [master(member) for member in cluster.members] == [3, 1, 2, 3]
+    node = cluster.members[0].node
+    assert Readiness(node.cluster, node.runner).problem() == Fault.PARTLY_CUT_OFF.value
+
+
+@pytest.mark.parametrize(("count", "dead"), [(2, 1), (3, 1), (4, 2)])
+def test_no_node_steps_down_for_the_faults_of_others(count, dead):
+    cluster = with_ports(count)
+    pipe = RedisPipe(cluster.members[0])
+    for member in cluster.members[-dead:]:
+        cluster.kill(member)
+    run_ms(cluster, 5_000)
+    assert (master(cluster.members[0]), pipe.connection.lost) == (0, False)
+
+
+def test_a_port_that_needs_no_other_node_keeps_its_clients():
+    cluster = with_ports(3, r=1, w=1)
+    pipe = RedisPipe(cluster.members[0])
+    cut(cluster, 0, [1, 2])
+    run_ms(cluster, 5_000)
+    assert (master(cluster.members[0]), master(cluster.members[0], all_atomic=False)) == (None, 0)
+    assert pipe.ask(b"SET", b"key", b"value") == "OK"
+
+
+# ---- slow nodes
+
+
+def slow_names(cluster, number):
+    names = [row["name"] for row in status(cluster, number)["members"] if row["slow"]]
+    assert names == [row["name"] for row in cluster.client(number).ask(Op.RING, None)[2]["nodes"] if "slow" in row]
+    return names
+
+
+def test_every_node_names_a_slow_one_and_its_sentinel_clients_leave():
+    cluster = with_ports(3)
+    sick = cluster.members[0]
+    assert master(sick) == 0
+    with_sentinel, without = RedisPipe(sick, all_atomic=True), RedisPipe(sick)
+    cluster.delays = {("n0", "n1"): 300 * MS, ("n0", "n2"): 300 * MS}
+    run_ms(cluster, 5_000)
+    assert [slow_names(cluster, number) for number in range(3)] == [["n0"]] * 3
+    assert status(cluster, 1)["members"][0]["warnings"] == [Fault.SLOW.value]
+    assert master(sick) in {1, 2}
+    assert (with_sentinel.connection.lost, without.connection.lost) == (True, False)
+    cluster.delays = {}
+    run_ms(cluster, 10_000)
+    assert slow_names(cluster, 1) == ["n0"]
+    cluster.run_until(lambda: not sick.node.runner.task(Health).stepped_down, limit_ms=25_000)
+    assert slow_names(cluster, 1) == []
+
+
+@pytest.mark.parametrize("links", [["01"], ["01", "12", "20"]], ids=["one link", "all links"])
+def test_slow_links_alone_make_no_node_slow(links):
+    cluster = with_ports(3)
+    cluster.delays = {(f"n{near}", f"n{far}"): 300 * MS for near, far in links}
+    run_ms(cluster, 6_000)
+    assert [slow_names(cluster, number) for number in range(3)] == [[]] * 3
+
+
+@pytest.mark.parametrize(
+    ("times_ms", "slow"),
+    [
+        ({"a1": [1], "a2": [200]}, ["a2"]),
+        ({"a1": [1], "b1": [200]}, []),
+        ({"a1": [1], "b1": [200], "b2": [500]}, ["b2"]),
+        ({"a1": [1], "b1": [200, 200, 200, 200, 600]}, ["b1"]),
+        ({"a1": [1], "b1": [200, 500], "b2": [200, 600]}, []),
+        ({"a1": [1], "a2": [1] * 30 + [5000]}, []),
+    ],
+    ids=["slow", "distant", "distant and slow", "lossy", "congested zone", "one pause"],
+)
+def test_peers_are_compared_within_their_zone(times_ms, slow):
+    entry, outliers = Cluster(1).members[0].node.cluster.own, Outliers()
+    for name, times in times_ms.items():
+        for took_ms in (times * WINDOW)[:WINDOW]:
+            outliers.record(name.encode() * 4, took_ms * MS)
+    outliers.judge([replace(entry, id=name.encode() * 4, host=name, zone=name[0]) for name in times_ms], 0)
+    assert [id[:2].decode() for id in outliers.slow] == slow
+
+
+# ---- what can be served
+
+
+@pytest.mark.parametrize(
+    ("count", "dead", "full"), [(1, 0, 0), (2, 1, 0), (3, 1, 1), (3, 2, 0), (4, 2, 0), (5, 3, 0), (5, 1, 2)]
+)
+def test_status_counts_the_partitions_whose_requests_succeed_and_the_others_fail_at_once(count, dead, full):
+    cluster = Cluster(count)
+    run_ms(cluster, 3_000)
+    client, node = cluster.client(0), cluster.members[0].node
+    keys = {client.ask(Op.RING, b"%d" % number)[2]["partition"]: b"%d" % number for number in range(200)}
+    atomic = {node.coordinator.position(ATOMIC_PREFIX + b"%d" % number) >> 60: b"%d" % number for number in range(200)}
+    assert len(keys) == len(atomic) == cluster.facts.partitions
+    assert {increment(client, key)[0] for key in atomic.values()} == {Op.OK}  # the leaders keep their promises
+    for member in cluster.members[1 : 1 + dead]:
+        cluster.kill(member)
+    for member in cluster.members[1 + dead :][:full]:
+        break_store(member, full=True)
+    run_ms(cluster, 1_500)
+    began_ns = cluster.now_ns
+
+    def served(responses):
+        errors = [response for response in responses if response[0] == Op.ERROR]
+        assert {error[2] for error in errors} <= {"unavailable", "store-error"}
+        return len(responses) - len(errors)
+
+    assert status(cluster)["available_partitions"] == {
+        "ordinary": {
+            "read": served([client.ask(Op.GET, key, {}) for key in keys.values()]),
+            "write": served([put(client, key) for key in keys.values()]),
+        },
+        "atomic": {
+            "write": served([increment(client, key) for key in atomic.values()]),
+            "read": served([client.ask(Op.CHANGE, key, "get", None, None, {}) for key in atomic.values()]),
+        },
+    }
+    assert cluster.now_ns - began_ns < 1_000 * MS
+
+
+def test_replicas_and_relays_say_how_many_replicas_are_up():
+    cluster = Cluster(4)
+    run_ms(cluster, 3_000)
+    for member in cluster.members[2:]:
+        cluster.kill(member)
+    responses = [increment(cluster.client(node), b"%d" % key) for node in (0, 1) for key in range(20)]
+    assert {response[3] for response in responses if response[0] == Op.ERROR} == {
+        "a majority of the replicas cannot be reached: 1 of 3 is up"
+    }
+
+
+def test_redis_reads_of_atomic_keys_count_as_reads():
+    cluster = Cluster(1)
+    pipe = RedisPipe(cluster.members[0], all_atomic=True)
+    assert [pipe.ask(*line.split()) for line in (b"SET k v", b"GET k", b"TTL k")] == ["OK", b"v", -1]
+    counts = {kind: sum(row["buckets"]) for kind, row in status(cluster)["requests"]["answered"].items()}
+    assert (counts["atomic-change"], counts["atomic-get"]) == (1, 2)
