@@ -199,6 +199,16 @@ cdef class Core:
         self.closed = True
         self.disconnect("the client is closed")
 
+    def reopen(self):
+        """Undo `close`, and forget the cluster: the addresses may belong to a new one by now, as between two tests."""
+        self.closed = False
+        self.cluster = self.ring = self.ring_ticket = None
+        self.heard = 0
+        self.__init__(
+            self.seeds, timeout_s=self.timeout_s, clock=self.clock, random=self.random, token=self.token, probe=True,
+            zone=self.zone,
+        )
+
     def disconnect(self, str reason):
         """Close every link without blaming the nodes. New links are opened when they are needed."""
         cdef Link link

@@ -133,21 +133,22 @@ cdef class Dispatcher:
         self._changed()
         self._ring()
 
+    def _reopen(self):
+        """Undo `_close`. The old event loop may have ended before its last turn, which lets the last calls fail."""
+        while self.has_rung or self.ready:
+            self.is_turn_due = True     # this is the turn, so none is asked of the old event loop
+            self.advance_due()
+        self.is_turn_due = False
+        self._core.reopen()
+        self.logged = self._core.down
+
     # ---- for the event loop
 
     def _turn(self):
         """Advance the calls that are ready or overdue, and then send."""
-        cdef list ready = self.ready
         cdef dict unsent
-        self.ready = []
         try:
-            if self.has_rung:
-                self.has_rung = False
-                self.alarm_at = _NEVER
-                ready.extend(self.begun)
-            for running in ready:
-                self.resume(<Running>running)
-            self.perform()
+            self.advance_due()
         finally:
             self.is_turn_due = False
         if self.unsent:
@@ -171,6 +172,18 @@ cdef class Dispatcher:
             self.want_turn()
 
     # ---- inside
+
+    cdef int advance_due(self) except -1:
+        """Advance the calls that are ready, and all others too if the alarm has rung."""
+        cdef list ready = self.ready
+        self.ready = []
+        if self.has_rung:
+            self.has_rung = False
+            self.alarm_at = _NEVER
+            ready.extend(self.begun)
+        for running in ready:
+            self.resume(<Running>running)
+        return self.perform()
 
     cdef int want_turn(self) except -1:
         if not self.is_turn_due:

@@ -47,8 +47,10 @@ class Streams(Dispatcher):
 
     async def open(self) -> None:
         """Bind the client to the running event loop."""
-        if self._loop is not None or self._core.closed:
-            raise RuntimeError("an AsyncClient can be entered only once: create a new one")
+        if self._core.closed:
+            self._reopen()
+        elif self._loop is not None:
+            raise RuntimeError("this AsyncClient is open already: enter it only once at a time, or create another")
         self._loop = _running_loop(self._turn, self._ring)
         await self._loop.open()
 

@@ -296,10 +296,24 @@ def test_client_outside_its_context_raises(backend: str) -> None:
             pass
         with pytest.raises(NotReachedError, match="closed"):
             await client.get(b"k")
-        with pytest.raises(RuntimeError, match="once"):
-            await client.__aenter__()
+        async with client:
+            with pytest.raises(RuntimeError, match="once"):
+                await client.__aenter__()
 
     run(backend, main)
+
+
+def test_a_client_and_its_views_work_again_in_each_new_event_loop() -> None:
+    async def main() -> None:
+        async with client:
+            await visits.update("home", lambda old: (old or 0) + 1)
+
+    with Server() as server:
+        client = AsyncClient(server.addresses)
+        visits = client.typed("visits/")
+        for backend in ("asyncio", "trio", "trio", "asyncio", "asyncio"):
+            run(backend, main)
+        assert [version[4] for version in server[0].store.live(b"visits/home")] == [b"5"]
 
 
 def test_async_client_is_loaded_when_it_is_asked_for() -> None:
