@@ -186,11 +186,25 @@ class ConflictError(DynafastError):
 
     Attributes:
         values: all values of the key, the oldest first; decoded, if a typed view has read them.
+        key: the key, with the view's prefix, if a typed view or a range has read it; otherwise None.
+        item: the name of the item in that case, or None if the values are the key's own.
     """
+
+    key: str | None = None
+    item: str | None = None
 
     def __init__(self, values: Sequence[Any]) -> None:
         super().__init__(f"{len(values)} concurrent versions: pass a resolver, or resolve .values yourself")
         self.values = list(values)
+
+    def about(self, key: bytes, item: bytes | None = None) -> "ConflictError":
+        """Name the key, or the item of a key, that has the values. Return this error."""
+        self.key = key.decode(errors="surrogateescape")
+        self.item = None if item is None else item.decode(errors="surrogateescape")
+        return self
+
+    def __str__(self) -> str:
+        return super().__str__() if self.key is None else f"{_place(self.key, self.item)} has {super().__str__()}"
 
     def __reduce__(self) -> tuple[object, ...]:
         """Copy and pickle the error by its values. The default would pass the message in their place."""
@@ -210,8 +224,11 @@ class DecodeError(DynafastError, ValueError):
         self.key, self.item = key, item
 
     def __str__(self) -> str:
-        where = f"key {self.key!r}" if self.item is None else f"item {self.item!r} of key {self.key!r}"
-        return f"cannot decode the value of {where}: {self.args[0]}"
+        return f"cannot decode the value of {_place(self.key, self.item)}: {self.args[0]}"
+
+
+def _place(key: str, item: str | None) -> str:
+    return f"key {key!r}" if item is None else f"item {item!r} of key {key!r}"
 
 
 Conflict = ConflictError  # the short name

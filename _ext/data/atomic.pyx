@@ -265,6 +265,8 @@ cdef class Register:
                 number = sum                # may not fit
             except (ValueError, OverflowError):
                 return _unchanged(held, change, stamp, None, code="not-a-number")
+            if change.keep_ttl and held.value is not None:
+                end = 0
             after = held.with_value(b"%d" % sum, end or held.end, stamp)
             return _outcome(_noted(after, change, number), sum, None)
         if held.value is None:

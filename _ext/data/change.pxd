@@ -23,6 +23,7 @@ cdef class Change:
     cdef readonly uint64_t name     # of the write id; 0: none
     cdef readonly uint64_t sent     # hybrid time at which the change was first sent
     cdef readonly uint64_t ttl_ms   # 0: see `Register.after`
+    cdef bint keep_ttl              # of ADD: `ttl_ms` applies only if the key has no value
     cdef readonly uint64_t version  # which the key must have; 0: none
     cdef readonly bint bound        # whether the change depends on `version`
     cdef readonly uint64_t fence    # 0: none

@@ -170,6 +170,8 @@ cdef class Change:
             return read_uint(c, &self.sent)
         if _is(name, size, b"ttl"):
             return read_uint(c, &self.ttl_ms) and self.ttl_ms <= _TTL_MAX_MS
+        if _is(name, size, b"keep_ttl"):
+            return self.action == ADD and read_bool(c, &self.keep_ttl)
         if _is(name, size, b"fence"):
             return read_uint(c, &self.fence)
         if _is(name, size, b"repeat"):
@@ -196,7 +198,11 @@ cdef class Change:
 
     cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1:
         cdef bint collection = self.argument is True
-        put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.repeat + self.bound + collection)
+        cdef int flags = self.repeat + collection + self.keep_ttl
+        put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.bound + flags)
+        if self.keep_ttl:
+            put_text(out, b"keep_ttl", 8)
+            put_byte(out, CBOR_TRUE)
         if collection:
             put_text(out, b"collection", 10)
             put_byte(out, CBOR_TRUE)

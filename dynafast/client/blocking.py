@@ -39,7 +39,8 @@ class Client(Lifecycle):
     is first used. Close it after use, or use it in a ``with`` statement.
 
     Any number of tasks may use an `AsyncClient` at the same time. It belongs to the event loop in which ``async with``
-    enters it, and can be entered once. A call can be cancelled at any time. A cancelled write may have taken effect.
+    enters it. Once that block has ended, it can be entered again, in any event loop. A call can be cancelled at any
+    time. A cancelled write may have taken effect.
 
     Keys, item names, prefixes and values are bytes or text, which is encoded as UTF-8. They always come back as bytes;
     `typed` gives you text keys and decoded values. Every *ttl* and *timeout* is a number of seconds or a `timedelta`.
@@ -499,12 +500,13 @@ class Client(Lifecycle):
         """Return a cursor from which `changes` yields what is written from now on, under any prefix."""
         return (self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
 
-    def sorted_map(self, key: bytes | str) -> SortedMap:
+    def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> SortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.
 
         The items of a key are separate from its own value: `get`, `put`, `delete` and `scan` do not touch them.
+        *ttl* is the default for each write through this map, and for its `renew`.
         """
-        return SortedMap(key, self._run)
+        return SortedMap(key, self._run, ttl)
 
     def scan_items(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None
@@ -523,6 +525,15 @@ class Client(Lifecycle):
         codec: type[_T] | Codec[_T],
         *,
         resolver: Callable[[list[_T]], _T] | None = None,
+        **defaults: Unpack[Quorums],
+    ) -> TypedView[_T]: ...
+    @overload
+    def typed(  # for overloaded resolvers such as `max`, from which type checkers would infer `object`
+        self,
+        prefix: bytes | str,
+        codec: type[_T] | Codec[_T],
+        *,
+        resolver: Callable[[Iterable[Any]], Any],
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
     @overload

@@ -37,6 +37,7 @@ def change(
     version: int | None = None,
     fence: int | None = None,
     ttl: float | timedelta | None = None,
+    keep_ttl: bool = False,
     timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, Any]:
     """Change a key, and return the result."""
@@ -47,6 +48,8 @@ def change(
         options["fence"] = _number("fence", fence)
     if ttl is not None:
         options["ttl"] = ttl_ms(ttl)
+        if keep_ttl:
+            options["keep_ttl"] = True
     return (yield from call.change(key, action, argument, options, timeout=timeout))[0]
 
 
@@ -81,10 +84,16 @@ def delete(
 
 
 def increment(
-    call: Call, key: bytes | str, by: int, *, ttl: float | timedelta | None, timeout: float | timedelta | None = None
+    call: Call,
+    key: bytes | str,
+    by: int,
+    *,
+    ttl: float | timedelta | None,
+    keep_ttl: bool = False,
+    timeout: float | timedelta | None = None,
 ) -> Generator[Step, Any, int]:
     """Add to the number in a key, and return the sum."""
-    return change(call, key, "add", _addend(by), ttl=ttl, timeout=timeout)
+    return change(call, key, "add", _addend(by), ttl=ttl, keep_ttl=keep_ttl, timeout=timeout)
 
 
 def update(

@@ -21,6 +21,7 @@ from dynafast import (
 from dynafast.client.calls import Call
 from dynafast.client.calls.items import NAMES_MAX
 from dynafast.testing import Cluster
+from tests.client.server import wait_until
 
 Map = SortedMap | AtomicSortedMap
 NAMES = [b"", b"\0", b"\0\0", b"\0\x01", b"a", b"a\0", b"a\xff", b"a\xff\xff", b"ab", b"b", b"\xff", b"\xff\xff"]
@@ -244,3 +245,54 @@ def test_the_async_maps_do_the_same(cluster: Cluster, key: bytes) -> None:
             assert (await client.sorted_map(key).get(b"e")).expires
 
     anyio.run(main)
+
+
+@pytest.mark.parametrize("typed", [False, True])
+@pytest.mark.parametrize("atomic", [False, True])
+def test_a_default_ttl_reaches_every_write_and_renew_every_item(client, key, atomic, typed):
+    def hours_left():
+        return {round((found.expires - client.cluster_time()) / 3600) for _, found in cart.range()}
+
+    owner = client.typed("typed/") if typed else client
+    owner = owner.atomic if atomic else owner
+    cart = owner.sorted_map(key.decode(), ttl=3600)
+    cart["milk"] = "1"
+    cart.update("tea", lambda _: "1")
+    assert not cart.put_many({str(number): "1" for number in range(150)})
+    assert hours_left() == {1}
+    cart.put("coupon", "1", ttl=7200)
+    assert hours_left() == {1, 2}
+    del cart["milk"]
+    assert (cart.renew(5 * 3600), hours_left()) == (152, {5})
+    assert (cart.renew(), hours_left()) == (152, {1})
+    with pytest.raises(BadRequestError, match="needs a TTL"):
+        owner.sorted_map("other").renew()
+    with pytest.raises(BadRequestError, match="ttl must be"):
+        owner.sorted_map("other", ttl=0)
+
+
+def test_a_conflict_names_its_item_and_renew_resolves_it(client, key):
+    cart = client.sorted_map(key, ttl=3600)
+    cart.put_many([("bread", "1"), ("milk", "10"), ("milk", "9")])
+    for items in (cart, client.typed().sorted_map(key.decode(), ttl=3600)):
+        for call in (lambda items: dict(items.items()), lambda items: items.renew()):
+            with pytest.raises(ConflictError, match="item 'milk' of key 'test_a_conflict") as caught:
+                call(items)
+            assert (caught.value.key, caught.value.item) == (key.decode(), "milk")
+    dot = cart.get("bread").versions[0][:2]
+    assert client.typed("", int, resolver=max).sorted_map(key.decode()).renew(3600) == 2
+    assert cart["milk"] == b"10"
+    assert cart.get("bread").versions[0][:2] == dot, "a new version could undo a concurrent delete"
+
+
+def test_increment_with_keep_ttl_sets_the_expiry_of_a_new_key_only(client, key):
+    name = key.decode()
+    for counters in (client.atomic, client.atomic.sorted_map(key), client.typed("typed/").atomic):
+        assert counters.increment(name, ttl=3600, keep_ttl=True) == 1
+        expires = counters.get(name).expires
+        assert counters.increment(name, ttl=7200, keep_ttl=True) == 2
+        assert counters.get(name).expires == expires
+        counters.expire(name, 0.001)
+        wait_until(lambda counters=counters: not counters.get(name), "the counter expires")
+        assert counters.increment(name, ttl=7200, keep_ttl=True) == 1
+        assert counters.get(name).expires > expires + 3000

@@ -51,6 +51,8 @@ def typed(client: dynafast.Client) -> None:
 
     assert_type(client.typed("user/", User, w=3), dynafast.TypedView[User])
     assert_type(client.typed("team/", list[User]), dynafast.TypedView[list[User]])
+    assert_type(client.typed("level/", int, resolver=max), dynafast.TypedView[int])
+    assert_type(client.typed("level/", int, resolver=sum), dynafast.TypedView[int])
     assert_type(next(users.changes()).value, User | None)
 
     users.put("ada", "not a user")  # type: ignore[arg-type]

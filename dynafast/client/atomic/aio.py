@@ -103,13 +103,15 @@ class AsyncAtomic:
         by: int = 1,
         *,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         timeout: float | timedelta | None = None,
     ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
 
         Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
+        With *keep_ttl*, *ttl* applies only to a key without a value, as the window of a rate limiter needs.
         """
-        return await self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
+        return await self._run(lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
 
     async def expire(
         self, key: bytes | str, ttl: float | timedelta | None, *, timeout: float | timedelta | None = None
@@ -142,9 +144,9 @@ class AsyncAtomic:
         async for entry in async_entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout)):
             yield entry
 
-    def sorted_map(self, key: bytes | str) -> AsyncAtomicSortedMap:
-        """Return the atomic items of *key* as a sorted map. This sends no request."""
-        return AsyncAtomicSortedMap(key, self._run)
+    def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> AsyncAtomicSortedMap:
+        """Return the atomic items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
+        return AsyncAtomicSortedMap(key, self._run, ttl)
 
     def scan(self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None) -> AsyncIterator[bytes]:
         """Yield the keys that `items` yields, and also those that hold a Redis collection."""

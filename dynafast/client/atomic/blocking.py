@@ -102,13 +102,15 @@ class Atomic:
         by: int = 1,
         *,
         ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
         timeout: float | timedelta | None = None,
     ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
 
         Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
+        With *keep_ttl*, *ttl* applies only to a key without a value, as the window of a rate limiter needs.
         """
-        return self._run(lambda call: increment(call, key, by, ttl=ttl, timeout=timeout))
+        return self._run(lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))
 
     def expire(
         self, key: bytes | str, ttl: float | timedelta | None, *, timeout: float | timedelta | None = None
@@ -140,9 +142,9 @@ class Atomic:
         """
         yield from entries(self._run, partial(Call.atomic_page, prefix=prefix, timeout=timeout))
 
-    def sorted_map(self, key: bytes | str) -> AtomicSortedMap:
-        """Return the atomic items of *key* as a sorted map. This sends no request."""
-        return AtomicSortedMap(key, self._run)
+    def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> AtomicSortedMap:
+        """Return the atomic items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
+        return AtomicSortedMap(key, self._run, ttl)
 
     def scan(self, prefix: bytes | str = b"", *, timeout: float | timedelta | None = None) -> Iterator[bytes]:
         """Yield the keys that `items` yields, and also those that hold a Redis collection."""

@@ -11,6 +11,7 @@ from dynafast._ext.keys import item_key
 from dynafast.client.calls.atomic import atomic_value
 from dynafast.client.calls.base import BATCH_COUNT, Step
 from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
+from dynafast.client.calls.keys import can_touch
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError
@@ -193,6 +194,52 @@ class ItemCalls(BulkCalls, ScanCalls):
         removals = [(item, None if items.atomic else result.context) for item, result in found]
         _raise_first((yield from self._remove(items, removals, options, timeout)))
         return Page([item for item, _ in found], cursor)
+
+    def renew_page(
+        self,
+        items: Items,
+        cursor: bytes | None,
+        *,
+        ttl: float | timedelta,
+        timeout: float | timedelta | None = None,
+        **quorum: Any,
+    ) -> Generator[Step, Any, Page[tuple[bytes, bool]]]:
+        """Give the next items a new TTL. Return each name with False if the item still needs a `touch` of its own."""
+        items.check_options(**quorum)
+        reads, options = self._change_options(**quorum)
+        options["ttl"] = ttl_ms(ttl)
+        self._check_may_write()
+        listed, cursor = yield from self.range_page(
+            items, cursor, limit=BATCH_COUNT, timeout=timeout, **cast("dict[str, Any]", reads)
+        )
+        names = {items.wire_key(item): item for item, _ in listed}
+        if not items.atomic:
+            touched = yield from self._touch_all(list(names), reads, options, timeout)
+            return Page([(item, key in touched) for key, item in names.items()], cursor)
+        self._renew_limit(timeout)
+        changed: list[Any] = yield from self._together(
+            self._changing, [(key, "expire", None, options) for key in names]
+        )
+        _raise_first(changed)
+        outcomes = zip(names.values(), changed, strict=True)
+        return Page([(item, True) for item, done in outcomes if self._changed_to(done)[0]], cursor)
+
+    def _touch_all(
+        self, keys: list[bytes], reads: dict[str, object], options: dict[str, object], timeout: float | timedelta | None
+    ) -> Generator[Step, Any, set[bytes]]:
+        """Touch those keys that have no siblings and that nobody writes meanwhile, and return them."""
+        read = yield from self._get_all(keys, reads, timeout)  # unlike a range, a get tells whether nodes can touch
+        _raise_first(read)
+        options = options | {"only": True, "touch": True}
+        writes = {
+            key: (PutResult, key, found.value, found.context, options, None)
+            for key, found in zip(keys, read, strict=True)
+            if isinstance(found, GetResult) and can_touch(found)
+        }
+        self._renew_limit(timeout)
+        written = yield from self._together(self._writing, writes.values())
+        _raise_first(result for result in written if getattr(result, "code", None) != "conflict")
+        return {key for key, result in zip(writes, written, strict=True) if isinstance(result, PutResult)}
 
     def clear_page(
         self,

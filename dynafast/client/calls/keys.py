@@ -137,7 +137,7 @@ class KeyCalls(BaseCalls):
                 if not isinstance(new, (bytes, str)):
                     raise TypeError(f"the update function must return bytes or str, not {type(new).__name__}")
                 options.pop("touch", None)
-                if function is None and len(found.versions) == 1 and found._flags() & CAN_TOUCH:
+                if function is None and can_touch(found):
                     options["touch"] = True
                 if keep_ttl:
                     options.pop("ttl", None)
@@ -153,6 +153,11 @@ class KeyCalls(BaseCalls):
                     yield Wait(self.after(pause_s), None)
         finally:
             self._core.end_turn(key, turn)
+
+
+def can_touch(found: GetResult) -> bool:
+    """Whether the expiry of what was read can change without a new version: it has no siblings, and all nodes can."""
+    return len(found.versions) == 1 and bool(found._flags() & CAN_TOUCH)
 
 
 def needs_tombstone(found: GetResult) -> bool:

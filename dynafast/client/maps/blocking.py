@@ -4,9 +4,9 @@
 from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
 from functools import partial
-from typing import Generic, TypeVar, Unpack
+from typing import Any, Generic, TypeVar, Unpack
 
-from dynafast._ext.client.arguments import check_value
+from dynafast._ext.client.arguments import check_value, ttl_ms
 from dynafast.client import changes
 from dynafast.client.calls import Call
 from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches
@@ -26,7 +26,7 @@ from dynafast.client.maps.options import (
 )
 from dynafast.client.paging import Runs, entries
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
-from dynafast.errors import DynafastError
+from dynafast.errors import BadRequestError, ConflictError, DynafastError
 
 _Found = TypeVar("_Found", GetResult, AtomicValue)
 
@@ -39,8 +39,14 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
     ``len(m)``: see `count`. Those of an `AsyncClient` support only ``async for``.
     """
 
-    def __init__(self, items: Items, run: Runs) -> None:
+    def __init__(self, items: Items, run: Runs, ttl: float | timedelta | None = None) -> None:
         self._items, self._run, self._atomic = items, run, items.atomic
+        self._ttl = ttl
+        if ttl is not None:
+            ttl_ms(ttl)  # raises for a bad one
+
+    def _or_default(self, ttl: float | timedelta | None) -> float | timedelta | None:
+        return self._ttl if ttl is None else ttl
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._items.key!r}>"
@@ -86,7 +92,13 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
 
     def items(self, **options: Unpack[RangeOptions]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the name and the value of each item of a `range`. Siblings go through the client's resolver."""
-        return ((item, found.value or b"") for item, found in self.range(**options))
+        return ((item, self._value(item, found)) for item, found in self.range(**options))
+
+    def _value(self, item: bytes, found: _Found) -> bytes:
+        try:
+            return found.value or b""
+        except ConflictError as error:
+            raise error.about(self._items.key, item) from None
 
     def count(self, **options: Unpack[RangeOptions]) -> int:
         """Return how many items a `range` has. This reads all of them."""
@@ -98,6 +110,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
         """
         check_names("put_many()", options, PutOptions)
+        options["ttl"] = self._or_default(options.get("ttl"))
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(pairs, "the name of an item"):
             begin = partial(Call.put_items, items=self._items, pairs=batch, failed=failed, **options)
@@ -122,6 +135,31 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         check_names("delete_range()", options, DeleteRangeOptions)
         return length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
 
+    def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
+        """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed.
+
+        Each item is renewed as by `touch`, or by `expire` if it is atomic, so no write or delete is undone. The
+        requests are pipelined. After an error, some items are renewed already: call it again.
+        """
+        return self._renew(ttl, options, self._renew_item)
+
+    def _renew(self, ttl: float | timedelta | None, options: ChangeOptions, renew_item: Callable[..., Any]) -> int:
+        """Renew the items in batches. Those that need a resolver or a second attempt go to *renew_item*."""
+        check_names("renew()", options, ChangeOptions)
+        if (ttl := self._or_default(ttl)) is None:
+            raise BadRequestError("renew() needs a TTL: pass ttl to it, or to sorted_map()")
+        count, page = 0, partial(Call.renew_page, items=self._items, ttl=ttl, **options)
+        for item, is_renewed in entries(self._run, page):
+            try:
+                if is_renewed or renew_item(item, ttl, **options) is not None:
+                    count += 1
+            except ConflictError as error:
+                raise error.about(self._items.key, item) from None
+        return count
+
+    def _renew_item(self, item: bytes, ttl: float | timedelta, **options: Any) -> object:
+        return self._run(lambda call: call.touch(self._items.wire_key(item), ttl, **options))
+
 
 class SortedMap(BaseMap[GetResult]):
     """The ordinary items of one key, from `Client.sorted_map`. Each item has its own versions and its own TTL.
@@ -130,8 +168,8 @@ class SortedMap(BaseMap[GetResult]):
     other operators, the ranges and the bulk writes.
     """
 
-    def __init__(self, key: bytes | str, run: Runs) -> None:
-        super().__init__(Items(key, atomic=False), run)
+    def __init__(self, key: bytes | str, run: Runs, ttl: float | timedelta | None = None) -> None:
+        super().__init__(Items(key, atomic=False), run, ttl)
 
     def get(self, item: bytes | str, **options: Unpack[ReadOptions]) -> GetResult:
         """Read an item, as `Client.get` reads a key."""
@@ -143,6 +181,7 @@ class SortedMap(BaseMap[GetResult]):
     ) -> PutResult:
         """Write an item, as `Client.put` writes a key. Without *context* or *overwrite*, it keeps its other values."""
         key = self._items.wire_key(item)
+        options["ttl"] = self._or_default(options.get("ttl"))
         return self._run(lambda call: call.put(key, value, context=context, **options), size=check_value(value))
 
     def delete(
@@ -161,6 +200,8 @@ class SortedMap(BaseMap[GetResult]):
     ) -> PutResult:
         """Replace the value of an item by what *function* makes of it, as `Client.update` does."""
         check_names("update()", options, UpdateOptions)
+        if not options.get("keep_ttl"):
+            options["ttl"] = self._or_default(options.get("ttl"))
         key = self._items.wire_key(item)
         return self._run(lambda call: call.update(key, function, **options))
 
@@ -180,8 +221,8 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     `BaseMap` has the operators, the ranges and the bulk writes.
     """
 
-    def __init__(self, key: bytes | str, run: Runs) -> None:
-        super().__init__(Items(key, atomic=True), run)
+    def __init__(self, key: bytes | str, run: Runs, ttl: float | timedelta | None = None) -> None:
+        super().__init__(Items(key, atomic=True), run, ttl)
 
     def get(self, item: bytes | str, *, for_update: bool = False, **options: Unpack[Timeout]) -> AtomicValue:
         """Read an item, as `Client.atomic.get` reads a key."""
@@ -191,6 +232,7 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     def put(self, item: bytes | str, value: bytes | str, **options: Unpack[AtomicPutOptions]) -> int:
         """Write an item and return its new version. The options are those of `Client.atomic.put`."""
         key = self._items.wire_key(item)
+        options["ttl"] = self._or_default(options.get("ttl"))
         return self._run(lambda call: changes.put(call, key, value, **options), size=check_value(value))
 
     def delete(self, item: bytes | str, **options: Unpack[Conditions]) -> bool:
@@ -199,11 +241,19 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
         return bool(self._run(lambda call: changes.delete(call, key, **options)))
 
     def increment(
-        self, item: bytes | str, by: int = 1, *, ttl: float | timedelta | None = None, **options: Unpack[Timeout]
+        self,
+        item: bytes | str,
+        by: int = 1,
+        *,
+        ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
+        **options: Unpack[Timeout],
     ) -> int:
         """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
         key = self._items.wire_key(item)
-        return self._run(lambda call: changes.increment(call, key, by, ttl=ttl, **options))
+        return self._run(
+            lambda call: changes.increment(call, key, by, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
+        )
 
     def expire(self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
         """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
@@ -220,7 +270,7 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     ) -> bytes:
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
-        return self._run(lambda call: changes.update(call, key, function, ttl=ttl, **options))
+        return self._run(lambda call: changes.update(call, key, function, ttl=self._or_default(ttl), **options))
 
 
 def length(iterator: Iterator[object]) -> int:

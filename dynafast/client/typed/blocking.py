@@ -57,10 +57,10 @@ class _Keys(_View[_T]):
     _client: Any
     _atomic = False
 
-    def _items_of(self, key: str) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
+    def _items_of(self, key: str, ttl: float | timedelta | None) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
         """Return the arguments for a view of the items of *key*."""
         stored = self._coder.stored(key)
-        return lambda resolver: self._untyped(resolver).sorted_map(stored), self._coder.for_items(key)
+        return lambda resolver: self._untyped(resolver).sorted_map(stored, ttl=ttl), self._coder.for_items(key)
 
     def _scan_items(
         self, result: Callable[[Coder[_T], bytes, Any], _Found], prefix: str, options: Mapping[str, object]
@@ -151,10 +151,16 @@ class _Atomic(_View[_T]):
         return bool(self._raw.delete(self._coder.stored(key), **options))
 
     def increment(
-        self, key: str, by: int = 1, *, ttl: float | timedelta | None = None, **options: Unpack[Timeout]
+        self,
+        key: str,
+        by: int = 1,
+        *,
+        ttl: float | timedelta | None = None,
+        keep_ttl: bool = False,
+        **options: Unpack[Timeout],
     ) -> int:
         """Add *by* to a number and return the sum. It is stored in decimal digits, as in JSON, whatever the codec."""
-        return int(self._raw.increment(self._coder.stored(key), by, ttl=ttl, **options))
+        return int(self._raw.increment(self._coder.stored(key), by, ttl=ttl, keep_ttl=keep_ttl, **options))
 
     def expire(self, key: str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
         """Let a value expire *ttl* from now; None: never. Return whether the key has a value."""
@@ -215,6 +221,13 @@ class _Map(_Bulk[_T], Operators[str, _T, _T], Generic[_T, _Found]):
         """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted."""
         return int(self._raw.delete_range(**options))
 
+    def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
+        """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed."""
+        return int(self._raw._renew(ttl, options, self._renew_item))
+
+    def _renew_item(self, name: bytes, ttl: float | timedelta, **options: Any) -> object:
+        return self._untyped(self._coder.update_resolver(name))._renew_item(name, ttl, **options)
+
 
 class TypedMap(_Ordinary[_T], _Map[_T, TypedResult[_T]]):
     """A `SortedMap` with text names and decoded values, from `TypedView.sorted_map`. Its *key* is an item's name."""
@@ -246,9 +259,9 @@ class TypedAtomic(_Atomic[_T], _Keys[_T]):
         """Yield the atomic keys that begin with *prefix*, unsorted."""
         return (self._coder.shown(key) for key in self._raw.scan(self._coder.stored(prefix), **options))
 
-    def sorted_map(self, key: str) -> TypedAtomicMap[_T]:
-        """Return the atomic items of *key* as a sorted map. This sends no request."""
-        return TypedAtomicMap(*self._items_of(key))
+    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> TypedAtomicMap[_T]:
+        """Return the atomic items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
+        return TypedAtomicMap(*self._items_of(key, ttl))
 
     def scan_items(
         self, prefix: str = "", **options: Unpack[Timeout]
@@ -313,9 +326,9 @@ class TypedView(_Ordinary[_T], _Keys[_T]):
         for page, rest in self._raw.pages(self._coder.stored(prefix), cursor=cursor, **options):
             yield [self._entry(*entry) for entry in page], rest
 
-    def sorted_map(self, key: str) -> TypedMap[_T]:
-        """Return the ordinary items of *key* as a sorted map. This sends no request."""
-        return TypedMap(*self._items_of(key))
+    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> TypedMap[_T]:
+        """Return the ordinary items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
+        return TypedMap(*self._items_of(key, ttl))
 
     def scan_items(
         self, prefix: str = "", **options: Unpack[ScanOptions]

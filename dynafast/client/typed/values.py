@@ -86,9 +86,12 @@ class Coder(Generic[_T]):
         try:
             return self._codec[1](data)
         except Exception as error:
-            names = [key] if self._parent is None else [self._parent, key]
             cause = f"{type(error).__name__}: {error}"
-            raise DecodeError(cause, *(name.decode(errors=_STRAY_BYTES) for name in names)) from error
+            raise DecodeError(cause, *(name.decode(errors=_STRAY_BYTES) for name in self._names(key))) from error
+
+    def _names(self, key: bytes) -> list[bytes]:
+        """Return what an error names: the stored key, or the parent and the item."""
+        return [key] if self._parent is None else [self._parent, key]
 
     def resolve(self, key: bytes, siblings: list[bytes]) -> _T:
         """Return the one value of a key that has at least one. Raises `ConflictError` if that takes a resolver."""
@@ -98,7 +101,7 @@ class Coder(Generic[_T]):
             return self.decode(key, self.read_resolver(siblings))
         values = [self.decode(key, data) for data in siblings]
         if self._resolver is None:
-            raise ConflictError(values)
+            raise ConflictError(values).about(*self._names(key))
         return self._resolver(values)
 
     def update_resolver(self, key: bytes) -> Resolver:

@@ -103,7 +103,7 @@ def degrade_beside_a_majority(stage: Stage) -> None:
     _login(shop, b"old")
     stage.cut_off(stage.holders(SESSION)[:1])
     stage.expect(not _login(shop, b"new").degraded, "the majority takes the write")
-    updated = _outcome(shop, lambda call: call.update(SESSION, lambda old: b"%ber" % old))
+    updated = _outcome(shop, lambda call: call.update(SESSION, lambda _: b"newer"))
     stage.expect(not isinstance(updated, DynafastError), f"an update leaves the node that is cut off: {updated!r}")
 
 
