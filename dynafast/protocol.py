@@ -143,6 +143,7 @@ class Op(IntEnum):
     ROOTS = 21, "partitions", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     KEYS = 22, "partition leaf after limit", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     READ = 23, "partition keys round", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    OFFER = 74, "partition round digests", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     MERGE = 24, "partition round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     TREE = 25, "partition depth first count", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     ROUND = 26, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

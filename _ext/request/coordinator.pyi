@@ -92,4 +92,5 @@ class Coordinator(Handler):
         *,
         timeout_ms: int,
         done: Callable[[Any, DynafastError | None], None],
+        extend: Callable[[int], int] | None = None,
     ) -> None: ...

@@ -357,11 +357,15 @@ cdef class Coordinator(RequestTable):
 
     # ---- for background tasks
 
-    def call(self, Peer peer not None, int op, list fields, *, int timeout_ms, done):
-        """Send a request to *peer*. ``done(result, error)`` is called once, with one of the two."""
+    def call(self, Peer peer not None, int op, list fields, *, int timeout_ms, done, extend=None):
+        """Send a request to *peer*. ``done(result, error)`` is called once, with one of the two.
+
+        When the timeout is over, ``extend(now_ns)`` returns for how many more milliseconds to wait.
+        """
         cdef Call call = Call()
         call.asked = peer
         call.done = done
+        call.extend = extend
         if peer.me or peer.link is None or peer.link.lost:
             done(None, NotReachedError(f"{peer.name} is not connected"))
             return
@@ -457,6 +461,7 @@ cdef class Call(Request):
 
     cdef Peer asked
     cdef object done
+    cdef object extend
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         if who is not self.asked:
@@ -474,6 +479,9 @@ cdef class Call(Request):
         return 0
 
     cdef int expired(self) except -1:
+        cdef int64_t more_ms = 0 if self.extend is None else self.extend(self.table.now_ns)
+        if more_ms:
+            return self.table.pending.remind(self, self.table.now_ns + more_ms * 1_000_000)
         return self.end(None, NotReachedError(f"{self.asked.name} did not respond in time"))
 
     cdef int end(self, object result, object error) except -1:

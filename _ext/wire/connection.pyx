@@ -68,6 +68,7 @@ cdef class Connection(MemoryAccount):
     * ``answer_request(connection, op, id, fields)`` handles a request that has no compiled parser.
     * ``linked(connection, fields)`` or ``refused(connection, code, message, details)`` gets the response to this
       node's own HELLO.
+    * ``progressed(connection)`` gets a peer's notice that more of a long request has arrived there.
     * ``dropped(connection)`` reports that the transport has ended.
 
     The node sets ``level`` and ``prefix``, the rights of the caller. Without access control everybody has all rights.
@@ -107,6 +108,11 @@ cdef class Connection(MemoryAccount):
     def unfinished(self):
         """Whether more input must come soon: the HELLO is missing, or a frame or a message in parts is incomplete."""
         return not self.full and (self.role_code == NEW or self.role_code == DIALLING or _in_message(self))
+
+    @property
+    def incomplete_bytes(self):
+        """How many bytes have arrived of messages that are not handled yet."""
+        return self.splitter.rest.size + self.parts.size
 
     def give_up(self):
         """Close a connection that was `unfinished` for too long. If a message has begun, send an error first."""
@@ -328,7 +334,10 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
     if op == PART and (conn.role_code == PEER or conn.role_code == LINK):
         return _parse_part(conn, &c, id[0], fields, why)
     if conn.role_code == LINK:
-        conn.handler.response(conn, <int>op if op < 0xFF else 0xFF, id[0], body, &c)
+        if id[0] == 0 and op == OK:
+            conn.node.progressed(conn)
+        else:
+            conn.handler.response(conn, <int>op if op < 0xFF else 0xFF, id[0], body, &c)
         return True
     if not _permits(conn, op, fields, c, why):
         return False

@@ -345,6 +345,10 @@ class Node:
         """A peer has refused this node's HELLO. The connection closes by itself."""
         self._links.refused(connection, code, message, details)
 
+    def progressed(self, connection: Connection) -> None:
+        """A peer has received more of a long request."""
+        self.runner.progress.flows[connection.peer.id].moved_ns = self.coordinator.now_ns
+
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""
         self._links.dropped(connection)

@@ -23,6 +23,7 @@ from dynafast.core.repair.check import Checks
 from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.repair.files import FileRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
+from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
@@ -67,6 +68,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Applying,
     CorruptionRepair,
     FileRepair,
+    Offers,
     HintedHandoff,
     AntiEntropy,
     Sweep,

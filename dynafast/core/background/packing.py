@@ -26,6 +26,11 @@ class Packed(NamedTuple):
     damaged: list[bytes]
     left: Sequence[bytes]
 
+    @property
+    def size(self) -> int:
+        """The bytes of all records."""
+        return sum(len(data) for _, data, _ in self.items)
+
     def records(self) -> list[list[bytes]]:
         """Return the records as MERGE carries them."""
         return [[key, data] for key, data, _ in self.items]

@@ -15,6 +15,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece, Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.meter import Meter
+from dynafast.core.background.progress import CHECK_MS, Deadline, Progress
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
@@ -24,7 +25,7 @@ Ops = Mapping[Op, Answering]
 
 # Requests of the background work of peers. Those that only read wait for admission; the others are charged.
 BULK_READS = frozenset({Op.KEYS, Op.READ})
-BULK_OTHERS = frozenset({Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
+BULK_OTHERS = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
 
 _T = TypeVar("_T", bound="BackgroundTask")
@@ -45,6 +46,7 @@ class BackgroundRunner:
 
     Attributes:
         admission: decides when background work may start.
+        progress: what moves on the connections with peers.
         streamed: the bytes that streams have sent and received.
         computations: the computations that take too long for the thread that owns the core.
     """
@@ -75,10 +77,11 @@ class BackgroundRunner:
         self.admission = Admission(
             requests, stopwatch=stopwatch, starved_ns=starved_ns, limit_percent=background_limit, refused=self._refused
         )
+        self.progress = Progress(cluster)
         self.streamed = Meter()
         self.computations = Computations()
         self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
-        self._ticks: list[Callable[[int], None]] = [self.admission.tick]
+        self._ticks: list[Callable[[int], None]] = [self.admission.tick, self.progress.tick]
         self._answers: dict[Op, Answering] = {}
 
     def start(self, kinds: Sequence[type["BackgroundTask"]]) -> None:
@@ -185,8 +188,15 @@ class BackgroundRunner:
         timeout_ms: int,
         done: Callable[[Any, DynafastError | None], None],
     ) -> None:
-        """Send a request to a peer. ``done(result, error)`` is called once; *error* is None unless it failed."""
-        self.requests.call(peer, op, fields, timeout_ms=timeout_ms, done=done)
+        """Send a request to a peer. ``done(result, error)`` is called once; *error* is None unless it failed.
+
+        For most operations, the time on a narrow link does not count against *timeout_ms*: see `Progress.applies`.
+        """
+        if self.progress.applies(peer, op):
+            deadline = Deadline(self.progress, peer, op, timeout_ms, self.now_ns)
+            self.requests.call(peer, op, fields, timeout_ms=CHECK_MS, done=done, extend=deadline.extension_ms)
+        else:
+            self.requests.call(peer, op, fields, timeout_ms=timeout_ms, done=done)
 
     def call_all(
         self, peers: Sequence[Peer], op: Op, fields: list[Any], timeout_ms: int, done: Callable[[int], None]

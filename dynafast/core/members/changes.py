@@ -310,7 +310,12 @@ class Changes(BackgroundTask):
         if peer.link is None:
             done(answers=False)
             return
-        self.runner.call(peer, Op.PING, [], PING_MS, lambda _result, error: done(answers=error is None))
+        runner, sent_ns = self.runner, self.runner.now_ns
+
+        def heard(_result: object, error: DynafastError | None) -> None:
+            done(answers=error is None or runner.progress.flows[peer.id].moved_ns > sent_ns)
+
+        runner.requests.call(peer, Op.PING, [], timeout_ms=PING_MS, done=heard)  # fixed: an operator waits
 
     # ---- permits
 
@@ -437,9 +442,8 @@ class Changes(BackgroundTask):
             return
         if kind != "leave":
             peer = cluster.peers[subject]
-            if subject == cluster.own.id or (
-                asker != cluster.own.id and peer.link is not None and self.runner.now_ns - peer.heard_ns < HEARD_NS
-            ):
+            is_alive = peer.link is not None and self.runner.now_ns - self.runner.progress.alive_ns(peer) < HEARD_NS
+            if subject == cluster.own.id or (asker != cluster.own.id and is_alive):
                 raise RefusedError(
                     f"{entry.name} responds to {cluster.own.name}: use dynafast leave",
                     {"name": entry.name},

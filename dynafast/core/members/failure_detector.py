@@ -5,6 +5,9 @@ it has been silent for much longer than it usually takes to answer. Its next ans
 suspected once at most, since its first late answer lengthens the silence that is allowed to it. Any answer to a request
 of this node counts as a sign of life. Requests of the peer do not: they do not prove that it hears this node.
 
+A link is *congested* while a long message moves on it and holds up all responses (see `Progress`). It stays open. The
+peer is suspected only if the other nodes can serve without it, since a slow quorum is better than none.
+
 A peer whose disk does not finish a flush says so in its answers. It is suspected while that lasts, since it could not
 acknowledge a write.
 
@@ -40,11 +43,13 @@ HELLO_NS = 3_000_000_000  # so is a connection on which the hello is not answere
 PAUSE_NS = 350_000_000  # longer than an idle node sleeps: if this node had no tick for so long, it was away itself
 ANSWER_MS = 10_000  # longer than `HOPELESS_NS`
 
+MUTE = "it accepts connections, but does not respond"
+
 
 class Watch:
     """How one peer usually answers, and whether an answer is due."""
 
-    __slots__ = ("look_ns", "mean_ns", "peer", "sent_ns", "spread_ns", "stalled", "waits")
+    __slots__ = ("congested", "look_ns", "mean_ns", "peer", "sent_ns", "spread_ns", "stalled", "waits")
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
@@ -52,6 +57,7 @@ class Watch:
         self.sent_ns = 0  # when the last heartbeat was sent
         self.look_ns = 0  # when to look at the peer next
         self.mean_ns = self.spread_ns = 0  # of the times that the peer took to answer, averaged as in TCP
+        self.congested = False  # whether a long message has held up the heartbeat that is not answered yet
         self.stalled = False  # whether the peer's disk does not finish a flush
 
     def patience_ns(self) -> int:
@@ -79,6 +85,7 @@ class FailureDetector(BackgroundTask):
         self._watches: dict[bytes, Watch] = {}
         self._round: deque[Watch] = deque()  # sorted by the time of the next look
         self._dialled: dict[Connection, int] = {}  # connection on which no hello was answered yet -> when it was opened
+        self._mute: set[bytes] = set()  # peers whose unanswered hello was logged
         self._ticked_ns = 0
         self._stalled_since_ns = 0  # when this node first saw its unfinished flush; 0: no flush is unfinished
 
@@ -93,6 +100,7 @@ class FailureDetector(BackgroundTask):
     def linked(self, peer: Peer) -> None:
         """A peer has answered this node's hello. It is alive, and gets its first heartbeat with the next tick."""
         self._forget(peer)
+        self._mute.discard(peer.id)
         watch = self._watches[peer.id] = Watch(peer)
         self._round.appendleft(watch)
         report = self.cluster.reports.get(peer.id)
@@ -137,6 +145,9 @@ class FailureDetector(BackgroundTask):
                 del self._dialled[connection]
             elif now_ns - since_ns > HELLO_NS:
                 del self._dialled[connection]
+                if connection.peer.id not in self._mute:
+                    self._mute.add(connection.peer.id)
+                    self.runner.trace("peer.unreachable", peer=connection.peer.name, reason=MUTE)
                 connection.close()
 
     def _forget(self, peer: Peer) -> None:
@@ -146,7 +157,11 @@ class FailureDetector(BackgroundTask):
 
     def _judge(self, watch: Watch, now_ns: int) -> None:
         peer, silence_ns = watch.peer, watch.silence_ns(now_ns)
-        suspected = watch.stalled or silence_ns > watch.patience_ns()
+        progress, patience_ns = self.runner.progress, watch.patience_ns()
+        if silence_ns > patience_ns:
+            silence_ns = min(silence_ns, now_ns - progress.alive_ns(peer))
+            watch.congested = watch.congested or silence_ns <= patience_ns
+        suspected = watch.stalled or silence_ns > patience_ns or (watch.congested and progress.can_spare(peer))
         if suspected != peer.suspected:
             if suspected:
                 self.runner.requests.suspect(peer)
@@ -157,6 +172,7 @@ class FailureDetector(BackgroundTask):
                 peer=peer.name,
                 silent_ms=silence_ns // 1_000_000,
                 stalled=watch.stalled,
+                congested=watch.congested,
             )
         if silence_ns > HOPELESS_NS and peer.link is not None and not peer.link.closing:
             self.runner.trace("peer.silent", peer=peer.name)
@@ -168,10 +184,14 @@ class FailureDetector(BackgroundTask):
 
         def done(result: Any, error: DynafastError | None) -> None:
             watch.waits = False
+            was_congested, watch.congested = watch.congested, False
             if self._watches.get(watch.peer.id) is not watch or error is not None or not isinstance(result, dict):
                 return
             now_ns = self.runner.now_ns
-            watch.answered(now_ns - watch.sent_ns)
+            if not was_congested:
+                watch.answered(now_ns - watch.sent_ns)
+            flow = self.runner.progress.flows[watch.peer.id]
+            flow.echoed_ns, flow.pauses_gc = requested_ns, result.get("pause_gc") is True
             watch.stalled = is_uint(stalled := result.get("stalled_ms")) and stalled * 1_000_000 > STALL_NS
             keys, size, sequence = (
                 number if is_uint(number := result.get(name)) else None for name in ("keys", "bytes", "sequence")
@@ -203,6 +223,8 @@ class FailureDetector(BackgroundTask):
                 "settled": self.runner.task(Doubt).is_settled(),
                 **self.runner.task(Timekeeper).report(to_peer=True),
             }
+            if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
+                answer["pause_gc"] = True
         connection.reply(id, answer)
 
     def _flushed(self) -> None:

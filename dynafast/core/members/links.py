@@ -124,6 +124,7 @@ class Links:
         cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops) if isinstance(ops, list) else ())
         peer.knows_replace = cluster.knows(peer, Op.REPLACE)
         peer.link = connection
+        runner.progress.watch(connection)
         peer.heard_ns = runner.now_ns
         peer.suspected = False
         runner.task(Timekeeper).hear(peer, fields, runner.now_ns - HELLO_NS)
@@ -192,6 +193,7 @@ class Links:
                 raise
             self._runner.task(Alarms).accepted(fields["node"])
             connection.peer = fields["node"]
+            self._runner.progress.watch(connection)
             self._inbound.setdefault(fields["node"], []).append(connection)
             self._arrived[fields["node"]] = None
         return {
@@ -226,6 +228,7 @@ class Links:
         """A connection has ended."""
         self.callers.pop(connection, None)
         self._access.dropped(connection)
+        self._runner.progress.forget(connection)
         self._only_peers.discard(connection)
         peer = connection.peer
         if isinstance(peer, bytes) and connection in self._inbound.get(peer, []):

@@ -11,6 +11,7 @@ Rules that this file owns:
 * If neither store has changed since all roots were equal, nothing is sent. Heartbeats tell how often the records of
   a peer have changed (`Report.sequence`).
 * A large leaf is narrowed down (module `pieces`), and only the ranges that differ are listed.
+* A record that another node is sending already is left for the next comparison (module `offers`).
 * A tree that is still being built is not compared.
 * Records travel with the round number of tombstone collection that their sender had when it read them. This node does
   not merge records with a lower number than its own.
@@ -18,7 +19,7 @@ Rules that this file owns:
   some seconds later. A record that a round has taken away is not merged again (`TombstoneCollection.reaped`).
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Any
 
@@ -26,11 +27,12 @@ from dynafast._ext.data.merkle import differing
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.admission import MESSAGE_KEYS_MAX, MESSAGE_RECORDS_MAX
-from dynafast.core.background.conversation import Ask, Conversation, Conversations
-from dynafast.core.background.packing import pack
+from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations
+from dynafast.core.background.packing import Packed, pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import ROOTS_MAX, follow_refusal, records_of, roots_of
+from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError
@@ -237,15 +239,17 @@ class AntiEntropy(BackgroundTask):
         while rest is not None:
             theirs, ours, rest = yield from comparison.page(rest, limit)
             give = [key for key in ours if key not in theirs]
-            take = [key for key in theirs if ours.get(key) != theirs[key]]
-            while take:
-                records = yield from self._read(pair, partition, take[:MESSAGE_RECORDS_MAX])
-                for key, record in records:
-                    if record is None or not record.context:
-                        continue  # the peer's copy is damaged, or gone since it was listed
-                    if self._merge(pair, partition, key, record) != theirs[key]:
-                        give.append(key)
-                take = take[len(records) :]
+            differ = [key for key in theirs if ours.get(key) != theirs[key]]
+            with self.runner.task(Offers).pulling(differ) as free:
+                take = free
+                while take:
+                    records = yield from self._read(pair, partition, take[:MESSAGE_RECORDS_MAX])
+                    for key, record in records:
+                        if record is None or not record.context:
+                            continue  # the peer's copy is damaged, or gone since it was listed
+                        if self._merge(pair, partition, key, record) != theirs[key]:
+                            give.append(key)
+                    take = take[len(records) :]
             yield from self._give(pair, partition, sorted(give), theirs)
 
     def _read(self, pair: Pair, p: int, keys: list[bytes]) -> "Generator[Ask, Any, list[tuple[bytes, Record | None]]]":
@@ -280,8 +284,16 @@ class AntiEntropy(BackgroundTask):
             packed = pack(self.cluster.replica, left, skips)
             left = packed.left
             if packed.items and self.cluster.view.own[partition]:
-                merged = yield Ask(pair.peer, Op.MERGE, [partition, packed.round, packed.records()])
-                pair.moved += sum(digest is not None for digest in merged) if isinstance(merged, list) else 0
+                merged, error = yield Await(partial(self._deliver, pair.peer, partition, packed))
+                if error is not None:
+                    raise error
+                pair.moved += sum(digest is not None for digest in merged)
+
+    def _deliver(self, peer: Peer, partition: int, packed: Packed, resume: Callable[[object], None]) -> None:
+        def send() -> None:
+            self.runner.task(Offers).deliver(peer, partition, packed, lambda merged, error: resume((merged, error)))
+
+        self.runner.admission.run(send)
 
     def _hold_back(self, pair: Pair, key: bytes) -> bool:
         """Whether to hold back a tombstone that the peer lacks: the peer may just have collected it."""

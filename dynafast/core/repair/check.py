@@ -110,7 +110,7 @@ class Check:
                 self._failed.add(peer.name)
             self._came()
 
-        self.runner.call(peer, op, fields, ANSWER_MS, done)
+        self.runner.requests.call(peer, op, fields, timeout_ms=ANSWER_MS, done=done)  # fixed: an operator waits
 
     def _saw(self, partitions: list[int], answers: list[tuple[int | None, int]]) -> None:
         for partition, answer in zip(partitions, answers, strict=True):

@@ -23,12 +23,12 @@ from dynafast.core.background.packing import Packed, pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import follow_refusal
+from dynafast.core.repair.offers import Offers
 from dynafast.errors import CorruptRecordError, DynafastError, StoreError
-from dynafast.protocol import Op
 
 LOOK_NS = 50_000_000
-ANSWER_MS = 5_000
 MESSAGES_MAX = 4  # under way to one target
+BYTES_MAX = 1024 * 1024  # with more in flight to one target, the next message waits: requests queue behind them
 RETRY_NS = 1_000_000_000  # after a pass that skipped hints
 
 
@@ -42,6 +42,7 @@ class Delivery:
         self.all_sent = False  # whether this pass has nothing more to send
         self.queued = False  # whether the next step waits for admission
         self.asked = 0  # messages that are not answered yet
+        self.asked_bytes = 0  # of their records
         self.skipped = 0  # hints that this pass skipped
         self.refused_round = 0  # the round number because of which the target last refused a message
         self.next_ns = 0  # when the next pass may begin
@@ -125,7 +126,7 @@ class HintedHandoff(BackgroundTask):
             delivery.next_ns = max(delivery.next_ns, now_ns + self.runner.jitter(RETRY_NS // 4))
         if now_ns < delivery.next_ns:
             return
-        if not delivery.all_sent and delivery.asked < MESSAGES_MAX:
+        if not delivery.all_sent and delivery.asked < MESSAGES_MAX and delivery.asked_bytes < BYTES_MAX:
             self._send_next(delivery, peer)
             self._advance(delivery)
             return
@@ -158,27 +159,29 @@ class HintedHandoff(BackgroundTask):
 
     def _send(self, delivery: Delivery, peer: Peer, partition: int, packed: Packed) -> None:
         delivery.asked += 1
+        delivery.asked_bytes += packed.size
         delivery.reason = None
 
         def done(result: Any, error: DynafastError | None) -> None:
             delivery.asked -= 1
-            if error is None and isinstance(result, list) and len(result) == len(packed.items):
+            delivery.asked_bytes -= packed.size
+            if error is None:
                 self.runner.admission.charge(lambda: self._delivered(delivery, packed.items, result))
                 self._advance(delivery)
                 return
-            self._note(delivery, str(error or "malformed response"), len(packed.items))
+            self._note(delivery, str(error), len(packed.items))
             delivery.all_sent = (
                 True  # this pass ends: later hints wait too, since they are delivered in order if possible
             )
             delivery.refused_round = follow_refusal(self.cluster, error, delivery.refused_round)
 
-        self.runner.call(peer, Op.MERGE, [partition, packed.round, packed.records()], ANSWER_MS, done)
+        self.runner.task(Offers).deliver(peer, partition, packed, done)
 
     def _delivered(self, delivery: Delivery, items: list[tuple[bytes, bytes, int]], merged: list[Any]) -> None:
         """End the hints whose records the target has merged and flushed, unless a record has changed since."""
         for (key, _, digest), answer in zip(items, merged, strict=True):
             if answer is None:
-                self._note(delivery, "the target does not accept the partition's records yet", 1)
+                self._note(delivery, "the target is still receiving the record or its partition", 1)
                 continue
             try:
                 if not self.cluster.replica.hints.end(delivery.target, key, digest):

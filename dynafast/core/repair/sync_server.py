@@ -5,7 +5,7 @@ Rules that this file owns:
 * What this node says of its records is on disk, since other nodes delete records or count seats on the strength of it.
   So answers about content (ROOTS, TREE, KEYS) and about merged records (MERGE, HINT) leave after a flush that covers
   them.
-* TREE, KEYS, PIECES, READ and MERGE are refused (``no-seat``) for a partition that this node does not keep.
+* TREE, KEYS, PIECES, READ, OFFER and MERGE are refused (``no-seat``) for a partition that this node does not keep.
 * A record that cannot be read is neither there nor absent: an answer to READ has ``false`` for it.
 * Frames with records carry a round number of tombstone collection. This node refuses a frame whose number is lower than
   its own (``stale-round``).
@@ -21,17 +21,18 @@ from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.membership import is_node_id
 from dynafast.core.repair.answers import ROOTS_MAX
 from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.repair.offers import Offers, Verdict
 from dynafast.core.repair.pieces import Range, answer_pieces
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
 
 ANSWER_KEYS_MAX = 1000  # in one answer to KEYS
-REQUEST_RECORDS_MAX = 256  # in one READ, MERGE or HINT
+REQUEST_RECORDS_MAX = 256  # in one READ, OFFER, MERGE or HINT
 
 
 class SyncServer(BackgroundTask):
-    """Answers ROOTS, TREE, KEYS, PIECES, READ, MERGE and HINT."""
+    """Answers ROOTS, TREE, KEYS, PIECES, READ, OFFER, MERGE and HINT."""
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -41,6 +42,7 @@ class SyncServer(BackgroundTask):
             Op.KEYS: self._keys,
             Op.PIECES: self._pieces,
             Op.READ: self._read,
+            Op.OFFER: self._offer,
             Op.MERGE: self._merge,
             Op.HINT: self._hint,
         }
@@ -147,6 +149,28 @@ class SyncServer(BackgroundTask):
             size += len(data or b"")
         return [replica.round, records]
 
+    def _offer(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """OFFER [partition, round, [[object key, digest], ...]] -> [verdict, ...]. It is refused if MERGE would be."""
+        match fields:
+            case [partition, round, [*items]] if (
+                self._is_partition(partition)
+                and is_uint(round)
+                and len(items) <= REQUEST_RECORDS_MAX
+                and all(isinstance(item, list) and len(item) == 2 for item in items)
+                and all(self._is_key(partition, key) and is_uint(digest) for key, digest in items)
+            ):
+                pass
+            case _:
+                raise PeerProtocolError("OFFER must be [partition, round, [[object key, digest], ...]]")
+        self._check_merge(partition, round)
+        if self.cluster.store.refusal is not None:
+            raise StoreError(self.cluster.store.refusal)
+        verdicts = [int(self.runner.task(Offers).judge(connection, key, digest)) for key, digest in items]
+        if Verdict.HAVE in verdicts:
+            self.runner.when_synced(lambda: connection.reply(id, verdicts))
+        else:
+            connection.reply(id, verdicts)
+
     def _merge(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """MERGE [partition, round, [[object key, record], ...]] -> [digest of the result or null, ...].
 
@@ -160,10 +184,10 @@ class SyncServer(BackgroundTask):
                 raise PeerProtocolError("MERGE must be [partition, round, [[object key, record], ...]]")
         if len(items) > REQUEST_RECORDS_MAX or not all(self._is_key(partition, key) for key, _ in records):
             raise PeerProtocolError(f"MERGE must carry at most {REQUEST_RECORDS_MAX} records, all of the partition")
-        self._check_round(round)
+        for key, _ in records:
+            self.runner.task(Offers).arrived(key)
+        self._check_merge(partition, round)
         mode = self.cluster.replica.mode(partition)
-        if mode not in (MODE_SEATED, MODE_PULLED):
-            raise RefusedError("this node serves no seat of the partition", code="no-seat")
         merged: list[int | None] = []
         for key, record in records:
             try:
@@ -232,6 +256,11 @@ class SyncServer(BackgroundTask):
     def _check_kept(self, partition: int) -> None:
         if self.cluster.replica.mode(partition) == MODE_NONE:
             raise RefusedError("this node does not store the partition", code="no-seat")
+
+    def _check_merge(self, partition: int, epoch: int) -> None:
+        self._check_round(epoch)
+        if self.cluster.replica.mode(partition) not in (MODE_SEATED, MODE_PULLED):
+            raise RefusedError("this node serves no seat of the partition", code="no-seat")
 
     def _check_round(self, number: int) -> None:
         ours = self.cluster.replica.round

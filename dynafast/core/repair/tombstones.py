@@ -277,6 +277,10 @@ class TombstoneCollection(BackgroundTask):
         for entry in cluster.membership.members():
             if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
                 return f"{entry.name} cannot be reached"
+            if self.runner.progress.flows[entry.id].pauses_gc:
+                return f"{entry.name} is moving records over a narrow link"
+        if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
+            return "this node is moving records over a narrow link"
         return None
 
     def _due(self, now_ns: int) -> tuple[list[Item], int]:
