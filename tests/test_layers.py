@@ -23,6 +23,7 @@ NATIVE_ROOMS = {
         "messages",
         "ring",
         "link",
+        "hedging",
         "core",
         "probe",
         "degradation",

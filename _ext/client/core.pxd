@@ -2,6 +2,7 @@
 
 from libc.stdint cimport uint64_t
 
+from dynafast._ext.client.hedging cimport Hedging
 from dynafast._ext.client.link cimport Link, Ticket
 from dynafast._ext.client.messages cimport Request
 from dynafast._ext.client.ring cimport RingMap
@@ -42,6 +43,8 @@ cdef class Core:
     cdef double ring_read_at
     cdef double ring_asked_at
     cdef Ticket ring_ticket
+    cdef readonly Hedging hedging
+    cdef str suspect                # the node that was last late, or lacked a quorum; others are asked for the ring
 
     cpdef Ticket send(self, str address, Request request, double deadline, owner)
     cpdef Link link(self, str address)
@@ -49,6 +52,8 @@ cdef class Core:
     cpdef str first(self, bytes key, bint near=*, besides=*)
     cdef bint has_replica(self, bytes key, besides) except -1
     cdef str not_ruled_out(self, tried)
+    cdef int doubt(self, str address, double now) except -1
+    cdef str detour(self, bytes key)
     cdef int confirm(self, str address) except -1
     cpdef refresh(self)
     cdef Turn await_link_change(self, owner)

@@ -4,6 +4,7 @@ from typing import Any, TypeAlias, TypeGuard, final
 
 from typing_extensions import disjoint_base
 
+from dynafast._ext.client.hedging import Hedging
 from dynafast._ext.client.link import Link, Ticket
 from dynafast._ext.client.messages import Request
 from dynafast._ext.client.ring import RingMap
@@ -61,6 +62,7 @@ class Core:
     ring: RingMap | None
     cluster: bytes | None
     closed: bool
+    hedging: Hedging
     down: dict[str, str]
     pending: list[_Effect]
     _health: dict[str, Any]

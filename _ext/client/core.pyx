@@ -24,15 +24,18 @@ from dynafast.errors import (
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Next, Op, is_label, is_uint, meaning
 
-from dynafast._ext.client.link cimport CLOSED, GREETING, OPEN
+from dynafast._ext.client.link cimport CLOSED, GREETING, OPEN, OPENING
 from dynafast._ext.client.messages cimport CHANGE, Done, Receipted
 from dynafast._ext.clock cimport MAX_OFFSET, ms_to_time
 
 RING_AGE_MAX_S = 10.0
 RING_PAUSE_S = 0.2  # between two requests for the ring, however often nodes say that the ring map is out of date
-RING_TIMEOUT_S = 2.0
+RING_TIMEOUT_S = 2.0  # of silence
+RING_WAIT_MAX_S = 60.0  # while bytes keep arriving
+RING_DOUBT_S = 2.0  # between two requests for the ring that late responses cause
 AVOID_S = Backoff(0.1, 1.5)  # for how long a node that has failed is not asked
 OPENING_MAX_S = 10.0  # after that, a connection on which no hello has come is opened anew
+LOOKUP_MAX_S = 30.0  # more time to connect to a host name: the C library's resolver may try three servers twice
 FAR_S = 10.0  # how long a node must insist on a time from the far future, while no other node contradicts it
 cdef double PATIENCE_MAX_S = 3.0  # a node that owes an answer and is silent for so long must answer a PING
 cdef double PATIENCE_MIN_S = 0.25
@@ -139,6 +142,7 @@ cdef class Core:
         self.far = {}
         self.turns = {}
         self.links = {}
+        self.hedging = Hedging()
         self.pending = []
         self.ring_stale = True
         self.ring_asked_at = -RING_PAUSE_S
@@ -278,7 +282,10 @@ cdef class Core:
     def reach(self, str address):
         """Return the link to *address* as `link` does, but give it up if it has waited too long for a hello."""
         cdef Link link = self.link(address)
-        if link.state != OPEN and self.now() - link.since > OPENING_MAX_S:
+        cdef double overdue_s = self.now() - link.since - OPENING_MAX_S
+        if link.state == OPENING and overdue_s > 0 and _has_name(address):
+            overdue_s -= LOOKUP_MAX_S
+        if link.state != OPEN and overdue_s > 0:
             self.lost(link, "no response to the HELLO")
         return link
 
@@ -353,7 +360,7 @@ cdef class Core:
         Return None if no node is left.
         """
         cdef double now = self.now()
-        cdef str last_resort = None
+        cdef str last_resort = None, slow = None
         cdef tuple addresses
         cdef Py_ssize_t start
         cdef int step
@@ -371,11 +378,15 @@ cdef class Core:
             for address in addresses:
                 if address in tried:
                     continue
-                if self.is_up(address, now):
+                if not self.is_up(address, now):
+                    self.try_back(address, now)
+                    last_resort = last_resort or address
+                elif address == self.hedging.outlier or (step == 1 and address in self.ring.slow):
+                    slow = address
+                else:
                     return address
-                self.try_back(address, now)
-                if last_resort is None:
-                    last_resort = address
+            if slow is not None:
+                return slow
         return last_resort if poor and not self.closed else None
 
     cdef bint has_replica(self, bytes key, besides) except -1:
@@ -403,6 +414,23 @@ cdef class Core:
             elif found is None:
                 found = address
         return found
+
+    cdef str detour(self, bytes key):
+        """Return where to send a read in order to skip a stalled node or to test the outlier; None: as usual."""
+        cdef str address = self.hedging.outlier
+        cdef double now = self.now()
+        if self.hedging.stalled is not None:
+            return self.choose(key, (self.hedging.stalled,), False)
+        if self.ring is None or address in self.ring.slow or address not in self.ring.serving(key):
+            return None
+        return address if self.is_up(address, now) and self.hedging.takes_probe(now) else None
+
+    cdef int doubt(self, str address, double now) except -1:
+        """Read the ring from another node soon, to learn whether it considers this one slow or dead."""
+        self.suspect = address
+        if now - self.ring_read_at >= RING_DOUBT_S:
+            self.ring_stale = True
+        return 0
 
     cdef int confirm(self, str address) except -1:
         """If the connection to a node has been quiet, send no request on it until the node has responded to a PING."""
@@ -441,6 +469,8 @@ cdef class Core:
             retry_after_ms = error.details.get("retry_after_ms")
             pause_s = retry_after_ms / 1000 if isinstance(retry_after_ms, int) else 0.0
             self.health(address).avoid_until = self.now() + min(max(pause_s, AVOID_S.first), AVOID_S.longest)
+        if error.code == "unavailable":
+            self.doubt(address, self.now())
         if said.stale_ring:
             self.ring_stale = True
 
@@ -465,9 +495,14 @@ cdef class Core:
                 self.set_back(link.address, reason)
         elif now - link.heard_at >= patience_s:
             if link.pinged_at < link.heard_at:
+                link.is_uploading()
                 link.ping(now)
                 self.write(link)
-            elif now - link.pinged_at >= max(patience_s, 2 * self.health(link.address).trip_s):
+            elif now - link.pinged_at < max(patience_s, 2 * self.health(link.address).trip_s):
+                return
+            elif link.is_uploading():
+                link.pinged_at = now    # the PING is still behind a large request
+            else:
                 self.lost(link, f"silent for {now - link.heard_at:.1f} s")
 
     def not_handed(self, Ticket ticket):
@@ -486,9 +521,12 @@ cdef class Core:
         if now - self.ring_asked_at < (RING_TIMEOUT_S if self.ring_ticket is not None else RING_PAUSE_S):
             return
         if self.ring_ticket is not None:
+            if now - self.ring_ticket.link.heard_at < RING_TIMEOUT_S and now - self.ring_asked_at < RING_WAIT_MAX_S:
+                return                  # the response may be behind others on a narrow link
             self.ring_ticket.link.recall(self.ring_ticket)
             self.ring_ticket = None
-        address = self.choose(None, (), True)
+        address = self.choose(None, (self.suspect,), False) if self.suspect is not None else None
+        address = address or self.choose(None, (), True)
         if address is not None:
             self.ring_asked_at = now
             self.ring_ticket = self.send(address, Request(Op.RING, (None,)), now + RING_TIMEOUT_S, None)
@@ -641,6 +679,12 @@ cdef class Core:
     cdef Health health(self, str address):
         """Return what is known about a node. Begin to keep it if there is nothing yet."""
         return self._health.setdefault(address, Health())
+
+
+cdef bint _has_name(str address) except -1:
+    """Whether the host of *address* must be looked up."""
+    host = parse_address(address).host
+    return ":" not in host and not host.replace(".", "").isdigit()
 
 
 cpdef double check_timeout(double timeout_s) except -1:

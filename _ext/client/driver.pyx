@@ -42,7 +42,7 @@ from dynafast._ext.client.link cimport Ticket
 cdef extern from "<sys/socket.h>" nogil:
     Py_ssize_t recv(int, void *, size_t, int)
 
-RECEIVE_S = 0.1  # the receive timeout that sockets must have: the reader looks at the time so often
+RECEIVE_S = 0.008  # the receive timeout that sockets must have: it ends before a read is due to be hedged
 IDLE_S = 0.05  # if nobody has watched for so long, a call first looks whether connections have ended meanwhile
 cdef double QUEUED_S = 1.0  # a call in the limiter's queue looks at its slot so often, in case a wake-up was lost
 cdef double YIELD_S = 0.001  # between two attempts of a greenlet to take the lock
@@ -276,6 +276,7 @@ cdef class Driver:
     cdef int wait(self, Waiter waiter, Wait step) except -1:
         """Wait until the call can continue."""
         cdef double left_s
+        cdef bint may_read = not self.green
         while True:
             self.perform()
             left_s = step.left_s(self._core)
@@ -287,10 +288,8 @@ cdef class Driver:
                     self.sleep(waiter, left_s)
                 finally:
                     self.sleepers.pop(waiter, None)
-            elif self.reading is None and not self.green and left_s > <double>RECEIVE_S and self._core.is_alone(
-                step.ticket
-            ):
-                self.read(waiter, step.ticket)
+            elif self.reading is None and may_read and left_s > <double>RECEIVE_S and self._core.is_alone(step.ticket):
+                may_read = self.read(waiter, step.ticket)   # for a long wait, the watcher wakes up less often
             else:
                 self.watch(waiter, left_s)
 
@@ -308,8 +307,11 @@ cdef class Driver:
             self.reacquire(waiter.ident)
         return 0
 
-    cdef int read(self, Waiter waiter, Ticket ticket) except -1:
-        """Be the reader. Python's `recv` would restart its timeout after each signal, and so might never return."""
+    cdef bint read(self, Waiter waiter, Ticket ticket) except -1:
+        """Be the reader, and return whether bytes have arrived.
+
+        Python's `recv` would restart its timeout after each signal, and so might never return.
+        """
         cdef Py_ssize_t count
         cdef int code, number
         wire = self._wires.by_link[ticket.link]
@@ -333,7 +335,7 @@ cdef class Driver:
             self.begin_io()
             self._wires.arrived(wire, self.buffer[:max(count, 0)], code if count < 0 else 0, waiter)
             self.torn = False
-        return 0
+        return count > 0
 
     cdef int watch(self, Waiter waiter, double timeout_s) except -1:
         """Be the watcher."""

@@ -31,6 +31,10 @@ cdef class Exchange(Steps):
     cdef object owner
     cdef double patience_s
     cdef double look_at
+    cdef double asked_at
+    cdef bint hedgeable             # the present try is the first one of an ordinary read
+    cdef double hedge_at            # when to send it to a second replica
+    cdef Ticket hedge               # that copy, or None
     cdef Probe probe                # while it waits for one
     cdef str address                # of the node that is asked
     cdef list tried                 # addresses, in this round
@@ -48,6 +52,9 @@ cdef class Exchange(Steps):
     cdef int pause(self) except -1
     cdef bint ask(self) except -1
     cdef bint waits(self) except -1
+    cdef int send_hedge(self, double now) except -1
+    cdef bint is_hedge_ready(self) except -1
+    cdef int end_race(self) except -1
     cdef bint judge(self) except -1
     cdef int refuse(self, error) except -1
     cdef int lose_track(self) except -1

@@ -26,7 +26,7 @@ from cpython.ref cimport Py_DECREF
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport CHANGE, Answer
+from dynafast._ext.client.messages cimport CHANGE, GET, Answer, Done, Receipted
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
@@ -37,6 +37,7 @@ UNAVAILABLE_ROUNDS = 4  # such rounds: while a seat changes hands, no node serve
 LOYAL_ROUNDS = 2  # rounds in which an update waits for its usual node, if that lacks a quorum for no known reason
 PAUSES_S = Backoff(0.05, 0.5)  # between two rounds
 
+cdef double LATE_S = 0.1  # a response that takes longer may come from a sick node
 cdef double _FOREVER = float("inf")
 
 __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
@@ -153,6 +154,8 @@ cdef class Exchange(Steps):
                 return False
             if self.waits():
                 return False
+            if self.hedge is not None:
+                self.end_race()
             if self.judge():
                 return True
             self.address = None
@@ -162,11 +165,15 @@ cdef class Exchange(Steps):
     cdef bint is_settled(self) except -1:
         if self.probe is not None:
             return self.core.agreed or (self.probe.change is not None and self.probe.change.settled)
+        if self.hedge is not None and self.is_hedge_ready():
+            return True
         return self.ticket is not None and (<Ticket>self.ticket).is_settled()
 
     cdef int give_up(self) except -1:
         if self.ticket is not None:
             (<Ticket>self.ticket).link.recall(self.ticket)
+        if self.hedge is not None:
+            self.hedge.link.recall(self.hedge)
         return 0
 
     cdef bint is_due(self, double now) except -1:
@@ -206,6 +213,8 @@ cdef class Exchange(Steps):
         cdef bint unavailable = self.failure is not None and _is_unavailable(self.failure)
         cdef str address
         cdef double now
+        cdef bint is_first = self.failure is None and self.key is not None
+        self.hedgeable = is_first and self.only is None and (self.request.op == GET or self.sloppy_range)
         if self.degradation is not None and self.degradation.refusal is not None:
             address = self.next_or_degrade()
         else:
@@ -218,6 +227,10 @@ cdef class Exchange(Steps):
         now = core.now()
         self.patience_s = core.patience_s(self.deadline - now)
         self.look_at = now + self.patience_s
+        self.asked_at = now
+        self.hedge_at = now + core.hedging.delay_s() if self.hedgeable else _FOREVER
+        if is_first:
+            core.hedging.count(now)
         if self.sloppy_range and self.request.preferred is None and not core.has_replica(self.key, self.tried):
             self.allow_fallbacks()
         if self.may_degrade and self.effect:
@@ -234,15 +247,56 @@ cdef class Exchange(Steps):
         if now >= self.look_at:
             self.core.examine(self.ticket, self.patience_s)
             self.look_at = now + self.patience_s
-        self.until = min(self.look_at, self.deadline)
+        if now >= self.hedge_at:
+            self.send_hedge(now)
+        self.until = min(self.look_at, self.hedge_at, self.deadline)
         return not self.is_settled() and now < self.deadline
+
+    cdef int send_hedge(self, double now) except -1:
+        """Send a late read to a second replica, unless its node is busy responding or the budget is used up."""
+        cdef Core core = self.core
+        self.hedge_at = (<Ticket>self.ticket).link.heard_at + core.hedging.delay_s()
+        if now >= self.hedge_at:
+            self.hedge_at = _FOREVER
+            address = core.first(self.key, near=True, besides=self.tried)
+            if address is not None and core.is_up(address, now) and core.hedging.spend():
+                self.hedge = core.send(address, self.request, self.deadline, self.owner)
+        return 0
+
+    cdef bint is_hedge_ready(self) except -1:
+        """Whether the hedge has a result without fallbacks. One with them may be staler than the one that is late."""
+        response = self.hedge.answer
+        if isinstance(response, Receipted):
+            return not (<Receipted>response).is_sloppy()
+        return isinstance(response, Done) and self.request.preferred is None
+
+    cdef int end_race(self) except -1:
+        """Keep the ticket that has won, and give up the other."""
+        cdef Ticket loser = self.hedge
+        cdef double now
+        if self.is_hedge_ready() and not (<Ticket>self.ticket).is_settled():
+            loser, self.ticket, self.address = self.ticket, self.hedge, self.hedge.link.address
+            self.hedgeable, now = False, self.core.now()
+            self.asked_at = now
+            self.core.hedging.lost(loser.link.address, self.address, now)
+            self.core.doubt(loser.link.address, now)
+            loser.owner = None
+            self.core.examine(loser, self.patience_s)   # if hedges rescue all reads, nothing else finds a dead node
+        loser.link.recall(loser)
+        self.hedge = None
+        return 0
 
     cdef bint judge(self) except -1:
         """Look at the outcome of one try. Return whether it is the answer; else keep the failure."""
         cdef Ticket ticket = self.ticket
+        cdef double took_s = ticket.link.heard_at - self.asked_at
         ticket.link.recall(ticket)
         if ticket.answer is not None:
             if isinstance(ticket.answer, self.request.result):
+                if self.hedgeable:
+                    self.core.hedging.responded(self.address, took_s)
+                if took_s > LATE_S and self.key is not None:
+                    self.core.doubt(self.address, ticket.link.heard_at)
                 self.answer = ticket.answer
                 (<Answer>self.answer).degraded = self.degradation is not None and self.degradation.lowered
                 return True
@@ -308,7 +362,11 @@ cdef class Exchange(Steps):
         if self.key is not None and self.request.op == CHANGE:
             # Changes of atomic keys are exact anywhere, but take least time where the last one was made.
             first = self.core.first(self.key, near=True)
-            if first is not None and first not in self.tried:
+            if first is not None and first not in self.tried and first != self.core.hedging.outlier:
+                return first
+        elif self.hedgeable and (self.core.hedging.outlier is not None or self.core.hedging.stalled is not None):
+            first = self.core.detour(self.key)
+            if first is not None:
                 return first
         elif self.key is not None and self.request.options and self.request.options.get("only"):
             first = self.decider()
@@ -322,7 +380,7 @@ cdef class Exchange(Steps):
         """Return the node that decides on updates of the key, which are exact as long as all clients ask the same one.
 
         That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
-        from its peers counts as down.
+        from its peers counts as down. A node that only this client finds slow keeps its place.
         """
         cdef Core core = self.core
         if _is_unavailable(self.failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):

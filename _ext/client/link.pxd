@@ -37,6 +37,9 @@ cdef class Link:
     cdef readonly double pinged_at  # negative: never
     cdef readonly uint64_t time
     cdef public bint full
+    cdef public object progress
+    cdef uint64_t delivered         # what `progress` has last returned
+    cdef uint64_t backlog
     cdef object failure             # why it is closed
     cdef bint blameless             # the client has closed it for reasons of its own
     cdef bint predates_items        # the node would take an item for a plain key, and store it at the wrong position
@@ -65,3 +68,4 @@ cdef class Link:
     cdef int settle(self, Ticket ticket, answer) except -1
     cdef int put(self, list message) except -1
     cdef bint has_room(self, double now)
+    cdef bint is_uploading(self) except -1

@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from enum import IntEnum
 from typing import final
 
@@ -40,6 +41,7 @@ class Link:
     pinged_at: float
     time: int
     full: bool
+    progress: Callable[[], tuple[int, int]] | None
     @property
     def outstanding(self) -> int: ...
     @property

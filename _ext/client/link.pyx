@@ -50,6 +50,7 @@ from dynafast._ext.keys cimport item_start
 OUTSTANDING_MAX_COUNT = 512  # requests that are handed and have no answer; a node refuses more than 1024
 OUTSTANDING_MAX_BYTES = 32 * 1024 * 1024  # the frames of these requests; no further one is handed above this size
 OUTPUT_SIZE = 256 * 1024  # about what one call of `output` returns, so that a large write does not delay the loop
+BACKLOG_MIN = 16 * 1024  # fewer unacknowledged bytes do not explain why a node is silent
 OVERDUE_S = 5.0  # nodes answer before the deadline; so long after it, no answer is expected any more
 
 cdef Py_ssize_t _OUTSTANDING_MAX_COUNT = OUTSTANDING_MAX_COUNT
@@ -100,6 +101,7 @@ cdef class Link:
         pinged_at: when the last PING was sent; negative: never.
         time: the hybrid time that the node stated in its hello.
         full: set by the shell while the connection takes no more bytes.
+        progress: set by the shell, or None; returns the bytes that the node's machine has acknowledged, and those left.
     """
 
     def __init__(self, str address not None, *, bytes cluster, double now, str token=None):
@@ -308,6 +310,13 @@ cdef class Link:
         ticket.answer = answer
         self.settled.append(ticket)
         return 0
+
+    cdef bint is_uploading(self) except -1:
+        """Whether many bytes were on their way to the node at the last call of this method, and some have arrived."""
+        cdef uint64_t delivered = self.delivered, backlog = self.backlog
+        if self.progress is not None:
+            self.delivered, self.backlog = self.progress()
+        return backlog >= BACKLOG_MIN and self.delivered > delivered
 
     cdef bint has_room(self, double now):
         cdef Ticket ticket

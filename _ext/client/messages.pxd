@@ -49,6 +49,7 @@ cdef class Receipted(Answer):
     cdef uint64_t told              # hybrid time of the node
 
     cdef bint is_forwarded(self) noexcept
+    cdef bint is_sloppy(self) noexcept
     cdef int set_receipt(self, fields) except -1
 
 

@@ -140,6 +140,10 @@ cdef class Receipted(Answer):
         """Whether the node that was asked does not serve the key."""
         return (self.receipt_numbers[5] & FORWARDED) != 0
 
+    cdef bint is_sloppy(self) noexcept:
+        """Whether a fallback was counted."""
+        return (self.receipt_numbers[5] & SLOPPY) != 0
+
     def _receipt(self):
         """Return the fields of the receipt: needed, replicas, primaries, fallbacks, synced, sloppy, forwarded."""
         cdef uint64_t *n = self.receipt_numbers

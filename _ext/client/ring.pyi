@@ -7,6 +7,7 @@ class RingMap:
     version: int
     addresses: tuple[str, ...]
     dead: frozenset[str]
+    slow: frozenset[str]
     named: dict[str, str]
     def __init__(self, result: Any, zone: str | None = None) -> None: ...
     @property

@@ -26,6 +26,7 @@ cdef class RingMap:
         version: another number whenever the table or an address is another.
         addresses: the addresses of all nodes, dead ones too.
         dead: the addresses of nodes that the answering node cannot reach.
+        slow: the addresses of nodes that it finds much slower than the others. They come last among a key's replicas.
         named: name of a node, or its id in hex → its address.
 
     Raises:
@@ -37,6 +38,7 @@ cdef class RingMap:
         self.version, partitions, replicas, table, nodes = _checked(result)
         self.addresses = tuple([str(node["address"]) for node in nodes])
         self.dead = frozenset([str(node["address"]) for node in nodes if node.get("alive") is False])
+        self.slow = frozenset([str(node["address"]) for node in nodes if node.get("slow") is True])
         self.named = {str(node.get("name")): str(node["address"]) for node in nodes}
         self.named.update({node["id"].hex(): str(node["address"]) for node in nodes if isinstance(node.get("id"), bytes)})
         self.shift = 65 - partitions.bit_length()
@@ -44,6 +46,7 @@ cdef class RingMap:
         self.table = table
         self.rows = [None] * partitions
         self.near = frozenset([str(node["address"]) for node in nodes if zone and node.get("zone") == zone])
+        self.near -= self.slow
         self.near_rows = [None] * partitions if self.near else None
         for i in range(partitions * replicas):
             if self.index(i) >= len(nodes) and self.index(i) != _NO_NODE:
@@ -87,6 +90,8 @@ cdef class RingMap:
         cdef int i
         cdef list indexes = [self.index(partition * self.replicas + i) for i in range(self.replicas)]
         cdef tuple row = tuple([self.addresses[index] for index in indexes if index != _NO_NODE])
+        if self.slow:
+            row = tuple(sorted(row, key=self.slow.__contains__))
         self.rows[partition] = row
         return row
 

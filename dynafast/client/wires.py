@@ -21,6 +21,7 @@ from dynafast._ext.client.driver import RECEIVE_S
 from dynafast._ext.client.link import Link
 from dynafast.address import parse_address
 from dynafast.client.schedulers import Events, Masks, current_scheduler
+from dynafast.client.tcp import progress
 from dynafast.security.filter import Filter
 
 RECEIVE_SIZE = 64 * 1024
@@ -163,6 +164,7 @@ class Wires:
             return
         wire.connecting = False
         sock.settimeout(None)
+        wire.link.progress = partial(progress, sock)
         if self._encrypt is None:
             self._core.connected(wire.link)
         else:  # `_decrypt` continues the handshake, and then tells the core that the link is connected

@@ -47,6 +47,7 @@ class World:
             probe=probe,
         )
         self.opened: list[str] = []
+        self.delay_s: Callable[[str], float] = lambda _: LATENCY_S  # of the next response from an address
         self._talks: dict[Link, Conversation] = {}
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
@@ -143,7 +144,7 @@ class World:
             return
         answers = talk.feed(data)
         if answers:
-            self.later(lambda: self.core.received(link, answers))
+            self.later(lambda: self.core.received(link, answers), self.delay_s(link.address))
         if talk.closed:
             self.later(lambda: self.core.lost(link, "the node closed the connection"))
 

@@ -1,11 +1,13 @@
 """What the asynchronous client needs from an event loop. `on_asyncio` and `on_trio` provide it."""
 
 from collections.abc import Callable, Generator
+from functools import partial
 from types import TracebackType
 from typing import Any, Protocol
 
 from dynafast._ext.client.core import Core
 from dynafast._ext.client.link import Link
+from dynafast.client.tcp import progress
 from dynafast.security.filter import Filter
 
 RECEIVE_SIZE = 256 * 1024
@@ -27,8 +29,9 @@ class Connection:
         self._core, self._link, self._tls, self._changed = core, link, tls, changed
         self.address = link.address
 
-    def opened(self) -> None:
+    def opened(self, sock: object) -> None:
         """The socket is connected. It must now send the `output`."""
+        self._link.progress = partial(progress, sock)
         if self._tls is None:
             self._core.connected(self._link)
             self._changed()

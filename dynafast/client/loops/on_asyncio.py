@@ -114,7 +114,7 @@ class _Socket(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(0)  # requests wait in their link, from which a cancel can recall them
-        self._connection.opened()
+        self._connection.opened(transport.get_extra_info("socket"))
         self.flush()
 
     def get_buffer(self, _sizehint: int) -> memoryview:

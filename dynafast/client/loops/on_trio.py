@@ -129,7 +129,7 @@ class _Socket:
                 self._connection.lost(str(cause.exceptions[0] if isinstance(cause, ExceptionGroup) else cause))
                 return
             async with stream, trio.open_nursery() as both:
-                self._connection.opened()
+                self._connection.opened(stream.socket)
                 both.start_soon(self._write, stream)
                 await self._read(stream)
 

@@ -1,0 +1,9 @@
+from typing import final
+
+__all__ = ["Hedging"]
+
+@final
+class Hedging:
+    requests: int
+    hedges: int
+    outlier: str | None
