@@ -10,7 +10,7 @@ out what became of the first attempt. If it were sent as a new write, it could u
 
 from dynafast.protocol import is_uint
 
-from dynafast._ext.bugs cimport injected
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.messages cimport PUT, Request
 
 
@@ -46,7 +46,7 @@ cdef class Degradation:
         if options == before:
             return False
         if injected("degrade-as-new-write"): self.request.repeat, self.request.first_sent = False, 0
-        if injected("degrade-as-new-write") and quorum == "w": self.request.fields = (*self.request.fields[:3], bytes(16))
+        if injected("degrade-as-new-write"): self.request.fields = wrong.with_new_id(self.request.fields)
         self.lowered = True
         return True
 

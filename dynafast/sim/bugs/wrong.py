@@ -70,3 +70,11 @@ def forget_corrupt(readable: dict[bytes, bool]) -> None:
 
 def _counter(record: Record, actor: int) -> int:
     return next((counter for who, counter, _ in record.context if who == actor), 0)
+
+
+def with_new_id(fields: tuple[object, ...]) -> tuple[object, ...]:
+    """Return the fields of a request, with another write id if it is a PUT."""
+    match fields:
+        case key, value, context, bytes(write_id):
+            return key, value, context, write_id[::-1]
+    return fields
