@@ -73,12 +73,15 @@ class DynafastStore:
 class Dynafast(System):
     name = "dynafast"
     atomic = False
+    redis_flag: str | None = None
 
     def prepare(self, lab: Lab) -> None:
         first = lab.machines[0]
         for machine in lab.machines:
             join = [] if machine is first else ["--join", f"{first.address}:7411"]
             where = ["--data", "data", "--name", machine.name, "--listen", f"{machine.address}:7411"]
+            if self.redis_flag:
+                where += [self.redis_flag, f"{machine.address}:6379"]
             machine.commands = [[*COMMAND, *where, *join, "--trusted-network"]]
             machine.start()
             log = machine.folder / "log"
@@ -205,6 +208,26 @@ class RedisSentinel(System):
         return RedisStore(self._sentinel(lab).master_for(MASTER, **REDIS_TIMEOUTS))
 
 
+class DynafastRedis(Dynafast):
+    """dynafast, with the same client as `RedisSentinel`."""
+
+    name = "dynafast, Redis client"
+    redis_flag = "--redis"
+
+    def leader(self, lab: Lab) -> Machine:
+        """Return the machine with the most Redis clients. They stay where the last failover has sent them."""
+
+        def clients(machine: Machine) -> int:
+            with redis.Redis(machine.address, **REDIS_TIMEOUTS) as server:
+                return int(wait_for(lambda: server.info("clients"), "dynafast")["connected_clients"])
+
+        return max(lab.machines, key=clients)
+
+    def store(self, lab: Lab) -> Store:
+        sentinel = Sentinel([(machine.address, 6379) for machine in lab.machines], **REDIS_TIMEOUTS)
+        return RedisStore(sentinel.master_for(MASTER, **REDIS_TIMEOUTS))
+
+
 # ---- etcd
 
 
@@ -272,4 +295,4 @@ class Etcd(System):
         return EtcdStore([machine.address for machine in lab.machines])
 
 
-SYSTEMS: tuple[System, ...] = (Dynafast(), DynafastAtomic(), RedisCluster(), RedisSentinel(), Etcd())
+SYSTEMS: tuple[System, ...] = (Dynafast(), DynafastAtomic(), DynafastRedis(), RedisCluster(), RedisSentinel(), Etcd())
