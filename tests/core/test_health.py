@@ -221,8 +221,11 @@ def test_every_node_names_a_slow_one_and_its_sentinel_clients_leave():
     assert status(cluster, 1)["members"][0]["warnings"] == [Fault.SLOW.value]
     assert master(sick) in {1, 2}
     assert (with_sentinel.connection.lost, without.connection.lost) == (True, False)
+    run_ms(cluster, 3_000)
+    direct = RedisPipe(sick, all_atomic=True)
     cluster.delays = {}
     run_ms(cluster, 10_000)
+    assert not direct.connection.lost
     assert slow_names(cluster, 1) == ["n0"]
     cluster.run_until(lambda: not sick.node.runner.task(Health).stepped_down, limit_ms=25_000)
     assert slow_names(cluster, 1) == []

@@ -8,14 +8,13 @@ no other. So a distant zone has no outliers, and neither has a cluster in which 
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from statistics import median
 
 from dynafast.core.cluster.membership import Entry
 
 WINDOW = 32  # heartbeats
 LATE_COUNT = 4  # late heartbeats in the window that make a peer an outlier. One pause delays only one.
 LATE_MIN_NS = 100_000_000  # a heartbeat is late if its delay is above this,
-LATE_FACTOR = 4  # and above this many times that of comparable peers
+LATE_FACTOR = 4  # and above this many times the median of comparable peers
 STAY_NS = 15_000_000_000  # a peer remains slow for this long after it last stood out
 BEST_DECAY = 2000  # the best time follows a longer route within about this many heartbeats
 
@@ -69,8 +68,8 @@ class Outliers:
         # When all peers become slow, one is the first to reach the count. So half the count is enough for the others.
         usual_ns = {peer.id: delay_ns(peer, LATE_COUNT // 2) for peer in peers} if late else {}
         for peer in late:
-            others = _comparable(peer, peers)
-            if others and delay_ns(peer, LATE_COUNT) > LATE_FACTOR * median(usual_ns[other.id] for other in others):
+            others_ns = sorted(usual_ns[other.id] for other in _comparable(peer, peers))
+            if others_ns and delay_ns(peer, LATE_COUNT) > LATE_FACTOR * others_ns[len(others_ns) // 2]:
                 self.slow[peer.id] = now_ns + STAY_NS
 
 

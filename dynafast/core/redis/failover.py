@@ -36,12 +36,13 @@ class Failover:
 
     def __init__(self, cluster: ClusterState, health: Health) -> None:
         self._cluster, self._health = cluster, health
-        self._asked: set[str] = set()  # the ports that have had Sentinel clients
+        self._named_ns: dict[str, int] = {}  # port -> when this node last named itself to a Sentinel client
         self._closed_ns: dict[str, int] = {}  # port with another master -> when its connections were last closed
 
-    def name_master(self, setting: str) -> Master:
+    def name_master(self, setting: str, now_ns: int) -> Master:
         """Return the master to name to a Sentinel client."""
-        self._asked.add(setting)
+        if self.is_master(setting):
+            self._named_ns[setting] = now_ns
         return self._master(setting)
 
     def is_master(self, setting: str) -> bool:
@@ -78,6 +79,10 @@ class Failover:
 
     def _is_due(self, setting: str, now_ns: int) -> bool:
         fault, closed_ns = self._health.fault, self._closed_ns.get(setting)
-        if fault is Fault.SLOW:  # commands succeed, so clients that cannot move are disturbed as little as possible
-            return closed_ns is None and setting in self._asked
+        if fault is Fault.SLOW:
+            # Commands succeed, so clients that cannot move are spared. Connections are closed only until all clients
+            # to which this node has named itself have had the time to connect.
+            named_ns = self._named_ns.get(setting)
+            if named_ns is None or (closed_ns is not None and closed_ns >= named_ns + CLOSE_AGAIN_NS):
+                return False
         return fault is not None and (closed_ns is None or now_ns >= closed_ns + CLOSE_AGAIN_NS)

@@ -137,14 +137,14 @@ def info(session: Session, args: Words) -> Reply:
 @command("SENTINEL|GET-MASTER-ADDR-BY-NAME name", 3, LWW, kind=Kind.NODE)
 def master_address(session: Session, _args: Words) -> Reply:
     """Return the address of the master: this node, unless it has stepped down."""
-    named = session.node.failover.name_master(session.setting)
+    named = session.node.failover.name_master(session.setting, session.node.runner.now_ns)
     return NULL_ARRAY if named.down else named.address()
 
 
 @command("SENTINEL|MASTER name", 3, LWW, kind=Kind.NODE)
 def master(session: Session, args: Words) -> Reply:
     """Describe the master."""
-    named = session.node.failover.name_master(session.setting)
+    named = session.node.failover.name_master(session.setting, session.node.runner.now_ns)
     host, port = named.address()
     flags = b"s_down,o_down,master" if named.down else b"master"
     return {b"name": args[0], b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": b"0"}

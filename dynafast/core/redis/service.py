@@ -83,10 +83,10 @@ class Redis:
         """Note when the node has started, end long waits, and disconnect clients that may not stay."""
         node = self._node
         node.started_ns = node.started_ns or now_ns
+        node.failover.tick(now_ns, node.connections)
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
             self._turns.expire(now_ns)
-            node.failover.tick(now_ns, node.connections)
             node.channels.close_if(partial(node.access.has_ended, now_ms=node.cluster.clock.system_ms))
 
     def accept(self, *, all_atomic: bool) -> RespConnection:
