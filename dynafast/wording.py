@@ -1,4 +1,4 @@
-"""Sizes, durations and progress as text, for the command line and the dashboard."""
+"""Sizes, durations, progress and availability as text, for the command line and the dashboard."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -24,6 +24,14 @@ def duration_text(seconds: int) -> str:
     if seconds < 100:
         return f"{seconds} s"
     return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
+
+
+def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: int) -> list[str]:
+    """Return the shares of the keys that are served, from ``available_partitions``. They are rounded down."""
+    return [
+        f"{kind} keys {100 * counts['read'] // partitions}% readable, {100 * counts['write'] // partitions}% writable"
+        for kind, counts in available.items()
+    ]
 
 
 def streaming_text(status: Mapping[str, Any]) -> str | None:

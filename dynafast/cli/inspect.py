@@ -11,7 +11,7 @@ from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.config import OPTIONS, default_of
-from dynafast.wording import duration_text, size_text, streaming_text
+from dynafast.wording import availability_lines, duration_text, size_text, streaming_text
 
 # The columns of the two tables of members. The second table is shown only if the members differ in it.
 _MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size")
@@ -32,8 +32,8 @@ _WORK = {
 def status(*, config: bool, explain: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show the cluster and its members, as one node sees them.
 
-    Warnings come last: unresponsive nodes, full disks, old copies of a node's directory. Names and addresses that
-    are too long for the screen are shortened; --json shows them in full.
+    Warnings come last: unresponsive or slow nodes, full disks, old copies of a node's directory. Names and addresses
+    that are too long for the screen are shortened; --json shows them in full.
     """
     with open_client(at, timeout) as client:
         # Ask only a node that the user has named, since the views of nodes can differ.
@@ -52,6 +52,8 @@ def status(*, config: bool, explain: bool, as_json: bool, at: tuple[str, ...], t
         cluster = found["cluster"]
         facts = "  ".join(f"{name}={cluster[name]}" for name in ("partitions", "replicas", "r", "w"))
         click.echo(f"cluster {cluster['id']}  {facts}")
+        for line in availability_lines(found.get("available_partitions", {}), cluster["partitions"]):
+            print_text(line)
         if "standby" in found:
             print_text(_standby_text(found["standby"]))
         _show_members(found["members"])

@@ -131,10 +131,11 @@ async def _metrics(request: Request) -> Response:
 
 
 async def _ready(request: Request) -> Response:
-    """Answer with 200 if the cluster can serve reads and writes with its quorums."""
+    """Respond with 200 if the cluster can serve any keys, and with the reason if it cannot serve all."""
     view = await request.app.state.visitors.view(request)
-    reason = (await view.state()).problem()
-    return JSONResponse({"ready": reason is None, "reason": reason}, 200 if reason is None else 503)
+    state = await view.state()
+    ready = state.is_ready()
+    return JSONResponse({"ready": ready, "reason": state.problem()}, 200 if ready else 503)
 
 
 async def _answer_denied(request: Request, error: Exception) -> Response:

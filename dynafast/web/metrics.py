@@ -137,13 +137,14 @@ class _States(Collector):
         yield reached
         if state is None:
             return
-        ready = GaugeMetricFamily("dynafast_ready", "Whether the cluster can serve reads and writes with its quorums.")
+        ready = GaugeMetricFamily("dynafast_ready", "Whether the cluster can read and write all keys with its quorums.")
         ready.add_metric([], float(state.problem() is None))
         yield ready
         up = GaugeMetricFamily("dynafast_up", "Whether the node responds.", labels=["node"])
         for member in state.members:
             up.add_metric([member["name"]], float(member["name"] in state.told))
         yield up
+        yield from _health(state)
         for family, rows in ((GaugeMetricFamily, GAUGES), (CounterMetricFamily, COUNTERS)):
             for name, text, value_of in rows:
                 metric = family(name, text, labels=["node"])
@@ -153,6 +154,22 @@ class _States(Collector):
                 yield metric
         yield from _hints(state)
         yield from _requests(state)
+
+
+def _health(state: State) -> Iterator[Metric]:
+    available = GaugeMetricFamily(
+        "dynafast_keys_available_ratio", "Share of the keys that can be read or written.", labels=["kind", "operation"]
+    )
+    for kind, counts in state.available().items():
+        for operation, count in counts.items():
+            available.add_metric([kind, operation], count / len(state.ring.holders))
+    yield available
+    slow = GaugeMetricFamily("dynafast_slow", "Whether most of the node's peers find it slow.", labels=["node"])
+    # The node itself may be too slow to respond to this scrape.
+    named = {row["name"] for told in state.told.values() for row in told["members"] if row.get("slow")}
+    for member in state.members:
+        slow.add_metric([member["name"]], float(member["name"] in named))
+    yield slow
 
 
 def _hints(state: State) -> Iterator[Metric]:

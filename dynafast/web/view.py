@@ -14,6 +14,7 @@ from dynafast import AsyncClient
 from dynafast.errors import DynafastError
 from dynafast.protocol import NO_NODE
 from dynafast.web.sentences import sentences
+from dynafast.wording import availability_lines
 
 FRESH_S = 0.5  # a collection is shown again for so long
 ANSWER_S = 1.5  # a node that has not answered by then is shown as silent
@@ -60,12 +61,30 @@ class State:
     ring: "Ring"
     time_s: float = field(default_factory=time.monotonic)
 
+    def available(self) -> dict[str, dict[str, int]]:
+        """Return ``available_partitions`` of STATUS for the whole cluster; empty if all nodes run an earlier release.
+
+        Each count is that of the node that can serve most, since clients leave a node that is cut off.
+        """
+        best: dict[str, dict[str, int]] = {}
+        for told in self.told.values():
+            for kind, counts in told.get("available_partitions", {}).items():
+                best[kind] = {name: max(count, best.get(kind, counts)[name]) for name, count in counts.items()}
+        return best
+
+    def is_ready(self) -> bool:
+        """Whether a load balancer should send requests: the cluster can serve at least some of them."""
+        return any(any(counts.values()) for counts in self.available().values()) or self.problem() is None
+
     def problem(self) -> str | None:
         """Say why the cluster cannot serve every read and write with its quorums; None: it can."""
         hosts = {member["host"] for member in self.members if member["name"] in self.told}
         need = min(max(self.cluster["r"], self.cluster["w"]), self.cluster["quorum_hosts"])
         if len(hosts) < need:
             return f"a quorum needs {need} hosts, but only {len(hosts)} can be reached"
+        available, partitions = self.available(), len(self.ring.holders)
+        if any(min(counts.values()) < partitions for counts in available.values()):
+            return "; ".join(availability_lines(available, partitions))
         dark = sum(not any(name in self.told for name in row) for row in self.ring.holders)
         return f"no replica responds for {dark} partitions" if dark else None
 
@@ -81,6 +100,7 @@ class State:
             "time": self.time_s,
             "cluster": self.cluster,
             "problem": self.problem(),
+            "available_partitions": self.available(),
             "nodes": nodes,
             "ring": self.ring.version,
             "holders": None if known_ring == self.ring.version else self.ring.holders,

@@ -15,7 +15,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster cannot serve every read and write.
-          description: Too few nodes are up for a quorum, or all replicas of some keys are down. Start the missing nodes.
+          description: Too few nodes are up for a quorum, or their disks are full. `dynafast status` names them.
+      - alert: DynafastKeysUnavailable
+        expr: dynafast_keys_available_ratio < 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients can {{ $labels.operation }} only {{ $value | humanizePercentage }} of the {{ $labels.kind }} keys."
+          description: Too many replicas of the others are down or cannot write. Start the missing nodes, or free disk space.
+      - alert: DynafastNodeSlow
+        expr: dynafast_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} responds much more slowly than its peers."
+          description: Look for CPU throttling, swapping or packet loss on its machine.
       - alert: DynafastNodeDown
         expr: dynafast_up == 0
         for: 5m

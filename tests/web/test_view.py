@@ -34,6 +34,32 @@ def test_a_cluster_is_ready_while_a_quorum_answers(up: list[str], problem: str |
     assert state(**{name: {} for name in up}).problem() == problem
 
 
+def serving(ordinary, atomic):
+    counts = {"ordinary": ordinary, "atomic": atomic}
+    return {"available_partitions": {kind: {"read": count, "write": count} for kind, count in counts.items()}}
+
+
+def test_a_cluster_that_serves_only_some_keys_says_so_and_stays_in_its_load_balancer():
+    partly = state(n1=serving(2, 1), n2=serving(2, 1))
+    assert partly.problem() == "ordinary keys 100% readable, 100% writable; atomic keys 50% readable, 50% writable"
+    assert partly.is_ready()
+    text = render(partly, "")[0].decode()
+    assert "dynafast_ready 0.0" in text
+    assert 'dynafast_keys_available_ratio{kind="atomic",operation="write"} 0.5' in text
+
+
+def test_one_node_that_is_cut_off_is_no_outage_but_all_of_them_are():
+    assert state(n1=serving(0, 0), n2=serving(2, 2), n3=serving(2, 2)).problem() is None
+    assert not state(n1=serving(0, 0), n2=serving(0, 0), n3=serving(0, 0)).is_ready()
+
+
+def test_a_slow_node_is_named_even_if_it_misses_the_scrape():
+    members = [member | {"slow": member["name"] == "n3"} for member in MEMBERS]
+    text = render(state(n1={"members": members}), "")[0].decode()
+    assert 'dynafast_slow{node="n3"} 1.0' in text
+    assert 'dynafast_slow{node="n1"} 0.0' in text
+
+
 def test_the_ring_is_sent_once() -> None:
     assert state(n1={}).shown("")["holders"] == [["n1", "n2", "n3"], ["n2", "n3", "n1"]]
     assert state(n1={}).shown("1")["holders"] is None

@@ -28,6 +28,16 @@ function between(now, before, name, kinds = KINDS) {
   return kinds.map((kind) => gained(later[kind]?.buckets ?? [], earlier[kind]?.buckets ?? [])).reduce(plus, []);
 }
 
+/** Return the class and the text of the banner. */
+function verdict({ problem, nodes, available_partitions: available }, down) {
+  if (problem) return ["bad", `Not all keys are served: ${problem}`];
+  const served = available.ordinary ? ", all keys are served" : ""; // nodes of earlier releases do not tell
+  if (down) return ["wait", `${down} of ${nodes.length} nodes down${served}`];
+  const sick = nodes.filter((node) => node.warnings.length).length;
+  if (sick) return ["wait", `Warnings on ${sick} of ${nodes.length} nodes${served}`];
+  return ["good", "All nodes are up"];
+}
+
 function show(state) {
   if (state.time === history.at(-1)?.time) return; // collected for another browser a moment ago, and shown already
   if (state.time < history.at(-1)?.time) history.length = 0; // the web process was started anew
@@ -39,9 +49,9 @@ function show(state) {
   const { cluster, nodes } = state;
   $("facts").textContent = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"} · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
   const down = nodes.filter((node) => !node.answers).length;
-  $("health").className = state.problem ? "bad" : down ? "wait" : "good";
-  const healthy = down ? `${down} of ${nodes.length} nodes down, all keys are served` : "All nodes are up";
-  setText($("health"), state.problem ? `Not all keys are served: ${state.problem}` : healthy);
+  const [level, text] = verdict(state, down);
+  $("health").className = level;
+  setText($("health"), text);
 
   ring.showNodes(nodes.map((node) => ({ name: node.name, up: node.answers, title: `${node.name}: ${word(node)}` })));
   ring.showPartitions(holders, (name) => nodes.find((node) => node.name === name)?.answers);
@@ -71,7 +81,10 @@ function show(state) {
   fill($("waits"), ...(waits.length ? waits : [quiet]));
 }
 
-const word = (node) => (node.answers ? node.status : "not responding");
+function word(node) {
+  if (!node.answers) return "not responding";
+  return node.slow ? "slow" : node.status;
+}
 
 /** Change a text only if it is another one: screen readers read changes aloud. */
 function setText(element, text) {
