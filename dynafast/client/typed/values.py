@@ -1,14 +1,13 @@
 """How a typed view converts keys and values, and the results of its reads."""
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Generic, TypeVar
 
-from dynafast._ext.client.arguments import as_bytes
 from dynafast.client.calls.bulk import each_key
 from dynafast.client.feed import Change
 from dynafast.client.results import AtomicValue, GetResult, Resolver, lww
-from dynafast.client.typed.codecs import Codec
+from dynafast.client.typed.formats import Format
 from dynafast.errors import ConflictError, DecodeError, DynafastError
 
 _T = TypeVar("_T")
@@ -34,7 +33,7 @@ class Coder(Generic[_T]):
     def __init__(
         self,
         prefix: bytes,
-        codec: Codec[_T],
+        codec: Format[_T],
         resolver: Callable[[list[_T]], _T] | None,
         fallback: Resolver | None,
         parent: bytes | None = None,
@@ -72,7 +71,7 @@ class Coder(Generic[_T]):
 
     def encode(self, value: _T) -> bytes:
         """Return a value as the cluster stores it."""
-        return as_bytes(self._codec[0](value), "the result of the codec's encode function")
+        return self._codec.encode(value)
 
     def encode_pair(self, pair: tuple[str, _T]) -> tuple[bytes, bytes]:
         """Return a key and its value as the cluster stores them."""
@@ -84,7 +83,7 @@ class Coder(Generic[_T]):
     def decode(self, key: bytes, data: bytes) -> _T:
         """Return the value of the stored *key*. Raises `DecodeError` if the codec raises anything."""
         try:
-            return self._codec[1](data)
+            return self._codec.decode(data)
         except Exception as error:
             cause = f"{type(error).__name__}: {error}"
             raise DecodeError(cause, *(name.decode(errors=_STRAY_BYTES) for name in self._names(key))) from error
@@ -99,18 +98,31 @@ class Coder(Generic[_T]):
             return self.decode(key, siblings[0])
         if self.read_resolver is not None:
             return self.decode(key, self.read_resolver(siblings))
-        values = [self.decode(key, data) for data in siblings]
+        return self._merge(key, [self.decode(key, data) for data in siblings])
+
+    def _merge(self, key: bytes, values: list[_T]) -> _T:
+        if len(values) == 1:
+            return values[0]
         if self._resolver is None:
             raise ConflictError(values).about(*self._names(key))
         return self._resolver(values)
 
     def update_resolver(self, key: bytes) -> Resolver:
         """Return the resolver for a call that reads *key* and writes it back."""
-        return self.read_resolver or (lambda siblings: self.encode(self.resolve(key, siblings)))
+        return self.read_resolver or (lambda siblings: self._rewrite(key, siblings, partial(self._merge, key)))
 
     def update_function(self, key: bytes, function: Callable[[_T | None], _T]) -> Callable[[bytes | None], bytes]:
         """Return the function of an update of *key*, for stored values."""
-        return lambda data: self.encode(function(None if data is None else self.decode(key, data)))
+
+        def update(data: bytes | None) -> bytes:
+            if data is None:
+                return self.encode(function(None))
+            return self._rewrite(key, [data], lambda values: function(values[0]))
+
+        return update
+
+    def _rewrite(self, key: bytes, stored: list[bytes], change: Callable[[list[_T]], _T]) -> bytes:
+        return self._codec.rewrite(stored, [self.decode(key, data) for data in stored], change)
 
 
 class TypedResult(Generic[_T]):

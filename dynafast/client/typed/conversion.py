@@ -1,0 +1,167 @@
+"""Converts between typed values and JSON. msgspec does the work, and leaves pydantic's types to pydantic.
+
+Some JSON has several readings: as each model of a union, or by field names and by aliases. `_read_closest` chooses.
+"""
+
+import dataclasses
+import json
+from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache, partial
+from types import UnionType
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from dynafast.client.typed.models import TYPES_MAX_COUNT, count_parts, is_pydantic
+
+Reader = Callable[[bytes], Any]
+
+
+def dump(value: Any, *, by_alias: bool = False) -> bytes:
+    """Return a value as JSON. *by_alias* applies to pydantic's models."""
+    if is_pydantic(type(value)):
+        return _dump_pydantic(value, by_alias=by_alias)
+    return msgspec.json.encode(value, enc_hook=lambda part: msgspec.Raw(_dump_pydantic(part, by_alias=by_alias)))
+
+
+def reader(kind: Any) -> Reader:
+    """Return a function that reads JSON as a type, or raises ValueError. Raises TypeError for an unsupported type."""
+    if is_pydantic(kind):
+        return partial(_read_pydantic, kind)
+    try:
+        decoder = msgspec.json.Decoder(kind, dec_hook=lambda of, part: _read_pydantic(of, dump(part)))
+    except TypeError:
+        if (composed := _composed_reader(kind)) is None:
+            raise
+        return composed
+    info = msgspec.inspect.type_info(kind)
+    if isinstance(info, msgspec.inspect.CustomType) and not is_pydantic(info.cls):
+        raise TypeError(f"{kind!r} has no JSON form")
+    return decoder.decode
+
+
+# ---- unions
+
+
+def _composed_reader(kind: Any) -> Reader | None:
+    """Return the reader of a type that is or contains a union of models. msgspec has only unions of tagged structs."""
+    origin, arguments = get_origin(kind), get_args(kind)
+    if origin is Annotated:
+        return reader(arguments[0])
+    if origin in (Union, UnionType):
+        return partial(_read_closest, [reader(member) for member in arguments])
+    if origin in (list, set, frozenset) or (origin is tuple and arguments[1:] == (...,)):
+        read, elements = reader(arguments[0]), reader(list[msgspec.Raw])
+        return lambda data: origin(read(bytes(part)) for part in elements(data))
+    if origin is dict:
+        read, entries = reader(arguments[1]), reader(origin[arguments[0], msgspec.Raw])
+        return lambda data: {key: read(bytes(part)) for key, part in entries(data).items()}
+    if dataclasses.is_dataclass(kind):
+        return partial(_read_dataclass, kind)
+    if hasattr(kind, "__value__"):  # from a `type` statement
+        return reader(kind.__value__)
+    return None
+
+
+@lru_cache(TYPES_MAX_COUNT)
+def _field_readers(kind: Any) -> dict[str, Reader]:
+    """They are made at the first read, since a dataclass may contain itself."""
+    hints = get_type_hints(kind, include_extras=True)
+    return {field.name: reader(hints[field.name]) for field in dataclasses.fields(kind) if field.init}
+
+
+def _read_dataclass(kind: Any, data: bytes) -> Any:
+    parts = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
+    fields = {name: read(bytes(parts[name])) for name, read in _field_readers(kind).items() if name in parts}
+    try:
+        return kind(**fields)
+    except TypeError as error:  # a field is missing
+        raise ValueError(str(error)) from error
+
+
+def _read_closest(readers: list[Reader], data: bytes) -> Any:
+    """Return the reading that loses the least of *data*, and then adds the fewest defaults. The first wins a tie."""
+    values, errors = [], []
+    for read in readers:
+        try:
+            values.append(read(data))
+        except ValueError as error:
+            errors.append(str(error))
+    if not values:
+        raise ValueError("no alternative fits: " + "; ".join(errors))
+    if len(values) > 1:
+        values = [value for value in values if dump(value) == data] or values
+    if len(values) == 1:
+        return values[0]
+    stored = set(_leaves(json.loads(data)))
+
+    def distance(value: Any) -> tuple[int, int]:
+        dumps = (json.loads(dump(value, by_alias=by_alias)) for by_alias in (False, True))
+        return min(len(stored.difference(_leaves(dumped))) for dumped in dumps), count_parts(value)
+
+    return min(values, key=distance)
+
+
+def _leaves(document: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    """Yield each scalar or empty container of parsed JSON, after the keys that lead to it."""
+    if document and isinstance(document, dict):
+        for key, part in document.items():
+            yield from _leaves(part, (*path, key))
+    elif document and isinstance(document, list):
+        for part in document:  # without indexes, since a set has no order
+            yield from _leaves(part, path)
+    else:
+        yield *path, repr(document)
+
+
+# ---- pydantic
+
+
+@lru_cache(TYPES_MAX_COUNT)
+def _adapter(kind: Any) -> Any:
+    if not is_pydantic(kind):
+        raise TypeError(f"{kind.__name__} has no JSON form: pass a pair of functions, (encode, decode), as the codec")
+    from pydantic import TypeAdapter
+
+    return TypeAdapter(kind)
+
+
+def _dump_pydantic(value: Any, *, by_alias: bool) -> bytes:
+    data: bytes = _adapter(value.__class__).dump_json(value, by_alias=by_alias, round_trip=True, warnings=False)
+    return data
+
+
+def _read_pydantic(kind: Any, data: bytes) -> Any:
+    return _pydantic_reader(kind)(data)
+
+
+@lru_cache(TYPES_MAX_COUNT)
+def _pydantic_reader(kind: Any) -> Reader:
+    """Accept both names and aliases. Pydantic prefers the alias, which is wrong if it is another field's name."""
+    adapter = _adapter(kind)
+    read = partial(adapter.validate_json, by_name=True)
+    if _has_ambiguous_alias(adapter.core_schema):
+        return partial(_read_closest, [partial(read, by_alias=False), read])
+    return read
+
+
+def _has_ambiguous_alias(schema: Any) -> bool:
+    """Whether, anywhere in a core schema of pydantic, a field has the name of another field as an alias."""
+    if not isinstance(schema, Mapping):
+        return isinstance(schema, list | tuple) and any(map(_has_ambiguous_alias, schema))
+    match schema:
+        case {"type": "model-fields" | "typed-dict", "fields": named}:
+            fields = named
+        case {"type": "dataclass-args", "fields": listed}:
+            fields = {field["name"]: field for field in listed}
+        case _:
+            fields = {}
+    for name, field in fields.items():
+        if (fields.keys() - {name}).intersection(_steps(field.get("validation_alias", []))):
+            return True
+    return any(map(_has_ambiguous_alias, schema.values()))
+
+
+def _steps(alias: Any) -> list[str | int]:
+    """Flatten an alias, which is a name, a path, or a list of paths."""
+    return [step for part in alias for step in _steps(part)] if isinstance(alias, list) else [alias]

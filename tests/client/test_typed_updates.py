@@ -1,0 +1,159 @@
+"""An update by a program with an older model keeps the fields that it does not know."""
+
+import copy
+import json
+from dataclasses import dataclass, make_dataclass, replace
+from random import Random
+from typing import TypedDict
+
+import msgspec
+import pydantic
+import pytest
+
+from dynafast.client.typed.codecs import as_codec
+from dynafast.testing import Cluster
+from tests.client.test_typed_round_trip import Cat, WithInit
+
+MAKERS = {
+    "dataclasses": lambda **fields: make_dataclass("Model", fields.items()),
+    "msgspec": lambda **fields: msgspec.defstruct("Model", fields.items(), rename="upper", tag=True),
+    "arrays": lambda **fields: msgspec.defstruct("Model", fields.items(), array_like=True, tag=True),
+    "pydantic": lambda **fields: pydantic.create_model("Model", **fields),
+}
+
+
+@dataclass(frozen=True)
+class Line:
+    product: str
+    count: int = 1
+
+
+@dataclass
+class Cart:
+    lines: list[Line]
+
+
+MILK, TEA = {"product": "milk", "count": 1, "price": 2}, {"product": "tea", "count": 1, "price": 5}
+
+
+def rewritten(kind, data, function):
+    codec = as_codec(kind)
+    return codec.rewrite([data], [codec.decode(data)], lambda values: function(*values))
+
+
+def updated(kind, document, function):
+    return json.loads(rewritten(kind, json.dumps(document).encode(), function))
+
+
+def shop(random, cart, new_line):
+    """Change a cart in place or by copies. The same seed does the same to the old model and the new."""
+    for step in range(3):
+        index = random.randrange(len(cart.lines))
+        match random.choice(["count", "copy", "remove", "save", "add", "shuffle"]):
+            case "count":
+                cart.lines[index].count += 1
+            case "copy":
+                cart = copy.deepcopy(cart)
+            case "remove":
+                del cart.lines[index]
+            case "save":
+                cart.saved[step] = cart.lines.pop(index)
+            case "add":
+                cart.lines.insert(index, new_line(count=50, product=f"new {step}"))
+            case "shuffle":
+                random.shuffle(cart.lines)
+    return cart
+
+
+@pytest.mark.parametrize("library", MAKERS)
+def test_drawn_updates_have_the_same_result_with_the_old_model_as_with_the_new(library):
+    make = MAKERS[library]
+    old_line, line = make(count=int, product=str), make(count=int, product=str, price=int)
+    old_cart = make(lines=list[old_line], saved=dict[int, old_line])
+    lines = [line(count=1, product=f"p{price}", price=price) for price in range(5)]
+    cart = make(lines=list[line], saved=dict[int, line], coupon=str)(lines=lines[1:], saved={9: lines[0]}, coupon="X")
+    stored = as_codec(type(cart)).encode(cart)
+    for seed in range(150):
+        expected = shop(Random(seed), copy.deepcopy(cart), old_line)
+        data = rewritten(old_cart, stored, lambda old, seed=seed: shop(Random(seed), old, old_line))
+        assert data == msgspec.json.encode(expected, enc_hook=dict), seed
+
+
+def test_a_copied_element_is_recognised_by_what_tells_the_elements_apart():
+    shirt = make_dataclass("Shirt", [("product", str), ("size", str), ("count", int)])
+    stored = [MILK | {"size": "S"}, MILK | {"size": "M", "price": 3}]
+    assert updated(list[shirt], stored, lambda old: [replace(old[1], count=2)]) == [stored[1] | {"count": 2}]
+
+
+def test_an_element_that_may_be_a_copy_or_a_replacement_is_refused_if_a_field_is_at_stake():
+    def change(old):
+        return [replace(old[0], product="bread")]
+
+    with pytest.raises(TypeError, match="stored Line has the field 'price'"):
+        updated(list[Line], [MILK], change)
+    assert updated(list[Line], [{"product": "milk"}], change) == [{"product": "bread", "count": 1}]
+
+
+def test_the_elements_of_a_set_keep_their_own_fields():
+    stored = [MILK | {"count": count, "price": count} for count in range(20)]
+    result = updated(set[Line], stored, lambda old: old - {Line("milk", 0)})
+    assert sorted(result, key=lambda line: line["count"]) == stored[1:]
+
+
+class Renamed(pydantic.BaseModel):
+    name: str
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def migrate(cls, fields):
+        return {"name": fields["title"]} if "title" in fields else fields
+
+
+class Sparse(msgspec.Struct, omit_defaults=True):
+    count: int = 0
+
+
+class Entry(TypedDict, total=False):
+    note: str
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored", "value", "expected"),
+    [
+        (Renamed, {"title": "old", "x": 1}, Renamed(name="new"), {"name": "new", "x": 1}),
+        (WithInit, {"firstName": "Ada", "x": 1}, WithInit(), {"first_name": None, "x": 1}),
+        (Sparse, {"count": 3, "x": 1}, Sparse(), {"x": 1}),
+        (Entry, {"note": "old", "x": 1}, {}, {"x": 1}),
+        (dict[str, Line], {"a": MILK, "b": TEA}, {"b": Line("tea")}, {"b": TEA}),
+        (pydantic.RootModel[list[Line]], [MILK, TEA], pydantic.RootModel[list[Line]]([Line("tea")]), [TEA]),
+        (Cat | Line, MILK, Line("milk", 2), MILK | {"count": 2}),
+        (Cat | Line, MILK, Cat("Tom"), {"name": "Tom"}),
+        (Line | None, MILK, None, None),
+    ],
+)
+def test_what_the_update_has_removed_does_not_come_back(kind, stored, value, expected):
+    assert updated(kind, stored, lambda _: value) == expected
+
+
+def test_unknown_numbers_keep_their_digits():
+    stored = b'{"name":"Tom","x":[0.12345678901234567890123,1e400,123456789012345678901234567890]}'
+    assert rewritten(Cat, stored, copy.copy) == stored
+
+
+def test_every_call_that_writes_back_keeps_unknown_fields():
+    def merge(carts):
+        return Cart([line for cart in carts for line in cart.lines])
+
+    with Cluster(1, partitions=8, durability="interval") as cluster, cluster.client(timeout=30) as client:
+        views = client.typed("cart/", Cart, resolver=merge), client.typed("cart/")
+        for owners in (views, [view.atomic for view in views]):
+            for old, new in (owners, [owner.sorted_map("all") for owner in owners]):
+                new.put("ada", {"lines": [MILK, TEA], "coupon": "X"})
+                old.update("ada", lambda cart: Cart(cart.lines[1:]))
+                assert new.get("ada").value == {"lines": [TEA], "coupon": "X"}
+        old, new = views
+        for write_back in (lambda: old.update("bob", copy.deepcopy), lambda: old.touch("bob", 3600)):
+            new.put("bob", {"lines": [MILK], "coupon": "X", "gift": True}, overwrite=True)
+            new.put("bob", {"lines": [TEA], "coupon": "Y"})
+            write_back()
+            assert new.get("bob").values == [{"lines": [MILK, TEA], "coupon": "Y", "gift": True}]
