@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
+from types import UnionType
 from typing import Any, Self, TypeVar, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
@@ -544,6 +545,7 @@ class AsyncClient(AsyncLifecycle):
     def typed(
         self,
         prefix: bytes | str = "",
+        codec: UnionType | None = None,
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         **defaults: Unpack[Quorums],
@@ -551,7 +553,7 @@ class AsyncClient(AsyncLifecycle):
     def typed(
         self,
         prefix: bytes | str = "",
-        codec: type[Any] | Codec[Any] | None = None,
+        codec: type[Any] | UnionType | Codec[Any] | None = None,
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         **defaults: Unpack[Quorums],
@@ -561,7 +563,7 @@ class AsyncClient(AsyncLifecycle):
         Args:
             prefix: the view adds it to each key, and strips it from the keys that it returns.
             codec: the type of the values, which are stored as JSON: a dataclass, a pydantic model, a msgspec struct,
-                or a type such as ``list[User]``. None: any JSON. For another format, pass two functions,
+                or a type such as ``list[Cat | Dog]``. None: any JSON. For another format, pass two functions,
                 ``(encode, decode)``. The first turns a value into bytes or text, and the second bytes into a value.
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.

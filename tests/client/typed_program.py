@@ -50,6 +50,7 @@ def typed(client: dynafast.Client) -> None:
     assert_type(users.atomic.update("ada", lambda old: old or User("Ada")), User)
 
     assert_type(client.typed("user/", User, w=3), dynafast.TypedView[User])
+    assert_type(client.typed("either/", User | int), dynafast.TypedView[Any])
     assert_type(client.typed("team/", list[User]), dynafast.TypedView[list[User]])
     assert_type(client.typed("level/", int, resolver=max), dynafast.TypedView[int])
     assert_type(client.typed("level/", int, resolver=sum), dynafast.TypedView[int])

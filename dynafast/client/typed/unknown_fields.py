@@ -2,7 +2,7 @@
 
 Each part of the new value gets the unknown fields of its *origin* in the old value. That is the same object, wherever
 the update has moved it, or else the object of the same class in the same field. In a list, a position proves nothing:
-if milk is removed from a cart, the next line must not inherit its discount. Copied elements are found by their `_label`.
+if milk is removed from a cart, the next line must not inherit its discount. `_pair_copies` handles lists.
 """
 
 import json
