@@ -17,6 +17,7 @@ import pytest
 RELEASES = {  # name -> commit: a tag may not travel with the repository. The last release comes last.
     "0.1.0": "762da467342012ca3c847fc98b58cd0a5c018306",
 }
+DEVELOPMENT_BUILDS = {"0.2.0.dev0": "8887ba82d1a6da5b3ce810dcde472410ca3a9827"}  # that count as released
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD_TIMEOUT_S = 1200
@@ -36,11 +37,12 @@ def build(name: str) -> Path:
     """Return the folder with a release, built in place. Fail the test if the history does not have the release."""
     if not (ROOT / ".git").exists():
         pytest.skip("releases are built from the history of the repository: run this test in a clone")
-    folder = ROOT / "build" / "releases" / RELEASES[name]
+    commit = (RELEASES | DEVELOPMENT_BUILDS)[name]
+    folder = ROOT / "build" / "releases" / commit
     built = folder / f"built-{sys.implementation.cache_tag}"
     if built.exists():
         return folder
-    archive = _git("archive", RELEASES[name])
+    archive = _git("archive", commit)
     if archive.returncode != 0:
         if _git("rev-parse", "--is-shallow-repository").stdout == b"true\n":
             pytest.skip(f"this clone is shallow, and lacks release {name}: git fetch --unshallow brings it")

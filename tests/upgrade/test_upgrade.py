@@ -24,11 +24,6 @@ RESTARTS = (0, 1, 0, 2, 0, 1, 0, 2)
 REPORT_S = 90.0
 
 
-@pytest.fixture(scope="module")
-def last_release() -> Path:
-    return releases.build(LAST)
-
-
 @contextmanager
 def traffic(cluster: Cluster, source: Path) -> Iterator[dict[str, Any]]:
     """Let clients of the release in *source* work meanwhile. Afterwards the dictionary has what they report."""
@@ -49,8 +44,10 @@ def traffic(cluster: Cluster, source: Path) -> Iterator[dict[str, Any]]:
             process.kill()
 
 
-def test_both_releases_serve_together_in_every_mix(tmp_path: Path, last_release: Path) -> None:
+@pytest.mark.parametrize("version", [LAST, *releases.DEVELOPMENT_BUILDS])
+def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str) -> None:
     """Data folders go forward and back with their nodes."""
+    last_release = releases.build(version)
     variables = [f"{name}={value}" for name, value in releases.environment(last_release).items()]
     old_command = ("env", *variables, *COMMAND)
     cluster = Cluster(3, folder=tmp_path, options=["--resp", "127.0.0.1:0"])
@@ -71,11 +68,14 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, last_release:
                 load.more(100)
         assert {node.command for node in cluster.nodes} == {old_command}
         cluster.wait_until_clean()
-        assert (old["version"], new["version"]) == (LAST, __version__)
+        assert (old["version"], new["version"]) == (version, __version__)
         assert load.failures + old["failures"] + new["failures"] == []
         # Where a node or a client of 0.1 takes part, an update may end as unknown (docs/operations/upgrade.md), but not
         # between a node and a client of this release.
         assert all(max(stop for stop in stops if stop[0] < at)[1] for at in new["unknown"])
+        if version != "0.1.0":
+            assert old["unknown"] + new["unknown"] == []
+            assert min(old["done"]["shop"], new["done"]["shop"]) > 0
         load.assert_nothing_lost()
         with cluster.client() as client:
             assert int(client.atomic.get(b"counted").value or b"0") == old["done"]["count"] + new["done"]["count"]

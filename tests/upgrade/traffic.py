@@ -74,6 +74,26 @@ def scan(client: dynafast.Client, turn: int) -> None:
     assert found == dict.fromkeys(keys, b"%d" % turn), f"a scan in turn {turn} found {found}"
 
 
+def shop(client: dynafast.Client, turn: int) -> None:
+    cart, session = client.sorted_map(OWN + b"cart/%d" % (turn % KEYS)), OWN + b"session/%d" % turn
+    client.put(session, b"ada", overwrite=True, ttl=3600)
+    cart[b"milk"], cart[b"tea"] = b"1", b"%d" % turn
+    del cart[b"milk"]
+    assert dict(cart.items()) == {b"tea": b"%d" % turn}, f"a cart is wrong in turn {turn}"
+    assert client.touch(session, 7200) is not None, f"{session!r} is lost"
+    client.delete(session)
+    assert not client.get(session), f"{session!r} is back"
+
+
+def has_items(client: dynafast.Client) -> bool:
+    """Release 0.1 has none, and neither has a cluster that it has created."""
+    try:
+        client.sorted_map(b"cart").count()
+    except (AttributeError, dynafast.BadRequestError):
+        return False
+    return True
+
+
 def use_redis(client: "redis.Redis[bytes]", turn: int) -> None:
     key = OWN + b"redis/%d" % (turn % KEYS)
     deadline = time.monotonic() + REDIS_S
@@ -109,6 +129,8 @@ def main(addresses: str, redis_addresses: str) -> None:
         near = sentinel.master_for("mymaster", db=1, socket_timeout=10)
         threads = [threading.Thread(target=repeat, args=(act, client)) for act in (count, update, expire, scan)]
         threads.append(threading.Thread(target=repeat, args=(use_redis, near)))
+        if has_items(client):
+            threads.append(threading.Thread(target=repeat, args=(shop, client)))
         for thread in threads:
             thread.start()
         sys.stdin.read()
