@@ -50,7 +50,8 @@ def typed(client: dynafast.Client) -> None:
     assert_type(users.atomic.update("ada", lambda old: old or User("Ada")), User)
 
     assert_type(client.typed("user/", User, w=3), dynafast.TypedView[User])
-    assert_type(client.typed("either/", User | int), dynafast.TypedView[Any])
+    either: dynafast.TypedView[User | int] = client.typed("either/", User | int)
+    assert_type(either.get("key").value, User | int | None)
     assert_type(client.typed("team/", list[User]), dynafast.TypedView[list[User]])
     assert_type(client.typed("level/", int, resolver=max), dynafast.TypedView[int])
     assert_type(client.typed("level/", int, resolver=sum), dynafast.TypedView[int])

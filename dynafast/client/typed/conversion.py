@@ -15,6 +15,7 @@ import msgspec
 from dynafast.client.typed.models import TYPES_MAX_COUNT, count_parts, is_pydantic
 
 Reader = Callable[[bytes], Any]
+MISFITS = (ValueError, msgspec.DecodeError)  # what a reader raises. In msgspec 0.19, the second is no ValueError
 
 
 def dump(value: Any, *, by_alias: bool = False) -> bytes:
@@ -25,7 +26,7 @@ def dump(value: Any, *, by_alias: bool = False) -> bytes:
 
 
 def reader(kind: Any) -> Reader:
-    """Return a function that reads JSON as a type, or raises ValueError. Raises TypeError for an unsupported type."""
+    """Return a function that reads JSON as a type. Raises TypeError for an unsupported type."""
     if is_pydantic(kind):
         return partial(_read_pydantic, kind)
     try:
@@ -85,7 +86,7 @@ def _read_closest(readers: list[Reader], data: bytes) -> Any:
     for read in readers:
         try:
             values.append(read(data))
-        except ValueError as error:
+        except MISFITS as error:
             errors.append(str(error))
     if not values:
         raise ValueError("no alternative fits: " + "; ".join(errors))

@@ -82,7 +82,7 @@ def difference(put: Any, read: Any, outer: tuple[int, ...] = ()) -> Difference |
 
     *outer* has the ids of the values that contain *put*. A private attribute may refer back to one of them.
     """
-    if put is read or id(put) in outer:
+    if put is read or _is_flat_copy(put, read) or id(put) in outer:
         return None
     if type(put) is not type(read) and put != read:  # an int may come back as the equal float
         return Difference(put, read)
@@ -105,6 +105,15 @@ def count_parts(value: Any) -> int:
     """Return how many fields and elements a value has, at any depth."""
     parts = value if isinstance(value, SEQUENCES) else (fields_of(value) or {}).values()
     return len(parts) + sum(map(count_parts, parts))
+
+
+def _is_flat_copy(put: Any, read: Any) -> bool:
+    """Whether both are dataclasses with the same scalars, and nothing else. This is a shortcut for the usual case."""
+    declared = getattr(put, "__dataclass_fields__", None)
+    if not declared or type(put) is not type(read):
+        return False
+    fields = getattr(put, "__dict__", {})
+    return fields.keys() == declared.keys() and SCALARS.issuperset(map(type, fields.values())) and fields == vars(read)
 
 
 def _parts(value: Any) -> Mapping[Any, Any] | None:

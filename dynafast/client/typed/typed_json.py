@@ -39,7 +39,7 @@ class TypedJson(Format[Any]):
         """Say why *data* does not decode to *value*; None: it does."""
         try:
             found = difference(value, self.decode(data))
-        except ValueError as error:
+        except conversion.MISFITS as error:
             return str(error)
         return None if found is None else str(found)
 
