@@ -101,7 +101,7 @@ cdef class GarbageCollector:
         cdef Py_ssize_t cost = 0
         cdef int i
         cdef list expired = [], later = [], candidates = [], left = [], hints = []
-        batch = Batch()
+        batch = Batch(frees_space=True)
         for key, time in items:
             if timed and time > now:
                 later.append((key, time))

@@ -122,6 +122,7 @@ cdef class Hints:
             gone = local.hint_count == 0 and self.records.mode_at(self.records.partition_of(object_key)) == NONE
             if gone:
                 batch.delete(_OBJECTS, object_key)
+                batch.frees_space = True
             elif at >= 0 or added:
                 data = stored_bytes(held, local)
                 batch.put(_OBJECTS, object_key, data)

@@ -102,7 +102,7 @@ cdef class ExpiryIndex:
                 continue
             page = pages.setdefault(_page_time(due, now), {})
             page[key] = min(due, page.get(key, due))
-        batch = Batch()
+        batch = Batch(frees_space=True)     # the sweep finds expired records only through pages
         for time, page in pages.items():
             items = sorted(page.items())    # in the order of the store, so that neighbours share blocks
             prefix = _TIMED + _number(time) + _number(indexed + 1)

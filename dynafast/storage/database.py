@@ -7,6 +7,7 @@ descriptors are available. Accepted writes are in the WAL, and so are not lost.
 RocksDB also refuses all writes once a compaction has met a corrupt block. So as soon as a read or a compaction names a
 corrupt SST file, the database is reopened with compaction suspended for that column family, until the owner has the
 file discarded. After a corrupt blob file only blob garbage collection is suspended: compaction reads no blobs then.
+A file with a sector that stays unreadable counts as corrupt.
 
 If reopening fails, the database stays closed and refuses writes until a later attempt succeeds. None can if RocksDB
 finds a file corrupt while it opens, as it does a truncated one: that error is `fatal`.
@@ -30,6 +31,7 @@ from dynafast.storage.interface import ON_DISK, CorruptFile, Family
 from dynafast.storage.locking import DirectoryLock
 from dynafast.storage.manifest import remove_table
 from dynafast.storage.reserve import Reserve
+from dynafast.storage.sectors import BadSectors
 from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
 
 REOPEN_S = 6.0  # longer than 5 s, since RocksDB itself looks that often whether a full disk has room again
@@ -55,12 +57,21 @@ class Table(NamedTuple):
     last: bytes
 
 
+class BlobFile(NamedTuple):
+    """A blob file, with the bytes that compactions have found to be garbage, and the others."""
+
+    number: int
+    live: int
+    garbage: int
+
+
 class Database:
     """The open column families of the RocksDB database in *path*.
 
     Attributes:
         corrupt_files, sequence, staged: see `Store`.
         budget: the memory that the store may use, and the share that it leaves to the record cache.
+        blob_cutoff: see `dynafast.storage.blobs`.
         in_use: held by a thread that compacts; the database is neither closed nor reopened meanwhile.
         fatal: why the database has closed permanently, or None.
         reserve: the disk space that is set aside. Each opening borrows it; after the first, the owner restores it.
@@ -77,6 +88,7 @@ class Database:
         self._path = path
         self._lookup = Lookup(self.staged, ON_DISK, self.failure)
         self._suspects: set[str] = set()  # files that errors have named; any thread adds to it
+        self._sectors = BadSectors(path, self._suspects.add)
         self._discarded: set[str] = set()  # corrupt files to remove at the next reopening
         self._reopen_at: float | None = None  # when to reopen because `corrupt_files` has changed
         self._probed = (0.0, 0)  # when the background errors were last counted, and their number
@@ -104,12 +116,13 @@ class Database:
         try:
             self._database = Rdict(str(self._path), database_options(self.budget), options)
         except Exception as error:
-            raise opening_error(self._path, error) from error
+            raise opening_error(self._path, self._translate(error)) from error
         self._database.set_write_options(write_options())  # the column families inherit them
         self._families = {family: self._database.get_column_family(family.value) for family in Family}
         self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
         self._objects = self._families[Family.OBJECTS]
         self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
+        self.blob_cutoff = 0.0
         self._partitioned = False  # whether new SST files get partitioned indexes and filters
         self._probed = (0.0, 0)
 
@@ -147,13 +160,26 @@ class Database:
         tables = (Table(f["name"].lstrip("/"), f["level"], f["size"], f["start_key"], f["end_key"]) for f in files)
         return sorted((table for table in tables if table.name in names), key=lambda table: table.first)
 
-    def blob_files(self, family: Family) -> dict[int, int]:
-        """Return the bytes of each blob file that are not known to be garbage, by file number, the oldest first."""
+    def blobs(self, family: Family = Family.OBJECTS) -> list[BlobFile]:
+        """Return the blob files, the oldest first."""
         try:
             listed = _LISTED_BLOBS.findall(self._families[family].property_value("rocksdb.sstables") or "")
         except Exception as error:
             raise store_error(error) from error
-        return dict(sorted((int(number), int(total) - int(garbage)) for number, total, garbage in listed))
+        return sorted(BlobFile(int(number), int(total) - int(dead), int(dead)) for number, total, dead in listed)
+
+    def blob_files(self, family: Family) -> dict[int, int]:
+        """Return the bytes of each blob file that are not known to be garbage, by file number, the oldest first."""
+        return {file.number: file.live for file in self.blobs(family)}
+
+    def set_blob_cutoff(self, cutoff: float) -> None:
+        """Change `blob_cutoff`. Raises StoreError."""
+        if cutoff != self.blob_cutoff:
+            self.blob_cutoff = cutoff  # RocksDB uses it even if it cannot write its options file
+            try:
+                self._objects.set_options({"blob_garbage_collection_age_cutoff": str(cutoff)})
+            except Exception as error:
+                raise store_error(error) from error
 
     def _fit_indexes(self, size: int) -> None:
         """Partition the indexes of new SST files once those of a store of *size* bytes outgrow the block cache."""
@@ -183,10 +209,13 @@ class Database:
 
     def failure(self, error: Exception) -> StoreError:
         """Return the error to raise for an error of rocksdict, and note the SST file that it calls corrupt."""
-        mapped = store_error(error)
+        mapped = self._translate(error)
         if isinstance(mapped, CorruptRecordError):
             self._suspects.update(_TABLE_NAME.findall(str(error)))
         return mapped
+
+    def _translate(self, error: Exception) -> StoreError:
+        return CorruptRecordError(str(error)) if self._sectors.explain(error) else store_error(error)
 
     def background_error(self) -> Exception | None:
         """Return the error of a flush or a compaction because of which RocksDB refuses writes, if there is one."""
@@ -203,7 +232,7 @@ class Database:
             self._stalls += 1
             return refused
         if isinstance(refused, CorruptRecordError):
-            if "blob" in str(error).rpartition("/")[2].lower():
+            if ".blob:" in str(error) or "blob" in str(error).rpartition("/")[2].lower():
                 self._add_corrupt(_BLOBS)
             if self._suspects or self._reopen_at is not None:
                 return StoreBusyError(f"the store is setting a corrupt file aside: {error}")

@@ -17,10 +17,10 @@ from typing import NamedTuple
 from rocksdict import BottommostLevelCompaction, CompactOptions
 
 from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.database import Database
 from dynafast.storage.interface import Family
 from dynafast.storage.reserve import RESERVE_MAX
-from dynafast.storage.tuning import BLOB_CUTOFF
 from dynafast.wording import size_text
 
 BASE_RATE = 50_000  # bytes per second that forced compaction may write,
@@ -32,8 +32,6 @@ RETRY_S = 1.0  # with this pause after each
 PLAN_S = 10.0  # between two estimates of the next step
 PERIOD_S = 7 * 86_400  # RocksDB rewrites files that are older
 FIRST_REMINDER_S, REMINDER_S = 600.0, 86_400.0  # an idle RocksDB looks for such files only when its options are set
-
-_CUTOFF_OPTION = "blob_garbage_collection_age_cutoff"
 
 
 class _Step(NamedTuple):
@@ -74,15 +72,17 @@ class Eraser:
 
     Args:
         database: what to compact.
+        blobs: its blob GC.
         written: returns the bytes that the store has accepted so far.
 
     Attributes:
         deletions: the owner increases this whenever something has to leave the disk.
     """
 
-    def __init__(self, database: Database, written: Callable[[], int]) -> None:
+    def __init__(self, database: Database, blobs: BlobCollector, written: Callable[[], int]) -> None:
         self.deletions = 0
         self._database = database
+        self._blobs = blobs
         self._written = written
         self._erased = 0  # `deletions` at the beginning of the last complete pass
         self._pass: _Pass | None = None
@@ -93,9 +93,14 @@ class Eraser:
         self._remind = self._period_set = False
 
     def request(self) -> None:
+        """Do as `hurry`, and report that pass in `progress`."""
+        self.hurry()
+        self._requested = self._pass
+
+    def hurry(self) -> None:
         """Begin a pass that ignores the budget, in place of the current one."""
         total = sum(self._size(family) for family in Family)
-        self._pass = self._requested = _Pass(self.deletions, requested=True, total=total)
+        self._pass = _Pass(self.deletions, requested=True, total=total)
 
     @property
     def hurried(self) -> bool:
@@ -204,7 +209,7 @@ class Eraser:
         if not current.cursor:
             self._begin_sweep(current)
         step = self._next_step(current)
-        self._compact(current.families[0], current.cursor, step.last, self._blob_cutoff(current))
+        self._compact(current.families[0], current.cursor, step.last, current.swept_blobs)
         current.done, current.since, current.failures = current.done + step.size, None, 0
         if step.last is not None:
             current.cursor = step.last + b"\0"
@@ -219,28 +224,21 @@ class Eraser:
             self._end(current)
 
     def _begin_sweep(self, current: _Pass) -> None:
-        """Choose the blob files to rewrite: as many as fit into half of the free space, and at least one more."""
+        """Choose the blob files to rewrite: as many as the disk has space for, and at least one more."""
         blobs = self._database.blob_files(current.families[0])
         if current.newest_blobs is None:
             current.newest_blobs = max(blobs, default=0)
         left = [number for number in blobs if current.swept_blobs < number <= current.newest_blobs]
-        space = self._database.reserve.free() // 2
+        space = self._blobs.space()
         count = max(1, sum(total <= space for total in accumulate(blobs[number] for number in left)))
         current.swept_blobs = left[count - 1] if count < len(left) else current.newest_blobs
-
-    def _blob_cutoff(self, current: _Pass) -> float | None:
-        """Return the share of the blob files that the current sweep rewrites; None if there are none."""
-        blobs = self._database.blob_files(current.families[0])
-        if not blobs:
-            return None
-        return min(1.0, (sum(number <= current.swept_blobs for number in blobs) + 0.5) / len(blobs))
 
     def _flush(self) -> None:
         for family in Family:
             self._database.family(family).flush(wait=True)  # after the last one, RocksDB deletes the WAL
 
-    def _compact(self, family: Family, first: bytes, last: bytes | None, blob_cutoff: float | None) -> None:
-        """Rewrite every file with keys from *first* to *last*, and their blobs in the oldest *blob_cutoff* of files."""
+    def _compact(self, family: Family, first: bytes, last: bytes | None, newest_blobs: int) -> None:
+        """Rewrite every file with keys from *first* to *last*, and their blobs in files up to *newest_blobs*."""
         database, handle = self._database, self._database.family(family)
         # These must disappear. A file that only spans the range may have no key in it, and then RocksDB skips it.
         old = {
@@ -251,9 +249,7 @@ class Eraser:
         options = CompactOptions()
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         options.set_exclusive_manual_compaction(False)
-        if blob_cutoff is not None:  # else blob files keep the deleted values until half of them is garbage
-            handle.set_options({_CUTOFF_OPTION: str(blob_cutoff)})
-        try:
+        with self._blobs.forced(newest_blobs):  # else blob files keep deleted values until there are enough of them
             while True:
                 handle.compact_range(first or None, last, options)  # swallows errors
                 names = {table.name for table in database.tables(family)}
@@ -262,9 +258,6 @@ class Eraser:
                     break
                 # Where files that it has just written lie between old ones, RocksDB may stop before the range ends.
                 old, first = left, max(first, min(table.first for table in left))
-        finally:
-            if blob_cutoff is not None:
-                handle.set_options({_CUTOFF_OPTION: str(BLOB_CUTOFF)})
         if left:
             raise database.background_error() or StoreError(
                 f"RocksDB has not compacted {min(left).name}, with {size_text(database.reserve.free())} free on the "

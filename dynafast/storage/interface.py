@@ -61,9 +61,14 @@ class CorruptFile:
 
 @dataclass(slots=True)
 class Batch:
-    """Changes that are applied in order, all or none of them."""
+    """Changes that are applied in order, all or none of them.
+
+    Attributes:
+        frees_space: the batch serves to delete data, so even a store that is `full` takes it if it can.
+    """
 
     ops: list[tuple[Family, bytes, bytes | Until | None]] = field(default_factory=list)  # None: delete
+    frees_space: bool = False
 
     def put(self, family: Family, key: bytes, value: bytes) -> None:
         """Add or replace one entry."""

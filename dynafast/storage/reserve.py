@@ -2,7 +2,7 @@
 
 RocksDB must write before it can free anything: to open, it turns its WAL into SST files, and to erase data it rewrites
 files. So the store keeps a file that holds space and no data. It lends all of it to each opening, and releases most of
-it for a requested compaction.
+it for a requested compaction. On a full disk, work that frees space borrows from it (`dynafast.storage.reclaiming`).
 
 The length of the file is the size of the reserve. While the space is lent the file is sparse, so neither a crash nor a
 series of restarts shrinks the reserve.
@@ -38,11 +38,13 @@ class Reserve:
     Attributes:
         size: the bytes of the reserve.
         short: whether the disk is too full to give back all that was lent.
+        borrowed: the bytes that `borrow` has freed, until `restore`.
     """
 
     def __init__(self, directory: Path, disk: int | None) -> None:
         self.size = 0
         self.short = False
+        self.borrowed = 0
         self._path = directory / FILE
         self._max = RESERVE_MAX if disk is None else min(RESERVE_MAX, disk // DISK_SHARE)
 
@@ -64,8 +66,20 @@ class Reserve:
             os.truncate(self._path, 0)
             os.truncate(self._path, self.size)
 
+    def borrowable(self) -> int:
+        """Return the bytes that `borrow` would free. Some are left even after a `release`."""
+        return max(self.releasable(), self.size // 2)
+
+    def borrow(self) -> None:
+        """Free a part of the reserve, which is `short` until `restore`."""
+        with suppress(OSError):
+            os.truncate(self._path, self.size - self.borrowable())
+            self.borrowed, self.short = self.borrowable(), True
+            os.truncate(self._path, self.size)
+
     def restore(self) -> None:
         """Take back as much of what was lent as the disk has."""
+        self.borrowed = 0
         self.short = self._allocate(0, self.size) < self.size
 
     def release(self) -> None:

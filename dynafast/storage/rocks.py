@@ -18,6 +18,7 @@ from rocksdict import ReadOptions, WriteBatch
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
 from dynafast._ext.submit import submit
 from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import Budget
 from dynafast.storage.database import Database
 from dynafast.storage.directory import opening_error
@@ -27,6 +28,7 @@ from dynafast.storage.flushing import Flusher, ThreadFlusher
 from dynafast.storage.headroom import COPIES, Headroom
 from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
 from dynafast.storage.opening import begin, finish
+from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import RESERVE_MAX
 from dynafast.storage.throttle import Backlog, Throttle
 
@@ -63,9 +65,11 @@ class RocksStore(Database):
         self.journal: Journal | None = None
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
         self.throttle = Throttle(lambda: self.accepted_bytes)
-        self.eraser = Eraser(self, lambda: self.accepted_bytes)
+        self._blobs = BlobCollector(self)
+        self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)
         self._ticked = -1  # `sequence` at the last `tick`
-        self._headroom = Headroom(self)
+        self._headroom = Headroom(self, self._blobs)
+        self._reclaimer = Reclaimer(self, self._headroom, self.eraser, lambda: self.accepted_bytes)
         self._watched = 0.0  # when `_watch_space` last looked
         self._allowed = 0  # `accepted_bytes` at which the free space is checked again
         self._cramped = False  # whether that check has failed since `_watch_space` last looked
@@ -148,30 +152,32 @@ class RocksStore(Database):
         if not batch.ops and not (self.journal and self.journal.entry()):
             self._check_open()
             return self.sequence
-        sequence = self._submit(partial(self._add, batch))
+        sequence = self._submit(partial(self._add, batch), frees_space=batch.frees_space and not self.staged)
         self.eraser.deletions += any(
             family in _ERASED and not isinstance(change, bytes) for family, _, change in batch.ops
         )
         return sequence
 
-    def _submit(self, add_more: Callable[[WriteBatch], int] | None) -> int:
+    def _submit(self, add_more: Callable[[WriteBatch], int] | None, *, frees_space: bool = False) -> int:
         """Write the staged writes and what *add_more* adds as one change. Return its sequence number."""
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
-        if self.accepted_bytes >= self._allowed:
-            self._check_space()
+        is_full = self.accepted_bytes >= self._allowed and not self._has_space()
+        if is_full and not (frees_space and self._reclaimer.admits_deletions()):
+            raise self._withheld()
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
         self.accepted_bytes += size
         self.sequence += 1
+        if is_full:
+            self._withheld()  # it stays full for other writes
         return self.sequence
 
-    def _check_space(self) -> None:
-        """Allow as many more bytes as the disk has room for, or refuse the write that is being submitted."""
+    def _has_space(self) -> bool:
+        """Allow as many more bytes as the disk has room for. Return whether the write that is being submitted fits."""
         allowance = 0 if self._cramped else self._headroom.allowance()
         self._allowed, self._cramped = self.accepted_bytes + allowance, not allowance
-        if self._cramped and self.accepted_bytes + sum(map(len, self.staged.values())) > self._granted:
-            raise self._withheld()
+        return not self._cramped or self.accepted_bytes + sum(map(len, self.staged.values())) <= self._granted
 
     def _add(self, batch: Batch, changes: WriteBatch) -> int:
         """Add *batch* to *changes*; return the bytes of its keys and values."""
@@ -281,7 +287,10 @@ class RocksStore(Database):
         """Keep up the reserve, and have the next write check the free space, which other programs change too."""
         if (now := time.monotonic()) - self._watched >= RESERVE_S:
             self._watched, self._allowed, self._cramped = now, 0, False
-            if not self.eraser.hurried:
+            with suppress(StoreError):  # a full disk may refuse the options file
+                self._blobs.adjust(now)
+            self._reclaimer.tick(now)
+            if not (self.eraser.hurried or self.reserve.borrowed):
                 self.reserve.grow(lambda: self.usage()[1], self._headroom.needed)
 
     def backlog(self) -> Backlog:

@@ -13,7 +13,6 @@ _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
 
 _BLOB_SIZE_MIN = 4096  # smaller values stay in the tables: docs/internals/rocksdb.md says why
-BLOB_CUTOFF = 0.25  # RocksDB's default: a compaction rewrites the blobs of its keys in this oldest share of the files
 
 # Cuts the index and the filter of new SST files into small blocks. That adds 2 µs to a lookup. But whole ones that do
 # not fit into the block cache make each lookup load a megabyte: 217 µs instead of 19.
@@ -83,8 +82,13 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_level_zero_stop_writes_trigger(96)
     options.set_soft_pending_compaction_bytes_limit(0)
     options.set_hard_pending_compaction_bytes_limit(0)
+    options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))
+    options.set_max_compaction_bytes(budget.compaction)
     if family is not Family.OBJECTS:
         options.set_write_buffer_size(budget.small_memtable)
+        options.set_max_bytes_for_level_base(
+            budget.within_disk(256 * _MIB, 128)
+        )  # the feed's log and hints can be large
         return options
     options.set_write_buffer_size(budget.memtable)
     # Most keys that are looked for are not in the write buffer. A filter spares the search there, which is a tenth of
@@ -96,8 +100,6 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     # Keys are hashed, so each merge of level 0 rewrites all of the level below. Up to this size that is the only level.
     options.set_max_bytes_for_level_base(budget.within_disk(16 * budget.memtable, 32))
     options.set_level_zero_file_num_compaction_trigger(budget.level0_trigger)
-    options.set_target_file_size_base(budget.within_disk(64 * _MIB, 512, _MIB // 8))
-    options.set_max_compaction_bytes(budget.compaction)
     # Values of some KB are written once, to files of their own, and compaction moves only keys and pointers. At 2000
     # puts of 20 KB a second, the p99.9 of a put was 4 ms instead of 24 ms (2 cores, 0.7 GB of objects).
     options.set_enable_blob_files(True)
@@ -105,6 +107,7 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_blob_compression_type(DBCompressionType.lz4())
     options.set_blob_file_size(budget.within_disk(64 * _MIB, 128))
     options.set_enable_blob_gc(True)
+    options.set_blob_gc_age_cutoff(0.0)  # until `dynafast.storage.blobs` finds garbage
     options.set_blob_gc_force_threshold(0.5)  # rewrite the oldest blob files once half of them is overwritten
     return options
 

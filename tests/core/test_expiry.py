@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from dynafast.core.repair import tombstones
+from dynafast.errors import StoreError
 from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import Op
 from tests.core.harness import MS, Cluster
@@ -214,3 +215,18 @@ def test_a_bad_ttl_is_refused_and_nothing_is_written(ttl: Any) -> None:
     cluster = Cluster(3)
     assert cluster.client(0).ask(Op.PUT, b"k", b"v", None, W1, {"ttl": ttl})[CODE] == "bad-request"
     assert all(member.store.get(okey(b"k")) is None for member in cluster.members)
+
+
+def test_a_full_store_deletes_expired_values(monkeypatch) -> None:
+    cluster = Cluster(1)
+    [member] = cluster.members
+    put(cluster.client(0), b"key", b"value", ttl=1000)
+    write = member.store.write
+
+    def only_to_free_space(batch):
+        if not batch.frees_space:
+            raise StoreError("the disk is full")
+        return write(batch)
+
+    monkeypatch.setattr(member.store, "write", only_to_free_space)
+    cluster.run_until(lambda: member.node.cluster.replica.gc.expired == 1, limit_ms=30_000)

@@ -9,6 +9,7 @@ import pytest
 from dynafast.errors import StoreError
 from dynafast.storage import rocks
 from dynafast.storage.budget import MIB, Budget
+from dynafast.storage.interface import Batch, Family
 from dynafast.storage.reserve import FILE, PLENTY, Reserve
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux allocates the reserve")
@@ -64,6 +65,17 @@ def test_writes_stop_before_level_0_outgrows_the_space_for_its_merge(store) -> N
     assert 1 * MIB < store.number("live-sst-files-size") < 5 * MIB
 
 
+@pytest.mark.parametrize("family", [Family.MERKLE, Family.HINTS, Family.META])
+def test_the_feed_log_hints_and_the_expiry_index_need_space_for_their_merges_too(store, family) -> None:
+    store.family(family).set_options({"disable_auto_compactions": "true"})
+    store.write(Batch([(family, os.urandom(8), os.urandom(3000)) for _ in range(2000)]))
+    store.family(family).flush()
+    store.reserve.free = lambda: 5 * MIB
+    store.tick()
+    with pytest.raises(StoreError, match="the disk is full"):
+        store.put(b"does not fit", b"1")
+
+
 def test_writes_stop_in_time_on_a_disk_that_they_fill_between_two_ticks(store) -> None:
     store.reserve.free = lambda: 13 * MIB - store.usage()[1]
     store.tick()
@@ -77,8 +89,8 @@ def test_writes_stop_in_time_on_a_disk_that_they_fill_between_two_ticks(store) -
     assert not store.full
 
 
-@pytest.mark.parametrize(("size", "enough", "too_little"), [(3000, 4, 2), (100_000, 8, 6)])
-def test_compacted_data_needs_space_for_one_compaction_and_its_blobs(store, size, enough, too_little) -> None:
+@pytest.mark.parametrize(("size", "enough", "too_little"), [(3000, 4, 2), (100_000, 2, 1)])
+def test_compacted_data_needs_space_for_one_compaction_but_not_for_clean_blobs(store, size, enough, too_little) -> None:
     write(store, 24 * MIB, size)
     store._objects.compact_range(None, None)
     store.reserve.free = lambda: enough * MIB

@@ -150,7 +150,7 @@ class FeedLog:
             else:
                 high = middle - 1
         if floor != self.floor:
-            batch = Batch()
+            batch = Batch(frees_space=True)
             batch.delete_range(Family.MERKLE, LOG_PREFIX + self.floor, LOG_PREFIX + floor + b"\0")
             batch.put(Family.MERKLE, LOG_PREFIX, floor + self._starts)
             self._store.write(batch)

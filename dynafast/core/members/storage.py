@@ -46,7 +46,7 @@ class StorageAnswers(BackgroundTask):
             raise BadRequestError("COMPACT takes a boolean: whether to start a compaction")
         if fields[0]:
             self._asked = self.cluster.clock.now(), self.runner.now_ns + SWEEP_NS
-            if self.cluster.store.full:  # this releases the reserve, without which no expired value can be deleted
+            if self.cluster.store.full:  # this releases the reserve, so that clients can delete at once
                 self.cluster.store.compact()
         if self._asked is None:
             connection.reply(id, self.cluster.store.compaction())

@@ -164,7 +164,7 @@ class Drop(BackgroundTask):
         left = [p for p in left if not runner.task(Take).busy(p)]  # this node was given a seat since
         left = [p for p in left if cluster.replica.trees.root(p) == roots[p]]  # not written to since
         while left:
-            batch = Batch()
+            batch = Batch(frees_space=True)
             modes: dict[int, tuple[int, bytes]] = {}
             while left and len(batch.ops) < BATCH_OPS_MAX:
                 partition = left.pop()

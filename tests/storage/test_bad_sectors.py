@@ -1,0 +1,88 @@
+"""A sector that stays unreadable makes its file corrupt; `test_corrupt_files.py` has what follows.
+
+The situations run in a child process, in which `bad_sector.c` fails RocksDB's reads.
+"""
+
+import multiprocessing
+import os
+import subprocess
+import sys
+import threading
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.storage import sectors
+from dynafast.storage.interface import Family
+from dynafast.storage.rocks import RocksStore
+from tests.client.server import wait_until
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="preloads a library")
+
+
+@pytest.fixture(scope="module")
+def child(tmp_path_factory):
+    library = tmp_path_factory.mktemp("shim") / "bad_sector.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("bad_sector.c")], check=True)
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        with patch.dict(os.environ, LD_PRELOAD=f"{os.environ.get('LD_PRELOAD', '')} {library}"):
+            pool.submit(os.getpid).result()
+        yield pool
+
+
+def store_with_bad_sector(directory, suffix):
+    sectors.PAUSE_S = 0.01
+    store = RocksStore(directory)
+    for number in range(100):
+        store.put(b"%03d" % number, os.urandom(2000 if suffix == "sst" else 5000))
+    store._objects.flush()
+    [file] = directory.glob(f"*.{suffix}")
+    Path(f"{file}.bad").touch()
+    return store, file
+
+
+def compaction_meets_it(directory, suffix):
+    store, file = store_with_bad_sector(directory, suffix)
+    store.put(b"050+", b"overlaps")
+    store.set_blob_cutoff(1.0)
+    store._objects.compact_range(None, None)
+
+    def takes_writes():
+        store.tick()
+        with suppress(StoreError):
+            return store.put(b"key", b"value")
+
+    wait_until(takes_writes, "the file is set aside")
+    assert [found.name for found in store.corrupt_files] == [file.name if suffix == "sst" else "a blob file"]
+    assert any(isinstance(found, CorruptRecordError) for found in store.get_many([b"%03d" % n for n in range(100)]))
+    store.close()
+
+
+def read_meets_it(directory, stays):
+    store, file = store_with_bad_sector(directory, "sst")
+    decided = threading.Event()
+    with patch.object(sectors.time, "sleep", lambda _: decided.wait(60)):
+        with pytest.raises(StoreError, match="Input/output error") as raised:
+            store.scan(Family.OBJECTS, b"", None, limit=100)
+        assert not isinstance(raised.value, CorruptRecordError)
+        if not stays:
+            Path(f"{file}.bad").unlink()
+        decided.set()
+    wait_until(lambda: not store._sectors._checking.locked(), "the sector is checked")
+    store.tick()
+    assert [found.name for found in store.corrupt_files] == ([file.name] if stays else [])
+    store.close()
+
+
+@pytest.mark.parametrize("suffix", ["sst", "blob"])
+def test_writes_continue_after_a_compaction_has_met_a_bad_sector(child, tmp_path, suffix):
+    child.submit(compaction_meets_it, tmp_path, suffix).result()
+
+
+@pytest.mark.parametrize("stays", [True, False])
+def test_a_read_error_makes_a_file_corrupt_only_if_it_stays(child, tmp_path, stays):
+    child.submit(read_meets_it, tmp_path, stays).result()
