@@ -6,6 +6,7 @@ payload. That is a page of states, compressed with zstd, or any other CBOR item,
 May not: trust a file, whatever its checksums.
 """
 
+import os
 import struct
 import sys
 import zlib
@@ -27,6 +28,7 @@ MARK = b"\xffDFBLOCK"
 LEVEL = 1  # a higher one takes much longer and saves little
 BLOCK_MAX = 256 * 1024 * 1024  # bytes, compressed or not
 PIECE_SIZE = 16 * 1024 * 1024  # a larger block is measured before it is kept
+CHECK_SIZE = 1024 * 1024  # of one read, while the checksum of such a block is computed
 
 _ZSTD = b"\x28\xb5\x2f\xfd"  # begins each frame, and no stream of zlib
 _HEAD = struct.Struct(f">{len(MARK)}sIQ")
@@ -46,9 +48,7 @@ def write_block(file: BinaryIO, item: object) -> int:
 def read_block(file: BinaryIO) -> Any:
     """Return the page or the item of the next block; None if it is corrupt or there is none."""
     mark, size, checksum = _HEAD.unpack(file.read(_HEAD.size).ljust(_HEAD.size, b"\0"))
-    if mark != MARK or size > BLOCK_MAX or xxhash.xxh3_64_intdigest(payload := file.read(size)) != checksum:
-        return None
-    if len(payload) != size:  # a corrupt length that reaches beyond the end of the file
+    if mark != MARK or size > BLOCK_MAX or (payload := _read_payload(file, size, checksum)) is None:
         return None
     is_page = payload.startswith(_ZSTD)
     try:
@@ -59,6 +59,20 @@ def read_block(file: BinaryIO) -> Any:
         return StatePage(data) if is_page else loads(data)
     except (ValueError, zlib.error, zstd.ZstdError):
         return None
+
+
+def _read_payload(file: BinaryIO, size: int, checksum: int) -> bytes | None:
+    """Return the next bytes if they have the checksum. *size* may be corrupt, so a large one is checked in pieces."""
+    if size > PIECE_SIZE:
+        digest, left = xxhash.xxh3_64(), size
+        while piece := file.read(min(left, CHECK_SIZE)):
+            digest.update(piece)
+            left -= len(piece)
+        if left or digest.intdigest() != checksum:
+            return None
+        file.seek(-size, os.SEEK_CUR)
+    payload = file.read(size)
+    return payload if len(payload) == size and xxhash.xxh3_64_intdigest(payload) == checksum else None
 
 
 def _pieces(payload: bytes, stream: Any) -> Iterator[bytes]:
