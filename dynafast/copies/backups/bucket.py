@@ -6,57 +6,44 @@ if another writer was faster, and a read fails if a prune has replaced or delete
 
 import io
 import os
+import secrets
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from functools import cached_property
+from itertools import islice
 from tempfile import SpooledTemporaryFile
 from typing import Any, BinaryIO, cast
 
-import botocore.session
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
+from botocore.exceptions import BotoCoreError
 
+from dynafast.backoff import Backoff
 from dynafast.copies.backups.files import INDEX
 from dynafast.copies.backups.repository import BackupError
+from dynafast.copies.backups.s3_client import ChangedError, ConcurrentWriteError, S3Client
 
-PART_SIZE = 16 * 1024 * 1024  # of an upload. It doubles every 1,000 parts, since S3 takes only 10,000
+PART_SIZE, PART_SIZE_MAX = 16 * 1024 * 1024, 4 * 1024**3  # of an upload, at least and at most
+PLANNED_PARTS, EQUAL_PARTS = 3_000, 9_000  # of the 10,000 that S3 takes; see `part_size`
 READ_MIN, READ_MAX = 64 * 1024, 8 * 1024 * 1024  # bytes of one request; it doubles while reading is sequential
 ATTEMPTS_COUNT = 5
-_CHANGED = ("PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey", "NoSuchUpload")
-
-
-class _ChangedError(OSError):
-    """An object is no longer what it was."""
+CONFLICT_RETRY = Backoff(0.2, 2.0)
+WRITE_ID = "dynafast-write-id"  # in an object's metadata
 
 
 class Bucket:
-    """See `Repository`. Credentials, region and endpoint are found as by the AWS CLI."""
+    """See `Repository`."""
 
     def __init__(self, bucket: str, prefix: str) -> None:
         self.location = f"s3://{bucket}/{prefix}".rstrip("/")
         self._bucket, self._prefix = bucket, prefix and prefix + "/"
         self._listed: dict[str, tuple[int, str]] | None = None  # name -> size and ETag
-
-    @cached_property
-    def _client(self) -> Any:
         config = Config(connect_timeout=10, retries={"mode": "standard", "total_max_attempts": ATTEMPTS_COUNT})
-        return botocore.session.get_session().create_client("s3", config=config)
+        self._client = S3Client(config)
 
     def request(self, operation: str, name: str | None = None, **fields: object) -> Any:
         """Return the response to a request, about one file if *name* is given."""
         key = {} if name is None else {"Key": self._prefix + name}
-        try:
-            return getattr(self._client, operation)(Bucket=self._bucket, **key, **fields)
-        except ClientError as error:
-            code, message = (error.response.get("Error", {}).get(field) for field in ("Code", "Message"))
-            raise (_ChangedError if code in _CHANGED else ConnectionError)(f"{message} ({code})") from error
-        except NoCredentialsError as error:
-            raise ConnectionError(
-                "no credentials were found: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and its secret"
-            ) from error
-        except (BotoCoreError, ValueError) as error:  # its text may have the endpoint's URL, and a password in that
-            cause = type(error).__name__ if "@" in str(error) else str(error)
-            raise ConnectionError(cause) from error
+        return self._client.request(operation, Bucket=self._bucket, **key, **fields)
 
     def _objects(self) -> dict[str, tuple[int, str]]:
         if self._listed is not None:
@@ -81,14 +68,14 @@ class Bucket:
         return io.BufferedReader(_Download(self, name, *self._objects()[name]))
 
     @contextmanager
-    def replacing(self, name: str) -> Iterator[BinaryIO]:
+    def replacing(self, name: str, size: int = 0) -> Iterator[BinaryIO]:
         """See `Repository.replacing`."""
         known = self._objects().get(name)
-        upload = _Upload(self, name, {"IfMatch": known[1]} if known else {"IfNoneMatch": "*"})
+        upload = _Upload(self, name, {"IfMatch": known[1]} if known else {"IfNoneMatch": "*"}, size)
         try:
             yield cast("BinaryIO", upload)
             self._objects()[name] = upload.finish()
-        except _ChangedError as error:
+        except ChangedError as error:
             raise BlockingIOError from error
         finally:
             upload.abandon()
@@ -127,42 +114,82 @@ class Bucket:
         return nullcontext()
 
 
+def part_size(number: int, estimate: int) -> int:
+    """Return the size of a part, counted from 1, of a file that is expected to have *estimate* bytes.
+
+    Some servers, such as Cloudflare R2, need parts of one size. So the size grows only if the estimate was far too low,
+    and the upload would otherwise run out of parts.
+    """
+    doublings = max(0, (number - EQUAL_PARTS) // 100)
+    return min(PART_SIZE_MAX, max(PART_SIZE, estimate // PLANNED_PARTS) << doublings)
+
+
 class _Upload:
     """A file that is being written. It appears whole or not at all, and only if *condition* holds then."""
 
-    def __init__(self, bucket: Bucket, name: str, condition: dict[str, str]) -> None:
-        self._bucket, self._name, self._condition = bucket, name, condition
+    def __init__(self, bucket: Bucket, name: str, condition: dict[str, str], estimate: int) -> None:
+        self._bucket, self._name, self._condition, self._estimate = bucket, name, condition, estimate
+        self._metadata = {WRITE_ID: secrets.token_hex(16)}
         self._part = SpooledTemporaryFile(2 * PART_SIZE)  # noqa: SIM115 - `abandon` closes it
         self._parts: list[dict[str, object]] = []
         self._id: str | None = None
         self._size = 0
 
     def write(self, data: bytes) -> int:
-        if self._part.tell() >= PART_SIZE << len(self._parts) // 1000:
+        rest = memoryview(data)
+        while len(rest) > (free := part_size(len(self._parts) + 1, self._estimate) - self._part.tell()):
+            self._part.write(rest[:free])
             self._send_part()
+            rest = rest[free:]
+        self._part.write(rest)
         self._size += len(data)
-        return self._part.write(data)
+        return len(data)
 
     def _send_part(self) -> None:
-        self._id = self._id or self._bucket.request("create_multipart_upload", self._name)["UploadId"]
+        if self._id is None:
+            self._id = self._bucket.request("create_multipart_upload", self._name, Metadata=self._metadata)["UploadId"]
         number = len(self._parts) + 1
-        self._part.seek(0)
         sent = self._bucket.request("upload_part", self._name, UploadId=self._id, PartNumber=number, Body=self._part)
         self._parts.append({"PartNumber": number, "ETag": sent["ETag"]})
         self._part.seek(0)
         self._part.truncate()
 
     def finish(self) -> tuple[int, str]:
-        """Make the object appear, and return its size and ETag."""
-        if self._id is None:
-            self._part.seek(0)
-            done = self._bucket.request("put_object", self._name, Body=self._part, **self._condition)
-        else:
+        """Make the object appear, and return its size and ETag.
+
+        If a response is lost, the retry meets the object of the first attempt, and its condition fails. The write id
+        tells that object from another writer's.
+        """
+        if self._id is not None:
             self._send_part()
-            fields = {"UploadId": self._id, "MultipartUpload": {"Parts": self._parts}, **self._condition}
-            done = self._bucket.request("complete_multipart_upload", self._name, **fields)
-            self._id = None
-        return self._size, done["ETag"]
+        try:
+            stored = self._commit()
+        except OSError:
+            if (stored := self._own_object()) is None:
+                raise
+        self._id = None
+        return self._size, stored["ETag"]
+
+    def _commit(self) -> Any:
+        fields: dict[str, object]
+        if self._id is None:
+            operation, fields = "put_object", {"Body": self._part, "Metadata": self._metadata}
+        else:
+            operation = "complete_multipart_upload"
+            fields = {"UploadId": self._id, "MultipartUpload": {"Parts": self._parts}}
+        for pause_s in islice(CONFLICT_RETRY, ATTEMPTS_COUNT - 1):
+            with suppress(ConcurrentWriteError):  # the other write may be this one's first attempt
+                return self._bucket.request(operation, self._name, **fields, **self._condition)
+            time.sleep(pause_s)
+        return self._bucket.request(operation, self._name, **fields, **self._condition)
+
+    def _own_object(self) -> Any:
+        """Return the description of the object if this upload has stored it, and otherwise None."""
+        with suppress(OSError):
+            found = self._bucket.request("head_object", self._name)
+            if self._metadata[WRITE_ID] in found["Metadata"].values():  # servers differ in the case of the names
+                return found
+        return None
 
     def abandon(self) -> None:
         """Free the parts, unless the upload is finished."""
@@ -202,12 +229,32 @@ class _Download(io.RawIOBase):
         return len(data)
 
     def _fetch(self, start: int, end: int) -> bytes:
+        """Return a range. If that fails before and after a read of the index succeeds, the object is to blame.
+
+        A server reports a corrupt object, or one whose encryption key is lost, much as it reports an outage.
+        """
+        try:
+            return self._get(start, end)
+        except ConnectionError:
+            if self._name == INDEX or not self._is_index_served():
+                raise
+        try:
+            return self._get(start, end)
+        except ConnectionError as error:
+            raise OSError(str(error)) from error
+
+    def _is_index_served(self) -> bool:
+        with suppress(OSError, BotoCoreError):
+            return bool(self._bucket.request("get_object", INDEX)["Body"].read())
+        return False
+
+    def _get(self, start: int, end: int) -> bytes:
         for _ in range(ATTEMPTS_COUNT):
             try:
                 found = self._bucket.request(
                     "get_object", self._name, Range=f"bytes={start}-{end - 1}", IfMatch=self._etag
                 )
-            except _ChangedError as error:
+            except ChangedError as error:
                 path = f"{self._bucket.location}/{self._name}"
                 raise BackupError(f"a backup or prune has changed {path} meanwhile: run this again") from error
             with suppress(BotoCoreError):  # botocore retries a request, but not the transfer of its body

@@ -36,7 +36,7 @@ class Directory:
         return (self._path / name).open("rb")
 
     @contextmanager
-    def replacing(self, name: str) -> Iterator[BinaryIO]:
+    def replacing(self, name: str, size: int = 0) -> Iterator[BinaryIO]:  # noqa: ARG002 - only buckets need it
         """See `Repository.replacing`."""
         path = self._path / name
         if name != INDEX or not path.exists():

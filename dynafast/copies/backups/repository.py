@@ -31,8 +31,11 @@ class Repository(Protocol):
     def open(self, name: str) -> BinaryIO:
         """Open a file to read and seek. Raises FileNotFoundError."""
 
-    def replacing(self, name: str) -> AbstractContextManager[BinaryIO]:
-        """Yield a new file to append to. It gets its name, whole and durably, unless the block fails."""
+    def replacing(self, name: str, size: int = 0) -> AbstractContextManager[BinaryIO]:
+        """Yield a new file to append to. It gets its name, whole and durably, unless the block fails.
+
+        *size* is a rough estimate of its bytes, which matters only if it may be very large.
+        """
 
     def delete(self, name: str) -> None:
         """Delete a file."""

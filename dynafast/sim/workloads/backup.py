@@ -45,7 +45,7 @@ class MemoryRepository:
         return BytesIO(self.files[name])
 
     @contextmanager
-    def replacing(self, name: str) -> Iterator[BinaryIO]:
+    def replacing(self, name: str, size: int = 0) -> Iterator[BinaryIO]:  # noqa: ARG002 - only buckets need it
         """See `Repository`."""
         yield (file := BytesIO())
         if self._sim.faulty and self._rng.random() < FAILING:
