@@ -91,9 +91,9 @@ def export(
     with open_client(at, timeout) as client, reporting() as report:
         meter = Meter("export", report, rate=rate)
         job = exporting.export(file, start, meter, lines=kind == "jsonl", skipped=skipped if skip_unreadable else None)
-        count, lacks_fences = run(job, source=client)
-    if lacks_fences:
-        warn("the fencing tokens of atomic keys are left out, since a node runs an earlier release")
+        count, warnings = run(job, source=client)
+    for warning in warnings:
+        warn(warning)
     size = file.stat().st_size
     summary = f"{file} has {count_text(count, 'key')}, {size_text(size)}"
     if incomplete:

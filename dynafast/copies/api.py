@@ -62,7 +62,8 @@ def backup(
     """Add a backup of a running cluster to a directory or a bucket, as ``dynafast backup`` does.
 
     The first is full. If all nodes run with ``--feed``, later ones save only what has changed. A call that fails or is
-    interrupted leaves the earlier backups as they were (docs/operations/backup.md).
+    interrupted leaves the earlier backups as they were. A full backup first waits for hinted handoff. If hints remain,
+    a warning goes to the logger ``dynafast`` (docs/operations/backup.md).
 
     Args:
         client: a client of the cluster. Other threads may use it meanwhile.
@@ -82,10 +83,12 @@ def backup(
     if keep is not None and operator.index(keep) < 1:
         raise ConfigError(f"keep must be at least 1, got {keep}")
     backups, covered = backups_at(location), covered_prefix(client, as_bytes(prefix, "a prefix"))
-    job = save(backups, covered, full=full, timeout_s=as_seconds(timeout), rate=rate, progress=progress)
+    job = save(
+        backups, covered, full=full, timeout_s=as_seconds(timeout), rate=rate, progress=progress, warn=_log.warning
+    )
     found, size, reason = run(job, source=client)
     if keep is not None:
-        prune(backups, keep, progress=progress)
+        prune(backups, keep, progress=progress, postponed=_log.warning)
     return BackupResult(
         found.number, found.parent is None, reason, found.data_ms / 1000, found.keys, found.deletions, size
     )

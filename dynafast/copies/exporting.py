@@ -16,8 +16,9 @@ from dynafast.copies.archive import AFTER_A_GAP, ArchiveReader, ArchiveWriter, H
 from dynafast.copies.backups.directory import private, sync_directory, sync_file
 from dynafast.copies.formats.lines import LineWriter
 from dynafast.copies.formats.rows import version_of
+from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Job, of_source
-from dynafast.copies.pipeline import Meter, Page, copy
+from dynafast.copies.pipeline import Meter, Page, copy, retried
 from dynafast.copies.sources import RowSource, definitions
 from dynafast.copies.states import redacted
 from dynafast.dynamodb.layout import CATALOG_KEY
@@ -50,17 +51,20 @@ class _Sink:
 
 
 class Exported(NamedTuple):
-    """How many keys an export has, and whether its atomic keys lack their fencing tokens."""
+    """How many keys an export has, and a sentence about each thing that it may lack."""
 
     keys: int
-    lacks_fences: bool
+    warnings: list[str]
 
 
 def export(
     path: Path, prefix: bytes, meter: Meter, *, lines: bool, skipped: Callable[[int], object] | None = None
 ) -> Job[Exported]:
     """Save the source cluster's keys with a prefix. *skipped*: see `RowSource`."""
-    cluster = (yield from of_source(Call.status))["cluster"]
+    status = yield from of_source(Call.status)
+    cluster, warnings = status["cluster"], []
+    if not (status.get("standby") or {}).get("complete", True):
+        warnings.append("the cluster is a standby whose full copy is unfinished: keys may be missing or stale")
     tables: dict[bytes, bytes] | None = None  # unknown; an import says so if it misses a definition
     try:
         tables = (yield from of_source(partial(definitions, prefix=prefix))) if prefix or lines else {}
@@ -75,6 +79,8 @@ def export(
             if prefix and tables and sink.cursor is None:  # the catalog has the empty key, so the scan misses it
                 catalog = ATOMIC_PREFIX + item_key(CATALOG_KEY, b"")
                 sink.first = [Row(catalog + name, (version_of(record),), None) for name, record in tables.items()]
+            if warning := (yield from retried(await_handoff)).warning("the export"):
+                warnings.append(warning)
             source = RowSource(cluster, prefix, sink.cursor, skipped)
             meter.part = None if sink.cursor else lambda: source.part
             yield from copy(source, sink, meter)
@@ -84,7 +90,9 @@ def export(
         raise ExportFileError(f"{path} exists: name another file, or delete this one") from None
     except OSError as error:
         raise ExportFileError(f"{path} cannot be written: {error.strerror or error}") from error
-    return Exported(sink.keys, source.lacks_fences)
+    if source.lacks_fences:
+        warnings.append("the fencing tokens of atomic keys are left out, since a node runs an earlier release")
+    return Exported(sink.keys, warnings)
 
 
 @contextmanager

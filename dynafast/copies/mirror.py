@@ -18,6 +18,7 @@ from dynafast.backoff import Backoff
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, Writer, is_final
 from dynafast.client.feed import Consumer, PackedPage
+from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, target_core
 from dynafast.copies.listing import Listing, part_before, sweep
 from dynafast.copies.pipeline import Meter, OnProgress, Page, Progress, copy
@@ -58,6 +59,7 @@ class _Changes:
         cursor: where the feed continues behind the pages that it has read; empty: all keys must be copied.
         time, read_at: the source's time and the monotonic one, after the last read.
         part: how much of a full copy has been read.
+        reads_all_logs: until it has caught up, a new consumer waits briefly for all logs, and not only for a quorum.
     """
 
     ask: Callable[[Begin[Any]], Job[Any]]
@@ -67,6 +69,7 @@ class _Changes:
     time: int = 0
     read_at: float = 0.0
     part: float = 0.0
+    reads_all_logs: bool = False
     _is_scanning: bool = False
     _consumer: Consumer | None = None
     _slowness: int = SLOWNESS_MIN  # see `Consumer`
@@ -98,7 +101,14 @@ class _Changes:
         consumer, self._consumer = self._consumer, None
         if consumer is None:
             timeout_s = self.timeout_s / SLOWNESS_MIN
-            consumer = Consumer(b"", self.cursor or None, existing=True, timeout=timeout_s, slowness=self._slowness)
+            consumer = Consumer(
+                b"",
+                self.cursor or None,
+                existing=True,
+                timeout=timeout_s,
+                follow=not self.reads_all_logs,
+                slowness=self._slowness,
+            )
         pages: list[PackedPage] = []
         try:
             while not pages or _has_backlog(pages):
@@ -111,6 +121,8 @@ class _Changes:
             consumer = None  # apply what has arrived: it may be the last that the source ever sends
         if pages[0].caught_up and self._slowness > SLOWNESS_MIN and not pages[0].states:
             self._slowness, consumer = self._slowness // 2, None
+        if pages[-1].caught_up and self.reads_all_logs:
+            self.reads_all_logs, consumer = False, None
         self._consumer = consumer
         return pages, call._core.time
 
@@ -171,19 +183,29 @@ class Mirror:
                 "full copy", None if self._role.complete else self._progress, rate=self._rate, part=lambda: changes.part
             )
             try:
-                yield from copy(changes, self, meter, writers=1, retry=operator.call)  # `_retried` does that
+                if not (changes.cursor or self._once):  # with `once`, `_attach` has done that
+                    yield from self._retried("source", self._await_hints)
+                yield from self._catch_up(meter)
+                if (yield from self._is_sweep_due()):
+                    yield from self._sweep()
+                    yield from self._catch_up_with_sweep(meter)
             except (FeedGapError, BadCursorError) as error:
                 yield from self._start_over(error)
                 changes.cursor, changes.part = b"", 0.0
                 continue
             was_complete, vouched_at, marked_at = self._role.complete, marked_at, changes.read_at
-            yield from self._caught_up(vouched_at)
+            self._caught_up(vouched_at)
             if meter.progress is not None:
                 meter.progress(Progress(meter.step, meter.keys, 1.0))
             if self._once or not was_complete or (yield from now()) >= self._saved_at + CHECKPOINT_S:
                 yield from self._checkpoint()
             if self._once:
+                if not self._role.swept:
+                    self._notify(_NOT_SWEPT)
                 return
+
+    def _catch_up(self, meter: Meter) -> Job[None]:
+        return copy(self._changes, self, meter, writers=1, retry=operator.call)  # `_retried` does that
 
     # ---- the start
 
@@ -212,7 +234,7 @@ class Mirror:
         elif not role.cursor:
             role = _for_full_copy(role)  # an earlier mirror may have copied keys that have been deleted since
         if self._once:
-            yield from self._of_source(_await_hints)
+            yield from self._retried("source", self._await_hints)
         nonce = (yield from target_core()).random.randbytes(8)
         self._role = role = role._replace(generation=role.generation + 1, nonce=nonce, sequence=0)
         if role.generation >> 62 - COUNTER_BITS:
@@ -228,6 +250,15 @@ class Mirror:
             raise RefusedError(_EMPTY_SOURCE, code="conflict")
         if is_demoted:
             raise RefusedError(_DEMOTED_SOURCE, code="conflict")
+
+    def _await_hints(self) -> Job[None]:
+        """Wait for hinted handoff. A mirror that keeps running can do without, since the feed has each delivery."""
+        backlog = yield from await_handoff(self._timeout_s)
+        if (warning := backlog.warning("the standby")) is None:
+            return
+        if self._once and (backlog.hints or backlog.unreached):
+            raise UnavailableError(f"{warning}: run this again once dynafast status shows no hints")
+        self._notify(warning)
 
     def _start_over(self, error: DynafastError) -> Job[None]:
         cause = "the source's feed has a gap" if isinstance(error, FeedGapError) else "the checkpoint is invalid"
@@ -259,11 +290,8 @@ class Mirror:
             )
             self.count += len(page)
 
-    def _caught_up(self, vouched_at: float) -> Job[None]:
+    def _caught_up(self, vouched_at: float) -> None:
         """Finish a full copy, and note that the standby has all writes from before a moment."""
-        is_due = not self._role.complete or (yield from now()) >= self._swept_at + SWEEP_AGAIN_S
-        if not self._role.swept and is_due:
-            yield from self._sweep()
         if not self._role.complete:
             self._notify("the full copy is complete")
         synced = self._saved_time + from_ms(int((vouched_at - self._saved_at) * 1000))
@@ -277,6 +305,11 @@ class Mirror:
 
     # ---- after a full copy
 
+    def _is_sweep_due(self) -> Job[bool]:
+        if self._role.swept:
+            return False
+        return not self._role.complete or (yield from now()) >= self._swept_at + SWEEP_AGAIN_S
+
     def _sweep(self) -> Job[None]:
         """Delete the keys that only the standby has.
 
@@ -285,8 +318,17 @@ class Mirror:
         is_thorough = yield from self._of_target(_has_converged)
         if is_thorough or not self._role.complete:
             self._changes.forget()  # it may be older than what the sweep reads
+            self._changes.reads_all_logs = True  # the sweep may see a write that only one replica has
             yield from sweep(Listing(self._of_target), Listing(self._of_source).next, self._copy_keys, FEED_KEYS_MAX)
         self._role, self._swept_at = self._role._replace(swept=is_thorough), (yield from now())
+
+    def _catch_up_with_sweep(self, meter: Meter) -> Job[None]:
+        """Apply the writes that the sweep may have seen. Until then, the copy is not complete.
+
+        Take a key that was deleted within a gap, and is written again during the sweep. The full copy has not met it,
+        and the sweep finds it in both clusters. So the standby has the deleted value until that write arrives.
+        """
+        return self._catch_up(meter)
 
     def _copy_keys(self, keys: list[bytes]) -> Job[None]:
         while keys:
@@ -332,6 +374,10 @@ _EMPTY_SOURCE = (
 _DEMOTED_SOURCE = (
     "the source is demoted and the target has data, so they may be swapped."
     " Mirror from the cluster that has the data to keep, after dynafast promote if it is demoted"
+)
+_NOT_SWEPT = (
+    "a node of the standby is down or behind, and may keep keys that the source has deleted:"
+    " run this again once dynafast check succeeds on the standby"
 )
 _NO_STANDBY: dict[int, str] = {
     Phase.PROMOTING: "the target is being promoted",
@@ -402,18 +448,6 @@ def _has_converged(call: Call) -> Generator[Step, Any, bool]:
         return False
     found = yield from call.check(at=None, timeout=None)
     return not (found["divergent"] or found["unreachable"] or found["hints"])
-
-
-def _await_hints(call: Call) -> Generator[Step, Any, None]:
-    """Fail while a hint waits for a node that is up. A full copy lacks such a write until the handoff logs it again."""
-    alive = {node["name"]: node["address"] for node in (yield from call.ring(None, at=None))["nodes"] if node["alive"]}
-    for name, address in alive.items():
-        for hints in (yield from call.status(at=address))["hints"]:
-            if hints["target"] in alive:
-                raise UnavailableError(
-                    f"{name} still has hints for {hints['target']}, whose writes the standby may lack:"
-                    " run this again once dynafast status shows none"
-                )
 
 
 def _converge(call: Call) -> Generator[Step, Any, None]:

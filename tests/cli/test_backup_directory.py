@@ -163,6 +163,15 @@ def test_malformed_files_are_refused_whatever_their_checksums(run, path):
     assert usable(run, path) == [1, 2, 3, 4]
 
 
+def verify_within(path, memory):
+    return subprocess.run(
+        [sys.executable, "-m", "dynafast", "backup", str(path), "--verify"],
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (memory, memory)),
+        capture_output=True,
+        check=False,
+    )
+
+
 def test_a_block_that_would_fill_the_memory_is_refused(path):
     packer, mib = zlib.compressobj(wbits=-15), bytes(1 << 20)
     piece = packer.compress(mib) + packer.flush(zlib.Z_FULL_FLUSH)
@@ -170,13 +179,49 @@ def test_a_block_that_would_fill_the_memory_is_refused(path):
     packer = zstd.ZstdCompressor()
     first, piece = (packer.compress(mib, packer.FLUSH_BLOCK) for _ in range(2))
     forge(path, 4, first + piece * 4096 + packer.flush())
-    done = subprocess.run(
-        [sys.executable, "-m", "dynafast", "backup", str(path), "--verify"],
-        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (1 << 29, 1 << 29)),
-        capture_output=True,
-        check=False,
-    )
+    done = verify_within(path, 1 << 29)
     assert (done.returncode, done.stderr.count(b"is corrupt at byte")) == (4, 2), done.stderr
+
+
+def test_a_corrupt_block_length_needs_no_memory(path):
+    """The second file is long enough to have as many bytes as its first block claims."""
+    for number, hole in (3, 0), (4, 255 << 20):
+        data = bytearray(file(path, number).read_bytes())
+        struct.pack_into(">I", data, data.index(MARK) + len(MARK), 250 << 20)
+        summary = data.rindex(MARK)
+        with file(path, number).open("wb") as opened:
+            opened.write(data[:summary])
+            opened.seek(summary + hole)
+            opened.write(data[summary:-8] + struct.pack(">Q", summary + hole))
+    done = verify_within(path, 200 << 20)
+    assert (done.returncode, done.stderr.count(b"is corrupt at byte")) == (4, 2), done.stderr
+
+
+def test_a_marker_spoils_the_listing_until_the_repaired_file_is_read(run, path):
+    whole = file(path, 2).read_bytes()
+    file(path, 2).write_bytes(whole.replace(MARK, bytes(len(MARK)), 1))
+    assert usable(run, path, "--list") == [1, 2, 3, 4]
+    assert usable(run, path) == [1]
+    file(path, 2).write_bytes(whole)
+    assert usable(run, path, "--list") == [1]
+    assert values(path, 4)[b"k"] == b"4"
+    assert usable(run, path, "--list") == [1, 2, 3, 4]
+
+
+def test_a_reader_that_cannot_leave_a_marker_asks_for_a_full_backup(run, path, monkeypatch):
+    def read_only(*_):
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+
+    file(path, 2).write_bytes(file(path, 2).read_bytes().replace(MARK, bytes(len(MARK)), 1))
+    monkeypatch.setattr(Directory, "replacing", read_only)
+    done = run("backup", str(path), "--verify")
+    assert (done.status, "is corrupt" in done.err, "--full" in done.err) == (4, True, True)
+
+
+def test_a_large_block_that_does_not_compress_is_read_back(tmp_path):
+    large = State(b"key", [Version(0, 0, time, b"", os.urandom(6 << 20)) for time in range(3)])
+    add(tmp_path, [large])
+    assert latest(tmp_path, 1) == [large]
 
 
 def test_a_key_with_large_siblings_is_read_back(tmp_path):

@@ -100,6 +100,18 @@ def contents(client):
     return {key: found.values for page, _ in client.pages(atomic=True) for key, found in page}
 
 
+def between_runs(monkeypatch, *steps):
+    """Let a schedule take one step in place of each pause, and interrupt it after the last."""
+    left = list(steps)
+
+    def sleep(_seconds):
+        if not left:
+            raise KeyboardInterrupt
+        left.pop(0)()
+
+    monkeypatch.setattr(commands, "time", SimpleNamespace(monotonic=time.monotonic, sleep=sleep))
+
+
 def uploads(s3, url):
     """MinIO lists the unfinished uploads of one key only."""
     key = url.removeprefix("s3://backups/") + "/00000001.backup"
@@ -126,13 +138,7 @@ def test_a_schedule_outlasts_an_outage_and_leaves_an_empty_mount_point_alone(run
     share, away = tmp_path / "share", tmp_path / "away"
     steps = [lambda: share.rename(away), share.mkdir, (share / "shop").mkdir]
     steps.append(lambda: ((share / "shop").rmdir(), share.rmdir(), away.rename(share)))  # which must be empty
-
-    def sleep(_seconds):
-        if not steps:
-            raise KeyboardInterrupt
-        steps.pop(0)()
-
-    monkeypatch.setattr(commands, "time", SimpleNamespace(monotonic=time.monotonic, sleep=sleep))
+    between_runs(monkeypatch, *steps)
     done = run("backup", str(share / "shop"), "--every", "1h", "--prefix", "small", *at)
     assert (done.status, done.err.count("the next follows as scheduled")) == (130, 3)
     assert verified(run, share / "shop") == [(1, "full", 100), (2, "increment", 0)]

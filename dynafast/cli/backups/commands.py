@@ -13,6 +13,7 @@ from dynafast.cli.import_report import print_result
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import json_option, node_options, open_client, rate_option
 from dynafast.cli.output import JSON, count_text, print_json, print_table, reporting, warn
+from dynafast.client.secure import Token
 from dynafast.config import check_duration, duration_s
 from dynafast.copies.api import covered_prefix
 from dynafast.copies.backups.files import Summary
@@ -81,17 +82,17 @@ def backup(
     else:
         with open_client(at, timeout) as client:
             client.status()  # a wrong address fails at once, also with --every
-            covered = covered_prefix(client, os.fsencode(prefix))
 
             def back_up() -> None:
+                covered = covered_prefix(client, os.fsencode(prefix))
                 with reporting() as report:
-                    job = save(backups, covered, full=full, timeout_s=timeout, rate=rate, progress=report)
+                    job = save(backups, covered, full=full, timeout_s=timeout, rate=rate, progress=report, warn=warn)
                     saved = run(job, source=client)
                 _print_saved(saved, as_json=as_json)
-                if keep is not None and (pruned := _prune(backups, keep, lazy=every is not None)):
+                if keep is not None and (pruned := _prune(backups, keep, lazy=every is not None, postponed=warn)):
                     click.echo(_pruned_text(backups, pruned), err=as_json)
 
-            back_up() if every is None else _repeat(back_up, every)
+            back_up() if every is None else _repeat(back_up, every, client._core.token)
 
 
 def _print_saved(saved: Saved, *, as_json: bool) -> None:
@@ -103,22 +104,28 @@ def _print_saved(saved: Saved, *, as_json: bool) -> None:
     print_result({**_fields(summary), "bytes": size, "reason": reason}, text, as_json=as_json)
 
 
-def _prune(backups: Backups, keep: int, *, lazy: bool = False) -> int:
+def _prune(backups: Backups, keep: int, *, lazy: bool = False, postponed: Callable[[str], None] | None = None) -> int:
     with reporting() as report:
-        return prune(backups, keep, lazy=lazy, progress=report)
+        return prune(backups, keep, lazy=lazy, postponed=postponed, progress=report)
 
 
-def _repeat(back_up: Callable[[], None], interval_s: int) -> None:
+def _repeat(back_up: Callable[[], None], interval_s: int, token: Token) -> None:
     """Start a run at every interval, or as soon as the last has ended. Only a failure that must recur ends that."""
     while True:
         due = time.monotonic() + interval_s
         try:
             back_up()
-        except (WrongDirectoryError, AccessDeniedError, ConfigError):
-            raise
         except DynafastError as error:
+            if _must_recur(error, is_renewable=callable(token)):
+                raise
             warn(f"this run has failed, and the next follows as scheduled: {error}")
         time.sleep(max(0.0, due - time.monotonic()))
+
+
+def _must_recur(error: DynafastError, *, is_renewable: bool) -> bool:
+    if isinstance(error, AccessDeniedError):
+        return error.code != "unauthenticated" or not is_renewable
+    return isinstance(error, WrongDirectoryError | ConfigError)
 
 
 def _list(backups: Backups, *, verify: bool, as_json: bool) -> None:
@@ -140,7 +147,7 @@ def _list(backups: Backups, *, verify: bool, as_json: bool) -> None:
         header = ["backup", "kind", "time (UTC)", "keys", "deletions", "size", "state"]
         print_table(header, [_row(entry, "verified" if verify else "ok") for entry in entries], whole=True)
     if problems:
-        remedy = ". Run dynafast backup with --full, so that later backups do not depend on it"
+        remedy = ". Make a new backup now, since the newest one cannot be restored"
         if not entries[-1].problem:
             remedy = ". The next backup writes a new index" * bool(backups.problem)
         raise BackupError("; ".join(problems) + remedy)
@@ -152,6 +159,8 @@ def _row(entry: Entry, sound: str) -> list[object]:
         return [entry.number, None, None, None, None, None, state]
     time = f"{datetime.fromtimestamp(summary.data_ms / 1000, UTC):%Y-%m-%d %H:%M:%S}"
     state += "" if summary.lag_ms is None else f", standby lag {summary.lag_ms / 1000:,.0f} s"
+    if summary.pending_hints:
+        state += ", may lack hinted writes"
     return [entry.number, _kind(summary), time, summary.keys, summary.deletions, size_text(entry.size), state]
 
 
@@ -169,6 +178,7 @@ def _fields(summary: Summary) -> dict[str, object]:
         "kind": _kind(summary),
         "time": datetime.fromtimestamp(summary.data_ms / 1000, UTC).isoformat(timespec="seconds"),
         "lag_seconds": None if summary.lag_ms is None else summary.lag_ms / 1000,
+        "pending_hints": summary.pending_hints,
         "cluster": summary.cluster,
         "keys": summary.keys,
         "deletions": summary.deletions,

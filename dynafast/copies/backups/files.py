@@ -19,6 +19,7 @@ FAMILY = b"dynafast backup "
 FORMAT = 2
 MAGIC = FAMILY + b"%d\n" % FORMAT
 INDEX = "index"
+MARKER = ".unusable"
 NUMBER_MAX = 99_999_999
 TIME_MAX_MS = 1 << 47  # beyond the year 6000
 PAGE_COUNT, PAGE_SIZE = 65_536, 2 * 1024 * 1024  # at most, unless a page has only one state
@@ -39,6 +40,7 @@ class Summary(NamedTuple):
         cursor: where the change feed continues; None: the cluster had no feed.
         keys, deletions: how many of its states have values, and how many have none.
         lag_ms: how far the cluster was behind its source then; None: it was no standby.
+        pending_hints: whether it may lack writes that were waiting as hints.
     """
 
     number: int
@@ -51,6 +53,7 @@ class Summary(NamedTuple):
     keys: int = 0
     deletions: int = 0
     lag_ms: int | None = None
+    pending_hints: bool = False
 
     @property
     def data_ms(self) -> int:
@@ -61,6 +64,11 @@ class Summary(NamedTuple):
 def file_name(number: int) -> str:
     """Return the name of a backup's file."""
     return f"{number:08}.backup"
+
+
+def marker_name(number: int) -> str:
+    """Return the name of the empty file which says that the last attempt to read a backup has failed."""
+    return f"{number:08}{MARKER}"
 
 
 def number_of(name: str) -> int:
@@ -148,7 +156,8 @@ def _summary(fields: Any) -> Summary | None:
         case Summary(
             int(), bytes(), None | bytes(), str(), bytes(), int(), None | bytes(), int(), int(), None | int()
         ) as found if re.fullmatch("[0-9a-f]{1,64}", found.cluster) and min(found.keys, found.deletions) >= 0:
-            return found if 0 <= found.data_ms <= found.time_ms < TIME_MAX_MS else None
+            if 0 <= found.data_ms <= found.time_ms < TIME_MAX_MS:
+                return found._replace(pending_hints=bool(found.pending_hints))
     return None
 
 

@@ -1,5 +1,6 @@
 """Deletes old backups. The oldest one that stays is merged into a full one first, so nothing needs the others."""
 
+from collections.abc import Callable
 from contextlib import ExitStack
 
 from dynafast._ext.clock import from_ms
@@ -10,10 +11,20 @@ from dynafast.copies.backups.series import Backups
 from dynafast.copies.pipeline import Meter, OnProgress
 
 
-def prune(backups: Backups, keep: int, *, lazy: bool = False, progress: OnProgress | None = None) -> int:
+def prune(
+    backups: Backups,
+    keep: int,
+    *,
+    lazy: bool = False,
+    progress: OnProgress | None = None,
+    postponed: Callable[[str], object] | None = None,
+) -> int:
     """Keep only the newest backups, and return how many were deleted. Raises BackupError.
 
     With *lazy*, a merge waits until there are twice as many, since it rewrites all data.
+
+    Nothing is deleted while the oldest backup to keep is unusable. If the newest one does not depend on that, later
+    runs will get past it. Then *postponed*, if given, is called with a warning, and no error is raised.
     """
     with backups.writing(create=False), ExitStack() as locks:
         first = max(backups.first, backups.last - keep + 1)
@@ -21,29 +32,46 @@ def prune(backups: Backups, keep: int, *, lazy: bool = False, progress: OnProgre
         if not old and first == backups.first:
             return 0
         try:
-            if (summary := backups.summary(first)).parent is None:
+            summary = backups.summary(first)
+            if lazy and summary.parent is not None and first - backups.first < keep:
+                return 0
+            if postponed is not None:
+                backups.unmarked_chain(first)  # a schedule need not find the same corruption at every run
+            if summary.parent is None:
                 backups.verify(first, Meter("verify", progress, summary.keys + summary.deletions))
                 locks.enter_context(backups.without_readers())
-            elif lazy and first - backups.first < keep:
-                return 0
             else:
                 _merge(backups, first, locks, progress)
         except UnusableError as error:
+            if postponed is not None and _has_recovered(backups, first):
+                postponed(f"old backups stay until the oldest one to keep can be restored: {error}")
+                return 0
             remedy = "keep fewer, so that the oldest to keep is one that dynafast backup --verify accepts"
             raise BackupError(f"nothing was pruned, since {error}: {remedy}") from error
         except BackupError as error:
             raise BackupError(f"nothing was pruned: {error}") from error
         backups.set_range(first, backups.last)
         for number in old:
-            backups.repository.delete(file_name(number))
+            backups.delete(number)
     return len(old)
+
+
+def _has_recovered(backups: Backups, unusable: int) -> bool:
+    """Whether the newest backup has no known problem, and its chain begins after an unusable backup."""
+    try:
+        return backups.unmarked_chain(backups.last)[0].number > unusable
+    except UnusableError:
+        return False
 
 
 def _merge(backups: Backups, number: int, locks: ExitStack, progress: OnProgress | None) -> None:
     """Replace an increment by a full backup of the same moment, and leave *locks* holding off readers."""
+    sizes = backups.sizes()
     with (
         merged(backups, number, Meter("verify", progress)) as backup,
-        backups.repository.replacing(file_name(number)) as file,
+        backups.repository.replacing(
+            file_name(number), sum(sizes[one.number] for one in backups.chain(number))
+        ) as file,
     ):
         writer, meter = Writer(file), Meter("merge", progress, backup.count)
         for page in backup.pages():

@@ -3,7 +3,7 @@
 May not: touch a socket, a clock or a random source, or files except through the repository; wait.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
@@ -14,8 +14,9 @@ from dynafast.client.calls import Call, Step
 from dynafast.copies.backups.files import Summary, Writer, file_name
 from dynafast.copies.backups.repository import BackupError, UnusableError, WrongDirectoryError
 from dynafast.copies.backups.series import Backups
+from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Job, of_source
-from dynafast.copies.pipeline import Meter, OnProgress, Page, copy
+from dynafast.copies.pipeline import Meter, OnProgress, Page, copy, retried
 from dynafast.copies.sources import RowSource, StalledError, StateSource, definitions
 from dynafast.copies.states import scope_text, worth_saving
 from dynafast.errors import AccessDeniedError, BadCursorError, ConfigError, FeedGapError, RefusedError
@@ -39,27 +40,36 @@ def save(
     timeout_s: float = TIMEOUT_S,
     rate: float | None = None,
     progress: OnProgress | None = None,
+    warn: Callable[[str], object] | None = None,
 ) -> Job[Saved]:
     """Add a backup of the source cluster to a repository. `dynafast.backup` describes the arguments."""
     name, slash, _ = prefix.partition(b"/")
     with suppress(AccessDeniedError):
         if slash and (yield from of_source(partial(definitions, prefix=prefix))):
             raise ConfigError(f"this prefix leaves out a table's definition: use --prefix {name.decode()}")
-    summary, cluster = yield from of_source(partial(_begin, prefix=prefix))
+    summary, status = yield from of_source(partial(_begin, prefix=prefix))
     with backups.writing(create=True):
         _check_source(backups, summary)
         if not backups.last:
             backups.set_range(1, 0)
         summary = summary._replace(number=backups.last + 1)
+        backups.unmark(summary.number)  # an earlier backup with this number may have been deleted by hand
+        stored_size = sum(member["bytes"] or 0 for member in status["members"])
 
-        def write(source: _Source, parent: Summary | None = None) -> Job[Saved]:
+        def write(source: _Source, warning: str | None, parent: Summary | None = None) -> Job[Saved]:
             meter = Meter("backup", progress, rate=rate, part=None if parent else lambda: source.part)
-            return _write(backups, summary._replace(parent=parent and parent.id), source, meter, reason)
+            planned = summary._replace(parent=parent and parent.id, pending_hints=warning is not None)
+            saved = yield from _write(backups, planned, source, meter, reason, stored_size)
+            if warning is not None and warn is not None:
+                warn(f"{warning}. The first backup after their delivery has them")
+            return saved
 
         parent, reason = (None, "--full was given") if full else _parent(backups)
         if parent is not None:
+            # The feed has all writes since the parent, even hinted ones. Earlier ones are logged again on delivery.
+            warning = (yield from _await_hints(0)) if parent.pending_hints else None
             try:
-                return (yield from write(StateSource(prefix, parent.cursor, timeout_s), parent))
+                return (yield from write(StateSource(prefix, parent.cursor, timeout_s), warning, parent))
             except StalledError:
                 reason = (
                     f"one node is down, and another has lost its part of the change feed since backup {parent.number}"
@@ -68,21 +78,22 @@ def save(
                 reason = f"the change feed has a gap since backup {parent.number}: back up more often, or raise --feed"
             except RefusedError as error:
                 reason = _without_feed(error)
+        warning = yield from _await_hints(timeout_s)
         try:
-            return (yield from write(StateSource(prefix, None, timeout_s)))
+            return (yield from write(StateSource(prefix, None, timeout_s), warning))
         except FeedGapError:
             reason = "the change feed had a gap during this run, so the next is full too: raise --feed or --feed-size"
         except RefusedError as error:
             reason = _without_feed(error)
         try:
-            return (yield from write(StateSource(prefix, None, timeout_s, logs=False)))
+            return (yield from write(StateSource(prefix, None, timeout_s, logs=False), warning))
         except RefusedError as error:
             reason = _without_feed(error)
-        return (yield from write(_OldSource(RowSource(cluster, prefix))))
+        return (yield from write(_OldSource(RowSource(status["cluster"], prefix)), warning))
 
 
 def _begin(call: Call, prefix: bytes) -> Generator[Step, Any, tuple[Summary, dict[str, Any]]]:
-    """Return the summary of a full backup that begins now, without its number, and the facts of the cluster."""
+    """Return the summary of a full backup that begins now, without its number, and the status of the cluster."""
     status = yield from call.status()
     standby, time_ms = status.get("standby") or {}, to_ms(call._core.time)
     if not standby.get("complete", True):
@@ -92,7 +103,12 @@ def _begin(call: Call, prefix: bytes) -> Generator[Step, Any, tuple[Summary, dic
         )
     lag_ms = min(time_ms, round(standby["lag_seconds"] * 1000)) if standby.get("source") else None
     id = call._core.random.randbytes(16)
-    return Summary(0, id, None, status["cluster"]["id"], prefix, time_ms, lag_ms=lag_ms), status["cluster"]
+    return Summary(0, id, None, status["cluster"]["id"], prefix, time_ms, lag_ms=lag_ms), status
+
+
+def _await_hints(timeout_s: float) -> Job[str | None]:
+    """Wait for hinted handoff. Return a warning if hints may remain."""
+    return (yield from retried(partial(await_handoff, timeout_s))).warning("this backup")
 
 
 def _without_feed(error: RefusedError) -> str:
@@ -127,7 +143,7 @@ def _parent(backups: Backups) -> tuple[Summary | None, str | None]:
     if not backups.last:
         return None, "it is the first"
     try:
-        last = backups.chain(backups.last)[-1]
+        last = backups.unmarked_chain(backups.last)[-1]
     except UnusableError as error:
         return None, str(error)
     if last.cursor is None:
@@ -161,9 +177,11 @@ class _Sink(NamedTuple):
             self.writer.write(part)
 
 
-def _write(backups: Backups, summary: Summary, source: _Source, meter: Meter, reason: str | None) -> Job[Saved]:
+def _write(
+    backups: Backups, summary: Summary, source: _Source, meter: Meter, reason: str | None, estimate: int
+) -> Job[Saved]:
     """Write the file, and then the index. The cursor is in the file, so neither exists without the other."""
-    with backups.repository.replacing(file_name(summary.number)) as file:
+    with backups.repository.replacing(file_name(summary.number), estimate) as file:
         writer = Writer(file)
         yield from copy(source, _Sink(writer), meter)
         summary = writer.finish(summary._replace(cursor=source.cursor))

@@ -1,16 +1,19 @@
 """The backups in a repository: numbered files, each full or an increment of the one before, and an index.
 
 The index tells a missing first or last file from one that never existed.
+
+A run reads only the summaries of the backups that it continues. So a command that fails to read the states of a backup
+leaves a *marker* beside it, which later runs and listings see. A command that reads all its states removes the marker.
 """
 
 import errno
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import BinaryIO, NamedTuple
 
 from dynafast._ext.states import StatePage
 from dynafast.copies.backups import files
-from dynafast.copies.backups.files import INDEX, Summary, file_name, number_of
+from dynafast.copies.backups.files import INDEX, Summary, file_name, marker_name, number_of
 from dynafast.copies.backups.repository import BackupError, Repository, UnusableError, WrongDirectoryError
 from dynafast.copies.pipeline import Meter
 
@@ -43,6 +46,7 @@ class Backups:
         self.first, self.last = 1, 0
         self.problem: str | None = None
         self._has_had_backups = False
+        self._markers: set[str] = set()
 
     def path(self, number: int) -> str:
         """Return where a backup is, for messages."""
@@ -139,6 +143,7 @@ class Backups:
         elif numbers:
             self.problem = f"{path} is missing or corrupt, so the newest backups may be missing unnoticed"
         self._has_had_backups |= bool(numbers)
+        self._markers = {name for name in self.repository.sizes() if name.endswith(files.MARKER)}
 
     def set_range(self, first: int, last: int) -> None:
         """Store the index."""
@@ -173,13 +178,49 @@ class Backups:
 
         A full backup of format 2 begins with all existing keys in ascending pages.
         """
-        with self._opened(number) as file:
-            yield from files.Reader(file, self.path(number)).pages()
+        try:
+            with self._opened(number) as file:
+                yield from files.Reader(file, self.path(number)).pages()
+        except UnusableError as error:
+            self._mark(number, error)
+            raise
+        self.unmark(number)
 
     def verify(self, number: int, meter: Meter) -> None:
         """Read all of a backup's file. Raises BackupError at the first sign that it is not as it was written."""
         for page in self.pages(number):
             meter.add(len(page))
+
+    def delete(self, number: int) -> None:
+        """Delete a backup's file and its marker."""
+        self.unmark(number)
+        self.repository.delete(file_name(number))
+
+    # ---- markers
+
+    def _mark(self, number: int, problem: UnusableError) -> None:
+        """Leave a marker. If that fails, as it does without the right to write, raise *problem* with a remedy."""
+        if (name := marker_name(number)) in self._markers:
+            return
+        try:
+            with suppress(BlockingIOError), self.repository.replacing(name):  # another command may have been faster
+                pass
+        except OSError as error:
+            raise UnusableError(
+                f"{problem} (run dynafast backup with --full, since later runs cannot be told: {_cause(error)})"
+            ) from error
+        self._markers.add(name)
+
+    def unmark(self, number: int) -> None:
+        """Remove a backup's marker, if it has one and the repository may be written."""
+        if (name := marker_name(number)) in self._markers:
+            self._markers.remove(name)
+            with suppress(OSError):
+                self.repository.delete(name)
+
+    def _check_unmarked(self, number: int) -> None:
+        if marker_name(number) in self._markers:
+            raise UnusableError(f"{self.path(number)} was corrupt or unreadable when it was last read")
 
     # ---- chains
 
@@ -191,6 +232,13 @@ class Backups:
             if problem := self._mismatch(chain[-2], chain[-1]):
                 raise UnusableError(problem)
         return chain[::-1]
+
+    def unmarked_chain(self, number: int) -> list[Summary]:
+        """Do as `chain`, and also raise UnusableError if one of these backups has a marker."""
+        chain = self.chain(number)
+        for summary in chain:
+            self._check_unmarked(summary.number)
+        return chain
 
     def _mismatch(self, increment: Summary, before: Summary | None) -> str | None:
         if before is not None and before.id == increment.parent:
@@ -217,6 +265,7 @@ class Backups:
             summary = self.summary(number)
             if verified is not None:
                 self.verify(number, verified)
+            self._check_unmarked(number)
         except (UnusableError, WrongDirectoryError) as error:
             return Entry(number, summary, size, str(error))
         if summary.parent is None:

@@ -12,7 +12,7 @@ from dynafast.core.requests import loaded
 from dynafast.core.requests.apply import Applying
 from dynafast.core.requests.page_reads import _Page
 from dynafast.sim.bugs.feed import REPORT_W
-from dynafast.sim.bugs.patches import Function, around, during, instead, showing, skipped
+from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
 
 
 def _end_with_changes(read: Function, source: StateSource) -> Generator[Any, Any, Any]:
@@ -46,7 +46,12 @@ BUGS = {
     "increment-over-a-gap": bug("backup-after-a-gap", around(saving, "_write", _always_an_increment)),
     "increment-caught-up-at-w": bug("increment-beside-a-stale-replica", REPORT_W),
     "full-backup-by-r": bug("full-backup-with-a-write-quorum-of-one", instead(_Page, "_quorum", lambda _page: 1)),
+    "backup-without-hints": bug("backup-before-a-handoff", instead(saving, "_await_hints", skipped())),
     "prune-keeps-older": bug("pruned-chain", during(pruning, "_merge", _OLDER_WINS)),
+    # This one lets a run succeed although its backup cannot be restored.
+    "increment-on-known-corruption": showing("backups-work")(
+        "backup-after-corruption", instead(Backups, "_mark", nothing)
+    ),
     # The next bugs let a restore or an import lose or change what the user has not asked it to.
     "restore-oldest-state": harm(
         "increments-with-deletions", around(sorting, "merge_runs", lambda merge, runs, *size: merge(runs[::-1], *size))

@@ -52,6 +52,11 @@ def _sweep_once(sweep: Function, run: Mirror) -> Steps:
     run._role = run._role._replace(swept=True)
 
 
+def _by_quorum(catch_up: Function, run: Mirror, meter: object) -> object:
+    run._changes.reads_all_logs = False
+    return catch_up(run, meter)
+
+
 def _any_source(_checked_source: Function, call: Any) -> Steps:
     return bytes.fromhex((yield from call.status(at=None, config=False))["cluster"]["id"]), False
 
@@ -76,7 +81,7 @@ BUGS = {
     ),
     "copy-before-convergence": bug("failback", instead(mirror, "_converge", skipped())),
     "caught-up-at-w": bug("failover-beside-a-stale-replica", REPORT_W),
-    "failover-without-hints": bug("failover-before-a-handoff", instead(mirror, "_await_hints", skipped())),
+    "failover-without-hints": bug("failover-before-a-handoff", instead(Mirror, "_await_hints", skipped())),
     "skip-expired": bug("state-has-expired", around(Mirror, "_apply", _skip_expired)),
     "fresh-dots": bug("request-arrives-again", around(apply._Request, "begin", _fresh_dots)),
     "unordered-agreements": bug("request-arrives-again-without-pages", during(Applying, "_change", _UNLISTED)),
@@ -106,6 +111,8 @@ BUGS = {
     "restart-without-sweep": bug(
         "mirror-dies-before-its-first-cursor", instead(mirror, "_for_full_copy", lambda role: role)
     ),
+    "complete-at-the-sweep": bug("key-returns-during-the-sweep", instead(Mirror, "_catch_up_with_sweep", skipped())),
+    "sweep-trusts-a-quorum": bug("key-returns-at-one-replica", around(Mirror, "_catch_up_with_sweep", _by_quorum)),
     "sweep-once": bug("gap-while-a-replica-is-away", around(Mirror, "_sweep", _sweep_once)),
     "stay-impatient": bug("slow-value", instead(mirror, "SLOWNESS_MAX", mirror.SLOWNESS_MIN)),
     "mirror-both-ways": bug("cycles", around(mirror, "_checked_source", _any_source)),

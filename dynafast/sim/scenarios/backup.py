@@ -11,6 +11,7 @@ from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import ApplyCalls
 from dynafast.client.results import Version
 from dynafast.copies import mirror
+from dynafast.copies.backups import saving
 from dynafast.copies.backups.files import Writer, file_name
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.series import Backups
@@ -19,6 +20,7 @@ from dynafast.copies.sink import ClusterSink
 from dynafast.copies.states import State
 from dynafast.errors import FeedGapError
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.bugs.patches import skipped
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told
@@ -106,7 +108,8 @@ def full_backup_with_a_write_quorum_of_one(vault: Vault) -> None:
         for number in range(4):
             vault.put(host, b"%s-%d" % (host.name.encode(), number), b"value")
     vault.fill_disks()
-    vault.backup()
+    with patch.object(saving, "_await_hints", skipped()):  # or the replicas would be equal before the scan
+        vault.backup()
     vault.restore()
 
 

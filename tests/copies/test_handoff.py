@@ -1,0 +1,34 @@
+"""Exports wait for hints. They write real files, so they have no scenario in the simulator, as backups do."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from dynafast.copies.exporting import export
+from dynafast.copies.pipeline import Meter
+from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.complete_copies import _hinted_delete
+from dynafast.sim.scenarios.stage import shaped
+from dynafast.sim.scenarios.standby import Pair
+from dynafast.sim.workloads.programs import JobProcess
+
+
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_an_export_has_a_hinted_delete_or_warns(tmp_path, is_stuck):
+    results = []
+
+    @shaped(nodes=5)
+    def scenario(pair):
+        with ExitStack() as handoff:
+            handoff.enter_context(_hinted_delete(pair))
+            if not is_stuck:
+                pair.world.after(5 * SECOND, handoff.close)
+            job = export(tmp_path / "all.dyn", b"", Meter(), lines=False)
+            results.append(JobProcess(job, pair.source, pair.source).wait("story").result)
+
+    Pair.play(scenario, None)
+    ((keys, warnings),) = results
+    if is_stuck:
+        assert "still waits for" in warnings[0]
+    else:
+        assert (keys, warnings) == (0, [])
