@@ -12,7 +12,8 @@ from pathlib import Path
 import click
 
 from dynafast import Client
-from dynafast.cli.addresses import Function, at_option, check_nodes
+from dynafast.cli.addresses import Function as Function
+from dynafast.cli.addresses import at_option, check_nodes
 from dynafast.cli.output import JSON
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError

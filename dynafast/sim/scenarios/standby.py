@@ -96,9 +96,9 @@ class Pair(FeedStage):
         """Promote the standby."""
         promote(self.target)
 
-    def plant(self, host: Host, key: bytes) -> None:
+    def plant(self, host: Host, key: bytes, time: int = 1) -> None:
         """Give one replica a write that no other has."""
-        host.node.cluster.replica.merge(self.stored(key), Record([(7, 2, 1)], [(7, 2, 1, bytes(16), b"stray")]))
+        host.node.cluster.replica.merge(self.stored(key), Record([(7, 2, time)], [(7, 2, time, bytes(16), b"stray")]))
 
     def without_pages(self) -> "Pair":
         """Let the nodes of the target refuse APPLY_PAGE, as an earlier release does."""
