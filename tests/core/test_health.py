@@ -182,6 +182,16 @@ def test_a_node_that_reaches_only_one_of_its_peers_names_that_one():
     assert Readiness(node.cluster, node.runner).problem() == Fault.PARTLY_CUT_OFF.value
 
 
+def test_a_node_whose_time_is_in_the_future_steps_down():
+    cluster = with_ports(3)
+    sick = cluster.members[0]
+    pipe = RedisPipe(sick)
+    sick.node.cluster.clock.ahead = True
+    cluster.run_until(lambda: pipe.connection.lost, limit_ms=4_000)
+    assert master(sick) in {1, 2}
+    assert Readiness(sick.node.cluster, sick.node.runner).problem() == Fault.CLOCK_AHEAD.value
+
+
 @pytest.mark.parametrize(("count", "dead"), [(2, 1), (3, 1), (4, 2)])
 def test_no_node_steps_down_for_the_faults_of_others(count, dead):
     cluster = with_ports(count)
