@@ -52,7 +52,7 @@ def request(operation: str, body: object, expected: str, times: int = 1) -> Requ
     return Request((head + content).encode(), expected.encode(), times)
 
 
-class _Connection:
+class Connection:
     """Has one request in flight, and reconnects if the server does not keep connections alive."""
 
     def __init__(self, port: int) -> None:
@@ -82,21 +82,24 @@ class _Connection:
         return self._complete
 
     def close(self) -> None:
+        """Close the socket. The next request opens another."""
         if self.socket is not None:
             self.socket.close()
             self.socket = None
 
     def on_body(self, body: bytes) -> None:
+        """The parser calls this."""
         self._body += body
 
     def on_message_complete(self) -> None:
+        """The parser calls this."""
         self._complete, self._keep_alive = True, self._parser.should_keep_alive()
 
 
 def send_all(port: int, requests: Iterator[Request], until: float = float("inf")) -> int:
     """Send requests until they run out or `time.monotonic` reaches *until*; return how many were answered."""
-    idle = [_Connection(port) for _ in range(CONNECTIONS)]
-    busy: dict[int, _Connection] = {}
+    idle = [Connection(port) for _ in range(CONNECTIONS)]
+    busy: dict[int, Connection] = {}
     poller, done = select.poll(), 0
     try:
         while True:

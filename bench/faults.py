@@ -66,9 +66,22 @@ def starved(pids: Sequence[int]) -> Iterator[None]:
 @contextmanager
 def dropped(*matches: str, percent: int = 100, namespace: str | None = None) -> Iterator[None]:
     """Drop a share of the arriving packets that meet one of the *matches* of nftables, such as ``tcp dport 7411``."""
-    table = f"inet bench{next(_table_numbers)}"
     rules = "".join(f"{match} numgen random mod 100 <= {percent - 1} drop; " for match in matches)
-    chain = f"chain arriving {{ type filter hook input priority 0; {rules}}}"
+    with _firewall("input", rules, namespace):
+        yield
+
+
+@contextmanager
+def sent_by(group: int) -> Iterator[str]:
+    """Yield a match for `dropped`: what a Unix group's processes send over loopback, also where they have dialled."""
+    with _firewall("output", f"meta skgid {group} meta mark set {group}; "):
+        yield f"meta mark {group}"
+
+
+@contextmanager
+def _firewall(hook: str, rules: str, namespace: str | None = None) -> Iterator[None]:
+    table = f"inet bench{next(_table_numbers)}"
+    chain = f"chain faults {{ type filter hook {hook} priority 0; {rules}}}"
     _run("nft", f"table {table} {{ {chain}; }}", namespace=namespace)
     try:
         yield

@@ -14,6 +14,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from bench import sla_sick
 from bench.failover import command as failover
 from bench.machine import hardware, sentence
 from bench.output import table
@@ -67,10 +68,14 @@ def _sustained(found: Found) -> str:
 
 
 def _sla(found: Found) -> str:
-    latency = found["latency"]
-    failed = len(found["failures"])
-    row = [latency["count"], failed, *(latency[f"{name}_ms"] for name in ("p50", "p99", "p99.9", "max"))]
-    return table(["requests", "failed", "p50 ms", "p99", "p99.9", "max"], [row])
+    tables = []
+    if latency := found.get("latency"):
+        failed = len(found["failures"])
+        row = [latency["count"], failed, *(latency[f"{name}_ms"] for name in ("p50", "p99", "p99.9", "max"))]
+        tables.append(table(["requests", "failed", "p50 ms", "p99", "p99.9", "max"], [row]))
+    if "sick" in found:
+        tables += [sla_sick.LEGEND, sla_sick.as_table(found["sick"])]
+    return "\n\n".join(tables)
 
 
 def _paper(found: Found) -> str:
