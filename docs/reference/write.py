@@ -12,6 +12,7 @@ import click
 
 import dynafast
 import dynafast.core.redis.service
+from dynafast import sessions
 from dynafast.cli.main import cli
 from dynafast.client.atomic import Atomic
 from dynafast.client.maps.blocking import BaseMap
@@ -39,7 +40,8 @@ REDIS_FAMILIES = {
     "server": "Server",
 }
 
-_INLINED = ("Server", "Lifecycle", "_Keys", "_Bulk", "_Ordinary", "_Atomic", "_Map")  # bases without their own section
+# Base classes without a section of their own.
+_INLINED = ("Server", "Lifecycle", "_Keys", "_Bulk", "_Ordinary", "_Atomic", "_Map", "BaseSessions")
 _SECTION = re.compile(r"^(Args|Attributes|Raises|Returns|Yields):$")
 _ITEM = re.compile(r"^ {4}(?! )([\w`, *]+): ")  # a deeper line continues the item above
 _MODULE = re.compile(r"\b(?:[a-z_]+\.)+(?=[A-Z])")
@@ -243,6 +245,9 @@ def _python() -> str:
     text += "## Errors\n\n"
     for name in errors:
         text += f"### {name}\n\n{_prose(getattr(dynafast, name))}"
+    text += _class("sessions.Sessions", sessions.Sessions).replace("~_Result", "Session").replace("~_Client", "Client")
+    for name in ("AsyncSessions", "Session", "State", "SessionEndedError"):
+        text += _class(f"sessions.{name}", getattr(sessions, name), methods=name == "Session", signature=False)
     text += _class("testing.Cluster", Cluster) + _class("testing.Node", Node)
     return text + _class("testing.Gateway", Gateway, methods=False)
 

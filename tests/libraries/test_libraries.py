@@ -247,21 +247,53 @@ def test_caches_of_django(three: Cluster) -> None:
         assert cache.get("b") is None
 
 
-def test_django_passes_its_own_tests_of_redis(three: Cluster, tmp_path: Path) -> None:
-    """At the address that it expects, which names no database."""
+@pytest.fixture(scope="module")
+def tests_of_django(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("django")
     pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "Django", "--dest", "."]
-    subprocess.run([*pip, f"Django=={django.__version__}"], cwd=tmp_path, check=True, timeout=300)
-    [package] = tmp_path.glob("*.tar.gz")
+    subprocess.run([*pip, f"Django=={django.__version__}"], cwd=directory, check=True, timeout=300)
+    [package] = directory.glob("*.tar.gz")
     with tarfile.open(package) as archive:
-        archive.extractall(tmp_path, filter="data")
-    tests = package.with_name(package.name.removesuffix(".tar.gz")) / "tests"
-    host, port = addresses(three)[0]
-    cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://{host}:{port}"}
-    (tests / "on_dynafast.py").write_text(f"from test_sqlite import *\nCACHES = {{'default': {cache!r}}}\n")
-    command = [sys.executable, "runtests.py", "--settings=on_dynafast", "--parallel=1", "cache.tests.RedisCacheTests"]
+        archive.extractall(directory, filter="data")
+    return package.with_name(package.name.removesuffix(".tar.gz")) / "tests"
+
+
+def pass_tests_of_django(tests: Path, *labels: str, **changed: object) -> None:
+    lines = ["from test_sqlite import *", *(f"{name} = {value!r}" for name, value in changed.items())]
+    (tests / "on_dynafast.py").write_text("\n".join(lines))
+    command = [sys.executable, "runtests.py", "--settings=on_dynafast", "--parallel=1", *labels]
     done = subprocess.run(command, cwd=tests, capture_output=True, text=True, timeout=300)
     assert re.findall(r"^(?:FAIL|ERROR): (\w+)", done.stderr, re.MULTILINE) == [], done.stderr
     assert int(re.findall(r"^Ran (\d+) tests", done.stderr, re.MULTILINE)[0]) > 50
+
+
+def test_django_passes_its_own_tests_of_redis(three: Cluster, tests_of_django: Path) -> None:
+    """At the address that it expects, which names no database."""
+    host, port = addresses(three)[0]
+    cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": f"redis://{host}:{port}"}
+    pass_tests_of_django(tests_of_django, "cache.tests.RedisCacheTests", CACHES={"default": cache})
+
+
+SESSION_TESTS = """
+from django.test import SimpleTestCase
+from dynafast.sessions.django import SessionStore
+from . import tests
+
+class Tests(tests.SessionTestsMixin, SimpleTestCase):
+    backend = SessionStore
+
+class MiddlewareTests(tests.SessionMiddlewareTests):
+    test_empty_session_saved = None  # it looks into the SQL table
+"""
+
+
+def test_django_passes_its_own_tests_of_sessions_and_logins(tests_of_django: Path) -> None:
+    (tests_of_django / "sessions_tests/test_dynafast.py").write_text(SESSION_TESTS)
+    labels = ["sessions_tests.test_dynafast", "async.test_async_auth"]
+    labels += [f"auth_tests.test_views.{name}" for name in ("LoginTest", "LogoutTest", "SessionAuthenticationTests")]
+    with Cluster(1, partitions=8) as one:
+        engine = {"SESSION_ENGINE": "dynafast.sessions.django", "DYNAFAST": {"addresses": one.addresses}}
+        pass_tests_of_django(tests_of_django, *labels, **engine)
 
 
 def test_extras_of_django_redis(three: Cluster) -> None:

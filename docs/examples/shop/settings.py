@@ -1,0 +1,25 @@
+"""The shop's Django settings. It needs no SQL database."""
+
+import os
+from pathlib import Path
+
+SESSION_ENGINE = "dynafast.sessions.django"
+DYNAFAST = {
+    "addresses": os.environ.get("SHOP_NODES", "127.0.0.1:7411").split(","),
+    "degrade": os.environ.get("SHOP_DEGRADE", "yes") == "yes",
+}
+
+SECRET_KEY = os.environ["SHOP_SECRET"]  # the same on all web servers
+ALLOWED_HOSTS = os.environ.get("SHOP_HOSTS", "127.0.0.1,localhost").split(",")
+ROOT_URLCONF = "shop"
+MIDDLEWARE = [
+    "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.middleware.csrf.CsrfViewMiddleware",
+]
+TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "DIRS": [Path(__file__).parent]}]
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {"console": {"class": "logging.StreamHandler"}},
+    "root": {"handlers": ["console"], "level": "WARNING"},
+}

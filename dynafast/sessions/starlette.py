@@ -1,0 +1,113 @@
+"""Sessions for Starlette and FastAPI: ``app.add_middleware(SessionMiddleware, client=client)``."""
+
+import json
+from collections.abc import Collection
+from datetime import timedelta
+from typing import Literal, cast
+
+import anyio.to_thread
+from starlette.datastructures import MutableHeaders
+from starlette.requests import HTTPConnection
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from dynafast._ext.client.arguments import as_seconds
+from dynafast.client.aio import AsyncClient
+from dynafast.client.blocking import Client
+from dynafast.errors import DynafastError
+from dynafast.sessions.mapping import LOGIN_KEYS, Operation, SessionDict, UnreadableSession, checked_keys
+from dynafast.sessions.rules import Session, SessionEndedError, State
+from dynafast.sessions.store import PREFIX, AsyncSessions, Seconds, Sessions, lifetime_for
+
+MAX_AGE = timedelta(days=14)
+RENEW_AFTER = 0.01  # the share of its TTL after which a request renews a session that it has not changed
+
+
+class SessionMiddleware:
+    """Provides ``request.session``, as Starlette's middleware of this name does. WebSockets can only read it.
+
+    Args:
+        app: the application.
+        client: an `AsyncClient` that the app's lifespan enters, or a blocking `Client`, which is called in threads.
+        max_age: a session expires after so long without a request. None: when the browser closes, or after 14 days.
+        session_cookie, path, same_site, https_only, domain, partitioned: the cookie's name and attributes.
+        login_keys: the session gets a new id whenever the value of one of these keys changes.
+        prefix, lifetime: as for `Sessions`.
+    """
+
+    def __init__(
+        self,
+        app: ASGIApp,
+        client: AsyncClient | Client,
+        *,
+        max_age: Seconds | None = MAX_AGE,
+        session_cookie: str = "session",
+        path: str = "/",
+        same_site: Literal["lax", "strict", "none"] = "lax",
+        https_only: bool = False,
+        domain: str | None = None,
+        partitioned: bool = False,
+        login_keys: Collection[str] = LOGIN_KEYS,
+        prefix: str = PREFIX,
+        lifetime: Seconds | None = None,
+    ) -> None:
+        self.app = app
+        self._name, self._login_keys = session_cookie, checked_keys(login_keys)
+        self._ttl_s = as_seconds(MAX_AGE if max_age is None else max_age)
+        self._max_age = [] if max_age is None else [f"Max-Age={self._ttl_s:.0f}"]
+        self._attributes = [f"Path={path}", "HttpOnly", f"SameSite={same_site}"]
+        if https_only:
+            self._attributes.append("Secure")
+        if domain is not None:
+            self._attributes.append(f"Domain={domain}")
+        if partitioned:
+            self._attributes.append("Partitioned")
+        lifetime = lifetime_for(self._ttl_s, lifetime)
+        self._sessions: AsyncSessions | Sessions
+        if isinstance(client, AsyncClient):
+            self._sessions = AsyncSessions(client, prefix=prefix, lifetime=lifetime)
+        else:
+            self._sessions = Sessions(client, prefix=prefix, lifetime=lifetime)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Load the session, run the application, and save the session before the response begins."""
+        if scope["type"] in ("http", "websocket"):
+            cookie = HTTPConnection(scope).cookies.get(self._name)
+            try:
+                loaded = await self._run(lambda sessions: sessions.load(cookie)) if cookie else Session()
+            except DynafastError as error:
+                scope["session"] = UnreadableSession(error)
+            else:
+                scope["session"] = SessionDict(cookie, loaded, json, self._login_keys)
+                send = self._saving(send, scope["session"], renew=loaded.idle_s > RENEW_AFTER * self._ttl_s)
+        await self.app(scope, receive, send)
+
+    def _saving(self, send: Send, session: SessionDict, *, renew: bool) -> Send:
+        async def save_and_send(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                message.setdefault("headers", [])
+                headers = MutableHeaders(scope=message)
+                if cookie := await self._save(session, renew=renew):
+                    headers.append("Set-Cookie", cookie)
+                if cookie or session.accessed:
+                    headers.add_vary_header("Cookie")
+            await send(message)
+
+        return save_and_send
+
+    async def _save(self, session: SessionDict, *, renew: bool) -> str | None:
+        """Store what the request has done to its session, and return the header ``Set-Cookie``, if one is needed."""
+        write = session.pending_write(self._ttl_s, renew=renew)
+        if write is None:
+            return None
+        try:
+            saved = await self._run(write)
+        except SessionEndedError:
+            return None
+        if saved.state is State.LIVE:
+            return "; ".join([f"{self._name}={saved.id}", *self._max_age, *self._attributes])
+        return "; ".join([f"{self._name}=", "Max-Age=0", *self._attributes])
+
+    async def _run(self, operation: Operation) -> Session:
+        if isinstance(self._sessions, AsyncSessions):
+            return cast(Session, await operation(self._sessions))
+        return cast(Session, await anyio.to_thread.run_sync(operation, self._sessions))

@@ -1,0 +1,102 @@
+"""`Sessions` and `AsyncSessions`, which run the rules on a client."""
+
+import warnings
+from collections.abc import Awaitable, Callable
+from datetime import timedelta
+from typing import Generic, TypeVar, cast
+
+from dynafast._ext.client.arguments import as_seconds
+from dynafast.client.aio import AsyncClient
+from dynafast.client.blocking import Client
+from dynafast.errors import ConfigError
+from dynafast.sessions.rules import ID_FORM, Rules, Session, Steps
+
+PREFIX = "web-session/"
+LIFETIME = timedelta(days=90)
+LIFETIME_MAX = timedelta(days=99 * 365)  # a marker lives longer, and a TTL is at most 100 years
+
+Seconds = float | timedelta
+_Client = TypeVar("_Client", bound=Client | AsyncClient)
+_Result = TypeVar("_Result")
+
+
+def lifetime_for(ttl: Seconds, lifetime: Seconds | None) -> Seconds:
+    """Return the configured *lifetime*. Without one, return the default, or a framework's *ttl* if that is longer."""
+    if lifetime is not None:
+        return lifetime
+    return min(max(as_seconds(ttl), LIFETIME.total_seconds()), LIFETIME_MAX.total_seconds())
+
+
+class BaseSessions(Generic[_Client, _Result]):
+    """The methods of `Sessions` and `AsyncSessions`. Each returns a `Session`, and raises the errors of the client."""
+
+    def __init__(self, client: _Client, *, prefix: str = PREFIX, lifetime: Seconds = LIFETIME) -> None:
+        if not isinstance(client, Client | AsyncClient):
+            raise ConfigError(f"sessions need a dynafast.Client or AsyncClient, not {type(client).__name__}")
+        seconds = as_seconds(lifetime)
+        if not isinstance(seconds, int | float) or not 1 <= seconds <= LIFETIME_MAX.total_seconds():
+            raise ConfigError(f"the lifetime of sessions must be between one second and 99 years, not {lifetime!r}")
+        self._client: Client | AsyncClient = client
+        self._prefix, self._lifetime_ms = prefix, round(seconds * 1000)
+
+    def load(self, id: str | None) -> _Result:
+        """Read the session that a cookie names. An error is never reported as a missing session."""
+        return self._run(lambda rules: rules.load(id))
+
+    def create(self, data: bytes, ttl: Seconds, *, id: str | None = None) -> _Result:
+        """Start a session that expires after *ttl*. An *id* of your own must be secret, and never used before."""
+        if id is not None and not ID_FORM.fullmatch(id):
+            raise ValueError("a session id must have 8 to 128 letters, digits, dashes or underscores")
+        ttl_ms = self._ttl_ms(ttl)
+        return self._run(lambda rules: rules.create(data, ttl_ms, id=id))
+
+    def save(self, session: Session, data: bytes, ttl: Seconds, *, renewal: bool = False) -> _Result:
+        """Store *data*, and let the session expire after *ttl*. Unless the session is live, the result has a new id.
+
+        Saving the data that was loaded only renews the session, and never undoes another request's change. Pass
+        *renewal* if the data is the same although its bytes differ, for example by a new signature.
+
+        Raises:
+            SessionEndedError: another request has ended the session, or changed its id.
+        """
+        ttl_ms = self._ttl_ms(ttl)
+        return self._run(lambda rules: rules.save(session, data, ttl_ms, renewal=renewal))
+
+    def rotate(self, session: Session, data: bytes, ttl: Seconds, *, logout: bool = False) -> _Result:
+        """Store *data* under a new id, and end the old session. Do this at every login.
+
+        Pass *logout* if the data does not continue the old session's login.
+
+        Raises:
+            SessionEndedError: without *logout*, another request has logged the session out.
+        """
+        ttl_ms = self._ttl_ms(ttl)
+        return self._run(lambda rules: rules.rotate(session, data, ttl_ms, logout=logout))
+
+    def end(self, session: Session) -> _Result:
+        """Log out. No concurrent or later save brings the session back."""
+        return self._run(lambda rules: rules.end(session))
+
+    def _ttl_ms(self, ttl: Seconds) -> int:
+        ttl_ms = round(as_seconds(ttl) * 1000)
+        if ttl_ms > self._lifetime_ms:
+            warnings.warn("a session will expire earlier than requested: raise the lifetime of sessions", stacklevel=3)
+        return ttl_ms
+
+    def _run(self, begin: Callable[[Rules], Steps[Session]]) -> _Result:
+        client = self._client._tuned(self._client._defaults, resolver=None)
+        return cast(_Result, client._run(lambda call: begin(Rules(call, self._prefix, self._lifetime_ms))))
+
+
+class Sessions(BaseSessions[Client, Session]):
+    """Web sessions, for frameworks without an adapter. Each method returns a `Session`.
+
+    Args:
+        client: its timeout and quorums apply, but not its resolver.
+        prefix: the beginning of the keys. Applications with the same prefix accept each other's sessions.
+        lifetime: a session expires so long after it got its id, however often it is renewed.
+    """
+
+
+class AsyncSessions(BaseSessions[AsyncClient, Awaitable[Session]]):
+    """`Sessions` for an `AsyncClient`. Await its methods."""

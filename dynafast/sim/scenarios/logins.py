@@ -1,0 +1,194 @@
+"""Scenarios of `dynafast.sessions`: a logout is final, and an outage logs nobody out."""
+
+from collections.abc import Callable
+from typing import Any, ClassVar
+
+from dynafast.client.calls import Call, Defaults
+from dynafast.errors import DynafastError
+from dynafast.limits import VERSIONS_MAX_COUNT
+from dynafast.sessions.rules import Rules, Session, SessionEndedError, State, Steps
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.stage import Stage
+from dynafast.sim.workloads.programs import Program
+
+HOUR_MS = 3_600_000
+REFUSED = Session()  # what a `WebServer` returns in place of raising `SessionEndedError`
+
+
+class WebServer(Program):
+    """A program that keeps sessions, with ``degrade=True``."""
+
+    lifetime_ms = HOUR_MS
+
+    def load(self, session: Session) -> Session:
+        """Load what the cookie of *session* names."""
+        return self._run(lambda rules: rules.load(session.id))
+
+    def save(self, session: Session, data: bytes, ttl_ms: int = HOUR_MS) -> Session:
+        """Save a session."""
+        return self._run(lambda rules: rules.save(session, data, ttl_ms))
+
+    def log_in(self, data: bytes, session: Session | None = None, ttl_ms: int = HOUR_MS) -> Session:
+        """Store *data* under a new id."""
+        return self._run(lambda rules: rules.rotate(session or Session(), data, ttl_ms))
+
+    def log_out(self, session: Session) -> Session:
+        """End a session."""
+        return self._run(lambda rules: rules.end(session))
+
+    def _run(self, operation: Callable[[Rules], Steps[Session]]) -> Session:
+        def begin(call: Call) -> Steps[Session]:
+            return operation(Rules(call.tuned(None, Defaults(degrade=True)), "session/", self.lifetime_ms))
+
+        try:
+            session: Session = self.call(begin)
+        except SessionEndedError:
+            return REFUSED
+        except DynafastError as error:
+            raise ViolationError("story", f"a page fails: {error}") from error
+        return session
+
+
+class Shop(Stage):
+    """Three nodes and two web servers. After `divide`, *near* reaches two nodes, and *far* the third."""
+
+    OPTIONS: ClassVar[dict[str, Any]] = {"nodes": 3}
+
+    def begin(self) -> None:
+        """See `Stage`."""
+        super().begin()
+        self.near, self.far = WebServer(self.sim, "near"), WebServer(self.sim, "far")
+        for server in (self.near, self.far):
+            server.place = server.name
+
+    def divide(self) -> None:
+        """Let replication finish, and then partition the network."""
+        self.wait(1)
+        self.hide(self.near, self.hosts[2:])
+        self.hide(self.far, self.hosts[:2])
+        self.cut_off(self.hosts[2:])
+
+    def hide(self, server: WebServer, hosts: list[Host]) -> None:
+        """Separate a web server from some nodes."""
+        for host in hosts:
+            self.sim.network.block(server.place, host.name)
+            self.sim.network.block(host.name, server.place)
+
+    def expect_data(self, session: Session, data: bytes | None) -> None:
+        """Let the cluster heal. Both servers must then show *data* for the cookie of *session*."""
+        self.heal()
+        for server in (self.near, self.far):
+            shown = server.load(session).data
+            self.expect(shown == data, f"the session has {data!r}, not {shown!r}")
+
+
+def session_saved_beyond_its_logout(shop: Shop) -> None:
+    """One side logs out. The other keeps saving the session, until after the TTL that it had at the logout."""
+    session = shop.near.log_in(b"ada", ttl_ms=40_000)
+    shop.divide()
+    shop.near.log_out(shop.near.load(session))
+    for page in range(3):
+        saved = shop.far.save(shop.far.load(session), b"ada, page %d" % page, 40_000)
+        shop.expect(saved.id == session.id, "the far side still accepts the session")
+        shop.wait(15)
+    shop.expect_data(session, None)
+
+
+def session_renewed_past_its_lifetime(shop: Shop) -> None:
+    """A server that allows a longer lifetime renews a session. The first deadline holds, since markers rely on it."""
+    shop.near.lifetime_ms = 20_000
+    session = shop.near.log_in(b"ada", ttl_ms=10_000)
+    shop.far.save(shop.far.load(session), b"ada")
+    shop.wait(12)
+    shop.expect(shop.near.load(session).data == b"ada", "a renewal extends the session")
+    shop.wait(10)
+    shop.expect_data(session, None)
+
+
+def slow_page_beside_a_logout(shop: Shop) -> None:
+    """A page has loaded a session before its logout. It can neither renew it, nor move its data to a new id."""
+    session = shop.near.log_in(b"ada")
+    loaded = shop.far.load(session)
+    shop.near.log_out(session)
+    shop.wait(1)
+    shop.expect(shop.far.save(loaded, b"ada") is REFUSED, "the late save is refused")
+    shop.expect(shop.far.log_in(b"ada", loaded) is REFUSED, "the late change of the id is refused")
+    shop.expect_data(session, None)
+
+
+def slow_pages_beside_a_login(shop: Shop) -> None:
+    """Pages that were requested with the id from before a login must not replace the login's cookie."""
+    guest = shop.near.save(Session(), b"guest")
+    loaded = shop.far.load(guest)
+    session = shop.near.log_in(b"ada", guest)
+    shop.wait(1)
+    for old in (loaded, shop.far.load(guest)):
+        shop.expect(shop.far.save(old, b"guest, page 2") is REFUSED, "the late save is refused")
+    shop.wait(10)
+    shop.expect_data(shop.far.save(shop.far.load(guest), b"guest"), b"guest")  # the login's response never arrived
+    shop.expect_data(session, b"ada")
+
+
+def session_renewed_beside_a_change(shop: Shop) -> None:
+    """One side changes a session, and the other renews the old data later. The change wins."""
+    session = shop.near.log_in(b"ada")
+    shop.divide()
+    shop.near.save(shop.near.load(session), b"ada, in French")
+    shop.wait(1)
+    shop.far.save(shop.far.load(session), b"ada")
+    shop.expect_data(session, b"ada, in French")
+
+
+def session_that_one_side_lacks(shop: Shop) -> None:
+    """A visitor logs in on one side, and a page on the other side stores a token. The login is back after healing."""
+    shop.divide()
+    session = shop.near.log_in(b"ada")
+    stand_in = shop.far.save(shop.far.load(session), b"token")
+    shop.expect(stand_in.id != session.id, "an unknown id is not adopted")
+    shop.expect(shop.far.load(stand_in).data == b"token", "the stand-in serves meanwhile")
+    shop.expect_data(stand_in, b"ada")
+    shop.near.log_out(shop.near.load(session))
+    shop.expect_data(stand_in, None)
+
+
+def logout_on_the_side_that_lacks_the_session(shop: Shop) -> None:
+    """Where their sessions are unknown, one visitor logs out, and another logs in again by way of a stand-in."""
+    shop.divide()
+    ada, bob = shop.near.log_in(b"ada"), shop.near.log_in(b"bob")
+    shop.far.log_out(shop.far.load(ada))
+    stand_in = shop.far.save(shop.far.load(bob), b"token")
+    eve = shop.far.log_in(b"eve", shop.far.load(stand_in))
+    for session, data in ((ada, None), (bob, None), (stand_in, None), (eve, b"eve")):
+        shop.expect_data(session, data)
+
+
+def login_that_a_quorum_lacks(shop: Shop) -> None:
+    """A visitor logs in on a lone node. A server that reaches all nodes finds the session before they have met."""
+    shop.divide()
+    session = shop.far.log_in(b"ada")
+    server = WebServer(shop.sim, "between")
+    server.log_in(b"bob")
+    shop.wait(1)
+    shown = server.load(session).data
+    shop.expect(shown == b"ada", f"the session has b'ada', not {shown!r}")
+
+
+def logout_as_the_majority_vanishes(shop: Shop) -> None:
+    """A logout is in flight when its node loses both peers. Its outcome is unknown, and yet the page succeeds."""
+    session = shop.far.log_in(b"ada")
+    shop.hide(shop.far, shop.hosts[:2])
+    shop.part(shop.hosts[2:])
+    shop.far.log_out(session)
+    shop.expect_data(session, None)
+
+
+def session_with_too_many_siblings(shop: Shop) -> None:
+    """More pages save a session at once than a key can have siblings. They succeed until the logout, which holds."""
+    session = shop.near.log_in(b"ada")
+    for page in range(2 * VERSIONS_MAX_COUNT):
+        shop.expect(shop.near.save(session, b"%d" % page).state is State.LIVE, "a concurrent save succeeds")
+    shop.near.log_out(session)
+    for page in range(VERSIONS_MAX_COUNT + 1):
+        shop.expect(shop.near.save(session, b"%d" % page) is REFUSED, "the late save is refused")
+    shop.expect_data(session, None)

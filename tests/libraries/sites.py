@@ -1,0 +1,146 @@
+"""The same small site in each framework. Each request brings the function that its view calls with the session."""
+
+import json
+from contextlib import contextmanager
+from http.cookies import SimpleCookie
+from itertools import count
+from typing import NamedTuple
+
+import django
+import fastapi
+import flask
+import httpx
+from anyio.from_thread import start_blocking_portal
+from django.conf import settings
+from django.core.handlers.wsgi import WSGIHandler
+from django.http import JsonResponse
+from django.test import override_settings
+from django.urls import path
+
+import dynafast
+from dynafast.sessions.flask import SessionInterface
+from dynafast.sessions.starlette import SessionMiddleware
+
+VIEWS = {}
+_numbers = count()
+
+
+class Response(NamedTuple):
+    status: int
+    shown: object
+    cookie: str | None  # None: left alone; empty: deleted
+    headers: httpx.Headers
+
+
+class Site:
+    def __init__(self, send):
+        self._send = send
+
+    def visit(self, cookie, view=lambda session: session.get("user")):
+        VIEWS[number := next(_numbers)] = view
+        headers = {"Cookie": f"session={cookie}".encode()} if cookie else {}
+        response = self._send(httpx.Request("GET", f"http://localhost/{number}", headers=headers))
+        sent = SimpleCookie(response.headers.get("Set-Cookie", "")).get("session")
+        shown = json.loads(response.content)["shown"] if response.status_code == 200 else None
+        return Response(response.status_code, shown, sent and sent.value, response.headers)
+
+    def store(self, cookie, **values):
+        return self.visit(cookie, lambda session: session.update(values))
+
+    def log_in(self, user, cookie=None):
+        def view(session):
+            if hasattr(session, "cycle_key"):
+                session.cycle_key()
+            session["user"] = user
+
+        return self.visit(cookie, view).cookie
+
+    def log_out(self, cookie):
+        return self.visit(cookie, lambda session: getattr(session, "flush", session.clear)())
+
+
+def run_view(number, session):
+    return {"shown": VIEWS.pop(number)(session)}
+
+
+def wsgi_site(app):
+    def send(request):
+        response = httpx.WSGITransport(app).handle_request(request)
+        response.read()
+        return response
+
+    return Site(send)
+
+
+def asgi_site(app, portal):
+    async def send(request):
+        response = await httpx.ASGITransport(app, raise_app_exceptions=False).handle_async_request(request)
+        await response.aread()
+        return response
+
+    return Site(lambda request: portal.call(send, request))
+
+
+urlpatterns = [path("<int:number>", lambda request, number: JsonResponse(run_view(number, request.session)))]
+
+
+def django_settings(**options):
+    if not settings.configured:
+        settings.configure()
+        django.setup()
+    settings.SECRET_KEY = "for tests"  # an override could not restore the empty default
+    return override_settings(
+        SESSION_ENGINE="dynafast.sessions.django",
+        DYNAFAST=options,
+        SESSION_COOKIE_NAME="session",
+        ROOT_URLCONF=__name__,
+        MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
+    )
+
+
+@contextmanager
+def django_site(**options):
+    with django_settings(**options):
+        yield wsgi_site(WSGIHandler())
+
+
+def flask_app(client, **options):
+    app = flask.Flask(__name__)
+    app.session_interface = SessionInterface(client, **options)
+    app.get("/<int:number>")(lambda number: run_view(number, flask.session))
+    return app
+
+
+@contextmanager
+def flask_site(**options):
+    with dynafast.Client(**options) as client:
+        yield wsgi_site(flask_app(client))
+
+
+def fastapi_app(client, **options):
+    app = fastapi.FastAPI()
+    app.add_middleware(SessionMiddleware, client=client, **options)
+
+    @app.get("/{number}")
+    def view(number: int, request: fastapi.Request):
+        return run_view(number, request.session)
+
+    return app
+
+
+@contextmanager
+def fastapi_site(**options):
+    with (
+        start_blocking_portal() as portal,
+        portal.wrap_async_context_manager(dynafast.AsyncClient(**options)) as client,
+    ):
+        yield asgi_site(fastapi_app(client), portal)
+
+
+@contextmanager
+def fastapi_site_on_trio_with_a_blocking_client(**options):
+    with start_blocking_portal("trio") as portal, dynafast.Client(**options) as client:
+        yield asgi_site(fastapi_app(client), portal)
+
+
+SITES = [django_site, flask_site, fastapi_site, fastapi_site_on_trio_with_a_blocking_client]
