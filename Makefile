@@ -115,7 +115,7 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures and regenerates the published results: about 45 minutes, on an idle machine. QUICK=--quick takes minutes.
+# Measures and regenerates the published results: about an hour, on an idle machine. QUICK=--quick takes minutes.
 # A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
@@ -126,6 +126,7 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) peers $(call SIZED,--keys 3000000) $(addprefix --only ,dynafast kvrocks valkey etcd) --json $(RESULTS)/peers.json
 	-$(BENCH) sustained $(call SIZED,--records 3000000 --seconds 90) --json $(RESULTS)/sustained.json
 	-$(BENCH) account $(QUICK) --json $(RESULTS)/account.json
+	-$(BENCH) shop $(QUICK) --json $(RESULTS)/shop.json
 	-$(BENCH) failover --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json

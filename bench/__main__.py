@@ -28,6 +28,7 @@ BENCHMARKS = {
     "redis-import": "bench.redis_import",
     "report": "bench.report",
     "scale": "bench.scale",
+    "shop": "bench.shop.command",
     "sim": "bench.sim",
     "sla": "bench.sla",
     "sustained": "bench.sustained",

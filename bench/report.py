@@ -22,6 +22,7 @@ from bench.paper import command as paper
 from bench.peers import command as peers
 from bench.peers import systems
 from bench.peers.targets import Sample
+from bench.shop import results as shop
 
 ROOT = Path(__file__).parents[1]
 RESULTS = ROOT / "bench" / "results"
@@ -98,6 +99,7 @@ def _paper(found: Found) -> str:
 RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "peers": lambda found: peers.tables(found, targets=False),
     "sustained": _sustained,
+    "shop": lambda found: shop.details(found["rows"]),
     "failover": lambda found: failover.tables(found["rows"]),
     "sla": _sla,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
@@ -167,10 +169,18 @@ def _failures(found: Found) -> str:
     return table(head, rows)
 
 
+def _shop(found: Found) -> str:
+    return (
+        f"What {found['visitors']} visitors of a [Django shop](docs/reference/benchmarks.md#a-web-shop) see around a "
+        f"fault of {found['fault_s']:g} s. Redis runs with Sentinel. A slow page takes over {shop.SLOW_S:g} s. Lost or "
+        f"revived logins and wrong carts are listed wherever there were any.\n\n{shop.summary(found['rows'])}"
+    )
+
+
 def _headline(results: Path) -> Iterator[str]:
     """Yield the paragraphs of the README's figures."""
     commits: dict[str, dict[str, None]] = {}  # by hardware
-    for name, render in (("peers", _throughput), ("sustained", _capacity), ("failover", _failures)):
+    for name, render in (("shop", _shop), ("peers", _throughput), ("sustained", _capacity), ("failover", _failures)):
         for found in _read(name, results):
             commits.setdefault(hardware(found["machine"]), {})[found["machine"]["commit"]] = None
             yield render(found)

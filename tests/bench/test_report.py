@@ -10,6 +10,7 @@ from bench import report
 from bench.load import Histogram
 from bench.machine import describe
 from bench.peers.systems import KVROCKS, ONE, VALKEY
+from bench.shop import results as shop
 
 LATENCY = {"failed": 3, "p50_ms": 1.0, "p99_ms": 20.0, "p99.9_ms": 41.0, "max_ms": 90.0}
 SAMPLE = {"rate": 1000.0, "server_us": 20.0, "per_cpu_s": 50_000.0, "client_cores": 0.2}
@@ -41,6 +42,11 @@ RESULTS: dict[str, dict[str, object]] = {
             | {"killed: pause s": 20.0, "cut off: pause s": 34.4}
         ],
     },
+    "shop": {
+        "visitors": 16,
+        "fault_s": 20.0,
+        "rows": [dict.fromkeys(shop.HEAD, 0) | {"fault": "split", "store": "Redis", "pages": 2000, "lost logins": 3}],
+    },
     "maintenance": {"text": "| replace | 12 s |"},
     "sla": {"failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 77)]).json()},
     "client": {"rows": [["get", 50.0, 100.0, 0.5, 0.6]]},
@@ -63,6 +69,7 @@ def filled(section: str, directory: Path, *names: str) -> tuple[str, list[str]]:
         ("peers", "| 7,000 | SET | ≈2,000 | 1,000 .. 3,000 |"),
         ("sustained", "| fixed rate | 2,000 | 3 | 1.00 | 20.0 | 41.0 | 90.0 | 0 | 0 |"),
         ("failover", "| 9,000 | 1,200 |"),
+        ("shop", "| split | Redis | 2,000 | 0 |"),
         ("maintenance", "| replace | 12 s |"),
         ("sla", "| 77 | 2 |"),
         ("client", "| get | 50.0 | 100 | 0.50 |\n"),
@@ -89,7 +96,8 @@ def test_the_headline_shows_losses_and_failures_of_whichever_results_exist(tmp_p
     assert (
         "The benchmark's client may have been the bottleneck for Valkey. 4 of 5 comparisons had no clear result."
     ) in text
-    text, _ = filled("headline", tmp_path, "sustained", "failover")
+    text, _ = filled("headline", tmp_path, "sustained", "failover", "shop")
+    assert "| split | 0 of 2,000 pages failed; lost logins: 3 |" in text
     assert "at most 9,000 requests per second" in text
     assert "cut off for 45 s" in text
     assert "| Redis Cluster | 20.00 s | 34.40 s | 1,200 of 9,000 |" in text

@@ -1,0 +1,1 @@
+"""The example shop under faults, on dynafast and on Redis with Sentinel."""

@@ -1,0 +1,67 @@
+"""What the visitors have seen, as figures, tables and missed targets."""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from bench.output import table
+from bench.shop.outages import KILLED, OUTAGES, SICK_S, Outage
+from bench.shop.stores import Dynafast
+from bench.shop.visitors import Visitor
+
+SLOW_S = 0.3  # the paper's limit
+HARM = ("lost logins", "revived logins", "wrong carts")
+HEAD = ("fault", "store", "pages", "failed", "failed later", "slow", "stale", "p99 ms", "logins", *HARM)
+
+Row = Mapping[str, Any]
+
+
+def figures(visitors: Sequence[Visitor], outage: Outage, began: float, ended: float) -> dict[str, object]:
+    """Count what the visitors saw, around a fault that lasted from *began* to *ended*."""
+    pages = [page for visitor in visitors for page in visitor.pages]
+    logins = [login for visitor in visitors for login in visitor.logins]
+    failed_at = sorted(page.began - began for page in pages if page.failed)
+    settled = sorted(page.seconds for page in pages if began + SICK_S <= page.began < ended)
+    return {
+        "pages": len(pages),
+        "failed": len(failed_at),
+        "failed later": sum(at >= outage.grace_s for at in failed_at) if outage.grace_s else None,
+        "last failure s": max(failed_at, default=None),
+        "slow": sum(page.seconds > SLOW_S and not page.failed for page in pages),
+        "stale": sum(visitor.stale_pages for visitor in visitors),
+        "p99 ms": 1000 * settled[math.ceil(0.99 * len(settled)) - 1] if settled else None,
+        "logins": len(logins),
+        "lost logins": sum(login.lost for login in logins),
+        "revived logins": sum(login.revived for login in logins),
+        "wrong carts": sum(login.wrong_cart for login in logins),
+    }
+
+
+def missed_targets(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield each target that dynafast has missed. A sick machine's latency is judged if a dead one's was measured."""
+    ours = {row["fault"]: row for row in rows if row["store"] == Dynafast.name}
+    dead_ms = ours.get(KILLED.title, {}).get("p99 ms")
+    for outage in OUTAGES:
+        if (row := ours.get(outage.title)) is None:
+            continue
+        for name in ("failed later" if outage.grace_s else "failed", *HARM):
+            if row[name]:
+                yield f"{outage.title}: {row[name]} {name}, and the target is none"
+        if outage.sick and dead_ms and (row["p99 ms"] or math.inf) > max(2 * dead_ms, dead_ms + 20):
+            yield f"{outage.title}: the p99 is more than twice, and 20 ms above, the {dead_ms:.0f} ms with it dead"
+
+
+def details(rows: Sequence[Row]) -> str:
+    """Return all figures as a table."""
+    return table(HEAD, [[row[name] for name in HEAD] for row in rows])
+
+
+def summary(rows: Sequence[Row]) -> str:
+    """Return the README's table, with a row for each fault and the stores side by side."""
+    stores = list(dict.fromkeys(row["store"] for row in rows))
+    cells: dict[str, dict[str, str]] = {}
+    for row in rows:
+        problems = [f"{row['failed']:,} of {row['pages']:,} pages failed"]
+        problems += [f"{name}: {row[name]:,}" for name in ("slow", "stale", *HARM) if row[name]]
+        cells.setdefault(row["fault"], {})[row["store"]] = "; ".join(problems)
+    return table(["fault", *stores], [[fault, *map(each.get, stores)] for fault, each in cells.items()])

@@ -1,0 +1,78 @@
+"""The example shop works under gunicorn, and the visitors of ``python -m bench shop`` notice each kind of harm."""
+
+import os
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from bench.failover.lab import wait_for
+from bench.shop import results
+from bench.shop.command import EXAMPLE
+from bench.shop.outages import KILLED, OUTAGES
+from bench.shop.visitors import Browser, Page, Visitor
+from dynafast.testing import Cluster
+
+STARVED = next(outage for outage in OUTAGES if outage.name == "starved")
+
+
+@pytest.fixture(scope="module")
+def shop():
+    with Cluster(1, partitions=8) as cluster, socket.create_server(("127.0.0.1", 0)) as listener:
+        command = [sys.executable, "-m", "gunicorn", f"--chdir={EXAMPLE}", f"--bind=fd://{listener.fileno()}"]
+        variables = os.environ | {"SHOP_NODES": cluster.addresses[0], "SHOP_SECRET": "for tests"}
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        server = subprocess.Popen(
+            [*command, "--no-control-socket", "shop"], env=variables, pass_fds=[listener.fileno()]
+        )
+        try:
+            wait_for(lambda: not Browser(address).request("/").failed, "the shop")
+            yield address
+        finally:
+            server.terminate()
+            server.wait(60)
+
+
+def test_visitors_count_only_real_harm(shop):
+    visitor = Visitor("ada", shop, shop)
+    for _ in range(100):
+        visitor.step()
+
+    def harm():
+        visitor.check()
+        figures = results.figures([visitor], KILLED, 0, 0)
+        return [figures[name] for name in ("failed", "stale", *results.HARM)]
+
+    assert harm() == [0, 0, 0, 0, 0]
+    kept, *_, other = [login for login in visitor.logins if not login.leaving]
+    kept.browser.request("/cart", {"product": "tea", "quantity": kept.cart.get("tea", 0) % 99 + 1})
+    assert harm() == [0, 0, 0, 0, 1]
+    Browser(shop, kept.browser.cookie).request("/logout", {})
+    assert harm() == [0, 0, 1, 0, 1]
+    other.old_cookie = other.browser.cookie  # as if the shop had confirmed a logout
+    assert harm() == [0, 0, 1, 1, 1]
+
+
+def test_the_shop_checks_and_escapes_its_input(shop):
+    browser = Browser(shop)
+    assert browser.request("/cart", {"product": "tea", "quantity": 1}).status == 403
+    assert browser.request("/login", {"user": ""}).status == 400
+    browser.request("/login", {"user": "<b>"})
+    assert browser.request("/").user == "&lt;b&gt;"
+    assert browser.request("/cart", {"product": "tea", "quantity": -1}).status == 400
+    assert browser.request("/products/gold").status == 404
+
+
+def row(outage, *pages):
+    visitor = Visitor("bob", "", "")
+    visitor.pages = [Page(began, seconds, status, "") for began, seconds, status in pages]
+    return {"fault": outage.title, "store": "dynafast", **results.figures([visitor], outage, 0, 20)}
+
+
+def test_targets_allow_for_the_first_seconds_of_sickness_but_not_of_one_death():
+    dead, sick = row(KILLED, (15, 0.01, 200)), row(STARVED, (1, 5, 500), (2, 1, 200), (15, 0.025, 200))
+    assert list(results.missed_targets([dead, sick])) == []
+    assert "| 1 of 3 pages failed; slow: 1 " in results.summary([dead, sick])
+    missed = list(results.missed_targets([row(KILLED, (1, 5, 0), (15, 0.01, 200)), row(STARVED, (15, 0.04, 500))]))
+    assert [line.split(": ")[1][:9] for line in missed] == ["1 failed,", "1 failed ", "the p99 i"]
