@@ -8,7 +8,7 @@ the write by its write id, and it takes effect once (docs/reference/protocol.md,
 May not: touch a socket, a clock or a random source; wait.
 """
 
-from dynafast.advice import advice
+from dynafast.advice import advice, lacks_own_replica
 from dynafast.backoff import Backoff
 from dynafast.errors import (
     DynafastError,
@@ -380,9 +380,12 @@ cdef class Exchange(Steps):
         """Return the node that decides on updates of the key, which are exact as long as all clients ask the same one.
 
         That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
-        from its peers counts as down. A node that only this client finds slow keeps its place.
+        from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps its place.
         """
         cdef Core core = self.core
+        if injected("update-at-full-disk"): return core.first(self.key)
+        if isinstance(self.failure, RequestError) and self.failure.code == "store-error":
+            return core.first(self.key, near=False, besides=self.tried)
         if _is_unavailable(self.failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):
             return core.first(self.key, near=False, besides=self.tried)
         return core.first(self.key)
@@ -419,8 +422,9 @@ cdef class Exchange(Steps):
         if isinstance(failure, NotReachedError):
             passing = passing or self.rounds < UNREACHED_ROUNDS - 1
         elif _is_unavailable(failure):
-            # A seat that changes hands is served again after milliseconds. A full disk stays full for longer.
-            passing = passing or (self.rounds < UNAVAILABLE_ROUNDS - 1 and not failure.details.get("full"))
+            # A seat that changes hands is served again after milliseconds. Full disks and dead nodes take longer.
+            lasting = failure.details.get("full") or _are_replicas_dead(self)
+            passing = passing or (self.rounds < UNAVAILABLE_ROUNDS - 1 and not lasting)
         elif isinstance(failure, RequestError):
             passing = (
                 passing or isinstance(failure, RequestTimeoutError) or meaning(failure.code).then is Next.WAIT
@@ -510,6 +514,13 @@ def advance(steps):
 
 cdef bint _is_unavailable(failure) except -1:
     return isinstance(failure, RequestError) and failure.code == "unavailable"
+
+
+cdef bint _are_replicas_dead(Exchange exchange) except -1:
+    """Whether a get has reached only fallbacks while nodes are known to be down. A delete then writes at once."""
+    if exchange.request.op != GET or exchange.core.ring is None or not exchange.core.ring.dead:
+        return False
+    return lacks_own_replica(str(exchange.failure))
 
 
 cdef object _outcome(Exchange exchange, failure):

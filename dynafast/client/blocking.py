@@ -210,9 +210,10 @@ class Client(Lifecycle):
     ) -> PutResult | None:
         """Delete a key. With the context of a read, delete what that read found; without one, what is there now.
 
-        Return None if there was nothing to delete. The options are those of `put`. Without a context the key is read
+        Return None if no value was found. The options are those of `put`. Without a context the key is read
         first, and *r* and *pr* are the options of that read, as for `get`. The delete then acts as an overwrite: it
-        also takes what was written in between, or earlier on the other side of a partition.
+        also takes what was written in between, or earlier on the other side of a partition. During and just after an
+        outage, it is therefore written even if it returns None.
         """
         options = ChangeOptions(r=r, pr=pr, w=w, pw=pw, dw=dw, timeout=timeout, sloppy=sloppy, degrade=degrade)
         return self._run(lambda call: call.delete(key, context=context, **options))

@@ -12,6 +12,7 @@ from dynafast.client.calls.atomic import atomic_value
 from dynafast.client.calls.base import BATCH_COUNT, Step
 from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
 from dynafast.client.calls.keys import can_touch
+from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError
@@ -158,7 +159,7 @@ class ItemCalls(BulkCalls, ScanCalls):
                 return self._reading(GetResult, items.wire_key(item), reads)
 
             read = yield from self._in_parts(begin, [(item,) for item in names], GetResult._size, timeout)
-            note_failures(failed, names, read)
+            note_failures(failed, names, [unproven_miss(one) if isinstance(one, GetResult) else one for one in read])
             removals = [
                 (item, found.context)
                 for item, found in zip(names, read, strict=True)

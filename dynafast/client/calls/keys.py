@@ -7,15 +7,16 @@ from typing import Any
 from dynafast._ext.client.arguments import as_key, as_value, ttl_ms
 from dynafast._ext.client.exchange import Wait
 from dynafast._ext.clock import to_ms
-from dynafast.client.calls.base import BaseCalls, CallSteps, Step, asked
+from dynafast.client.calls.base import CallSteps, Step, asked
+from dynafast.client.calls.misses import MissCalls, reached_only_fallbacks, unproven_miss
 from dynafast.client.results import GetResult, PutResult, lww
-from dynafast.errors import BadRequestError, OverloadedError, RefusedError
+from dynafast.errors import BadRequestError, OverloadedError, RefusedError, UnavailableError
 
 CONFLICT_PAUSE_S = 0.01  # the longest pause before an update begins again
 CAN_TOUCH, MAY_BE_SPLIT = 8, 16  # flags in the receipt of a get (docs/reference/protocol.md)
 
 
-class KeyCalls(BaseCalls):
+class KeyCalls(MissCalls):
     """Get, put, delete, and the updates that consist of them."""
 
     __slots__ = ()
@@ -65,23 +66,31 @@ class KeyCalls(BaseCalls):
         overwrite: bool = True,
         **quorums: Any,
     ) -> Generator[Step, Any, PutResult | None]:
-        """Delete what *context* covers; without one, all values. Return None if there was nothing to delete.
+        """Delete what *context* covers; without one, all values. Return None if no value was found.
 
         Without a context and with *overwrite*, the delete also takes what is written between its read and its write.
         """
         reads, options = self._change_options(**quorums)
         self._limit(timeout)
-        if context is None:
-            if overwrite:
-                options["overwrite"] = True
+        if context is not None:
+            return (yield from self._writing(PutResult, key, None, context, options, None))
+        if overwrite:
+            options["overwrite"] = True
+        try:
             found = yield from self._reading(GetResult, key, reads)
-            if not found.found:
-                self._check_may_write()
-                if overwrite and needs_tombstone(found):
-                    yield from self._writing(PutResult, key, None, found.context, options, None)
-                return None
-            context = found.context
-        return (yield from self._writing(PutResult, key, None, context, options, None))
+        except UnavailableError as error:
+            if not (overwrite and reached_only_fallbacks(error) and (yield from self._may_delete_unread(reads))):
+                raise
+            yield from self._writing(PutResult, key, None, None, options, None)
+            return None
+        if found.found:
+            return (yield from self._writing(PutResult, key, None, found.context, options, None))
+        self._check_may_write()
+        if overwrite and needs_tombstone(found):
+            yield from self._writing(PutResult, key, None, found.context, options, None)
+        elif not overwrite and (unproven := unproven_miss(found)):
+            raise unproven
+        return None
 
     def update(
         self, key: bytes | str, function: Callable[[bytes | None], bytes | str], **options: Any
@@ -161,7 +170,7 @@ def can_touch(found: GetResult) -> bool:
 
 
 def needs_tombstone(found: GetResult) -> bool:
-    """Whether a delete without a context must write: the key has a value, or may have one beyond a partition."""
+    """Whether a delete without a context must write: the key has a value, or may have one that the read missed."""
     return found.found or bool(found._flags() & MAY_BE_SPLIT)
 
 

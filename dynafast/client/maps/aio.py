@@ -192,9 +192,10 @@ class AsyncSortedMap(AsyncBaseMap[GetResult]):
     async def delete(
         self, item: bytes | str, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
     ) -> PutResult | None:
-        """Delete what *context* covers, or else what a read finds now. Return None if there was nothing to delete.
+        """Delete what *context* covers, or else what a read finds now. Return None if nothing was deleted.
 
-        A concurrent write of the item survives. The options are those of `Client.delete`.
+        A write of the item that the read has not seen survives. So if it finds no trace of the item on fewer than R of
+        its replicas, this raises `UnavailableError`. The options are those of `Client.delete`.
         """
         check_names("delete()", options, ChangeOptions)
         key = self._items.wire_key(item)

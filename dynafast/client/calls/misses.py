@@ -1,0 +1,50 @@
+"""What a delete without a context does when its read shows no value.
+
+The delete of a key is an overwrite, so its tombstone also hides a value that the read has missed. The delete of an item
+removes only what it has seen, so it can only report that it saw too little.
+"""
+
+from collections.abc import Generator, Mapping
+from typing import Any
+
+from dynafast._ext.client.messages import Request
+from dynafast.client.calls.base import BaseCalls, Step
+from dynafast.client.results import GetResult
+from dynafast.errors import DynafastError, UnavailableError
+from dynafast.protocol import Op
+
+RANKS_FORMAT = 4  # the data format from which an overwrite hides the values that it has not seen
+
+
+class MissCalls(BaseCalls):
+    """A helper of the calls that delete keys."""
+
+    __slots__ = ()
+
+    def _may_delete_unread(self, reads: Mapping[str, object]) -> Generator[Step, Any, bool]:
+        """Whether a delete may continue although its read, with the options *reads*, has reached only fallbacks."""
+        if reads.get("pr") and not reads.get("degrade"):
+            return False
+        try:
+            status = yield from self._done(None, Request(Op.STATUS, (), {}))
+        except DynafastError:
+            return False  # the caller reports the error of the read
+        return bool(status.get("format", 0) >= RANKS_FORMAT)
+
+
+def reached_only_fallbacks(outcome: object) -> bool:
+    """Whether a read has failed because none of the key's own replicas responded."""
+    return isinstance(outcome, UnavailableError) and outcome._lacks("primaries")
+
+
+def unproven_miss(found: GetResult) -> UnavailableError | None:
+    """Return the error for an item's delete if fewer than R own replicas responded, and none had a trace of it."""
+    receipt = found.receipt
+    if found.context is not None or (receipt.primaries >= receipt.needed and not receipt.degraded):
+        return None
+    error = UnavailableError(
+        f"the item was not found, but only {receipt.primaries} of its replicas responded: nothing was deleted",
+        {"needed": max(receipt.needed, receipt.primaries + 1), "reachable": receipt.primaries},
+    )
+    error.advice = "Retry when more nodes are up, or pass the context of a read that showed the item"
+    return error

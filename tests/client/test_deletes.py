@@ -1,0 +1,23 @@
+"""Deletes that reach none of a key's replicas. The simulator's scenarios cover those that must succeed."""
+
+import pytest
+
+from dynafast.core.cluster.formats import Stage as Format
+from dynafast.core.members.upgrade import Upgrade
+from dynafast.errors import UnavailableError
+from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.workloads.programs import Program
+
+
+def test_before_format_4_such_a_delete_fails_since_its_tombstone_would_hide_nothing():
+    stage = Stage()
+    stage.begin()
+    stage.take_down(*stage.holders(KEY))
+    for host in stage.sim.running:
+        host.node.runner.task(Upgrade)._enter(Format.ENABLED)
+    program, failed = Program(stage.sim, "shop"), {}
+    with pytest.raises(UnavailableError, match=r"none of the key's own replicas can be reached$"):
+        program.call(lambda call: call.delete(KEY))
+    program.call(lambda call: call.delete_many([KEY], failed))
+    assert isinstance(failed[KEY], UnavailableError)
+    assert not any(stage.stores(host, KEY) for host in stage.sim.running)
