@@ -28,6 +28,7 @@ class Wires:
     pieces: float
     blocked: dict[tuple[str, str], int]
     lag_ns: dict[str, int]
+    rates: dict[str, int]
     distance_ns: Callable[[str, str], int] | None
     ends: dict[int, End]
     watch: Callable[[End, bytes], None] | None

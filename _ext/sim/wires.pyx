@@ -9,6 +9,9 @@ from libc.stdint cimport int64_t, uint32_t
 
 from dynafast._ext.sim.timeline cimport Due, Timeline
 
+cdef enum:
+    SEGMENT_SIZE = 4096             # bytes that arrive together over a narrow link
+
 
 cdef class End:
     """One end of a wire, and the direction in which it sends.
@@ -62,6 +65,7 @@ cdef class Wires:
         pieces: probability that bytes sent together arrive in two pieces.
         blocked: (from place, to place) -> number of faults that let no bytes flow that way.
         lag_ns: place -> delay of everything that it sends and receives (a slow machine).
+        rates: place -> bytes a second that each of its wires carries in each direction (a narrow link).
         distance_ns: returns the delay between two places that comes from their regions; None: there is one region.
         ends: the ends of all wires that are not cut, by number.
         watch: called with the end and the bytes of each arrival; None: it is not.
@@ -72,6 +76,7 @@ cdef class Wires:
     cdef public double pieces
     cdef readonly dict blocked
     cdef public dict lag_ns
+    cdef public dict rates
     cdef public object distance_ns
     cdef readonly dict ends
     cdef public object watch
@@ -81,6 +86,7 @@ cdef class Wires:
     def __cinit__(self):
         self.blocked = {}
         self.lag_ns = {}
+        self.rates = {}
         self.ends = {}
 
     def __init__(self, Timeline world not None, rng, *, int64_t latency_ns, int64_t jitter_ns, double pieces):
@@ -127,12 +133,25 @@ cdef class Wires:
     cpdef carry(self, End end, bytes data):
         """Send bytes, or the end of the stream (None), from *end* on their way, even if a fault holds up others."""
         cdef int64_t due = self.world.now + self.latency() + end.extra_ns
-        cdef _Delivery delivery = _Delivery.__new__(_Delivery)
+        cdef int64_t rate = 0
         if self.lag_ns or self.distance_ns is not None:
             due += self.lag(end.owner.place, end.far.owner.place)
+        if self.rates:
+            rate = self.rates.get(end.owner.place) or self.rates.get(end.far.owner.place, 0)
+        if not (rate and data):
+            self.schedule(end, data, due)
+            return
+        for at in range(0, len(data), SEGMENT_SIZE):
+            segment = data[at:at + SEGMENT_SIZE]
+            self.schedule(end, segment, max(due, end.due_ns) + len(segment) * 1_000_000_000 // rate)
+        end.troubled_ns = end.due_ns
+
+    cdef int schedule(self, End end, bytes data, int64_t due) except -1:
+        cdef _Delivery delivery = _Delivery.__new__(_Delivery)
         end.due_ns = max(due, end.due_ns + 1)  # bytes arrive in order
         delivery.wires, delivery.end, delivery.data = self, end.far, data
         self.world.push(end.due_ns, delivery)
+        return 0
 
     cdef int deliver(self, End end, bytes data) except -1:
         cdef Py_ssize_t size

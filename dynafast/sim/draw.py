@@ -20,7 +20,7 @@ from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT
 from dynafast.shell.flushing import INTERVAL_BYTES
-from dynafast.sim.faults import clock_faults, failures, operators
+from dynafast.sim.faults import clock_faults, failures, operators, sickness
 from dynafast.sim.faults.registry import FAULTS, GROUPS
 from dynafast.sim.machines.world import World
 from dynafast.sim.options import Habits, Options
@@ -29,7 +29,7 @@ from dynafast.sim.registry import HAS_GATEWAY
 TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with their weights
 SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
 # Faults that strike only in rare kinds of runs, or when they are named.
-ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many"})
+ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many", *GROUPS["sickness"]})
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 # A kind of run: its faults with their weights, its options, and the habits of its clients; the rest is drawn.
@@ -112,14 +112,29 @@ APART: dict[str, Kind] = {
         {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
     ),
     "healthy": ({}, {"keys": 120}, {"think_ms": 60, "timeout_ms": 5000}),  # no faults, so no request may fail
+    "sessions": (  # logins, logouts and touches during and just after outages of several machines
+        {"kill": 4, "partition": 3, "pause": 1, "one_way": 1, "mute": 1, "starve": 1, "narrow": 1},
+        BUSY | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3},
+        {"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
+    ),
+    "sick": ({"sick": 1}, BUSY | {"keys": 40}, {"think_ms": 300, "timeout_ms": 5000}),  # one machine, all the time
 }
 # One run in ten is of each of these kinds, or else one in so many.
-ONE_IN = {"swap": RARELY + len(RARE), "listing": 15, "importing": 20, "few-clocks": 8, "many-clocks": 8, "healthy": 20}
+ONE_IN = {
+    "sessions": 6,
+    "sick": 6,
+    "swap": RARELY + len(RARE),
+    "listing": 15,
+    "importing": 20,
+    "few-clocks": 8,
+    "many-clocks": 8,
+    "healthy": 20,
+}
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
 AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
-SOURCES = (failures, operators, clock_faults)  # importing these modules registers their faults
+SOURCES = (failures, operators, clock_faults, sickness)  # importing these modules registers their faults
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -194,6 +209,7 @@ def draw(
         updating=rng.choice([0.0, 0.3, 0.9]),
         odd_quorum=rng.choice([0.0, 0.0, 0.1]),
         particular=world.random("wishes").choice([0.0, 0.0, 0.1, 0.4]),
+        degrade=world.random("degrade").choice([0.0, 0.0, 0.5, 1.0]),
         atomic=world.random("atomic").choice([0.1, 0.3, 0.3, 0.5]),
         items=world.random("items").choice([0.0, 0.0, 0.5, 1.0]),
     )

@@ -16,6 +16,7 @@ class Habits:
     updating: float  # share of the changes of a set that go by `update`
     odd_quorum: float  # share of requests with an R or W of their own
     particular: float  # share of requests that ask for primaries, for synced replicas, or for no fallbacks
+    degrade: float = 0.0  # share of requests that may lower their quorums
     brief: bool = False  # whether most values end within the run
     listing: float = 0.0  # share of the visits in which a client lists all keys instead
     atomic: float = 0.0  # share of the visits that are to an atomic key
@@ -48,6 +49,7 @@ class Options:
     most_changes: int  # of the members, at one time
     build_count: int  # records that a node reads in a tick to build its trees after a start
     blind: bool = False  # whether every key is of a kind with writes that have no context
+    sessions: bool = False  # whether every key is a session
     cold_copies: bool = False  # whether a machine that is stopped leaves a copy of its disk
     cache_bytes: int  # of the records that a node keeps in memory
     digest_bytes: int  # of its digest cache, which it uses once the records do not fit

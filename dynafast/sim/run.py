@@ -127,6 +127,8 @@ class Simulation(SimulatedCluster):
         self.begin_faults()
         self.world.run(self.world.now + SAFETY_NS)
         self._over = True
+        for unrest in self.lasting:
+            self.wait(unrest)
         if not self.options.weights:
             self.check_no_errors()
 

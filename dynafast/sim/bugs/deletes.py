@@ -1,10 +1,12 @@
 """The injected bugs of deletes that find nothing. Those without a patch are fault points in compiled code."""
 
+from dynafast.client.calls import keys
+from dynafast.client.calls.misses import MissCalls
 from dynafast.core.members import doubt
 from dynafast.core.members.doubt import Doubt
-from dynafast.sim.bugs.patches import Bug, instead
+from dynafast.sim.bugs.patches import Bug, instead, nothing, skipped
 
-UNDONE = ("delete-holds", "story: the outcome")
+UNDONE = ("delete-holds",)
 
 
 def _reaches_all(task: Doubt) -> bool:
@@ -19,5 +21,11 @@ BUGS = {
     ),
     "trust-lone-tombstone": Bug("logout-after-one-that-failed", ("story: the miss is in doubt",)),
     "del-needs-a-replica": Bug("del-without-a-replica", ("story: the reply",)),
+    "delete-needs-a-replica": Bug(
+        "logout-without-a-replica", ("story: the delete succeeds",), instead(MissCalls, "_may_delete_unread", skipped())
+    ),
+    "unseen-item-is-deleted": Bug(
+        "item-out-of-reach", ("story: the delete fails",), instead(keys, "unproven_miss", nothing)
+    ),
     "item-quorum-only": Bug("item-that-only-one-replica-has", ("story: the item is found",)),
 }

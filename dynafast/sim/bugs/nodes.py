@@ -38,7 +38,7 @@ LOST = ("no-write-lost", "read-your-writes", "newest-wins")  # an acknowledged w
 BACK = ("no-value-back", "siblings-concurrent")  # what was replaced or deleted returns
 SAME_DOT = ("dots-unique", "merkle-tells", "no-write-lost")  # two writes have the same dot, so one is discarded
 STRANDED = ("receipts-true", "comes-to-rest: does not own")  # a hinted record does not reach its replica
-WRONG = ("one-outcome", "story: the outcome")  # the loser of two writes is shown
+WRONG = ("one-outcome", "delete-holds", "story: the outcome")  # the loser of two writes is shown
 HIDDEN = (*LOST, "context-true", "story: the outcome")  # a write that should survive is not
 
 

@@ -16,9 +16,10 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import REPLACED_MAX_COUNT, Record, name_of, open_context
-from dynafast.sim.checks.clocks import ClockWatch
-from dynafast.sim.checks.writes import Dot, Write, hideable, outdated
+from dynafast.sim.checks.clocks import ClockWatch, offset_of
+from dynafast.sim.checks.writes import NOTICE_NS, Deletion, Dot, Write, beaten_by, outdated, over_before, unexplained
 from dynafast.sim.machines.world import MS
 
 ALL = -1  # the set of all writes
@@ -136,6 +137,8 @@ class KeyHistory:
         self.gone = 0  # writes that a strictly acknowledged one has seen, and so replaced, whatever their dots
         self.gone_at_last = 0  # writes that any acknowledged one has seen
         self.newest = 0  # when the latest strictly acknowledged write began
+        self._deletions: list[Deletion] = []
+        self._stored_time = 0  # the latest time of any node when it stored an overwrite. Later ones may rank above it
         self._drifted_ns = -1
         self.has_lost = False  # whether a disk has lost data. The fault budget protects versions, but not their touches
         self._story: list[tuple[int, Callable[[], str]]] = []
@@ -201,13 +204,56 @@ class KeyHistory:
             self.gone |= write.seen
             if self._ordered:
                 self.newest = max(self.newest, write.started_ns)
+        if write.value is None and write.overwrite:
+            removed = beaten_by(write, self.writes, calm=self._is_calm) & over_before(self.writes, write.started_ns)
+            at_once = removed if strict and write.started_ns > self._drifted_ns else 0
+            self._deletions.append(Deletion(self._now, removed, at_once))
 
-    def begin_touch(self, id: bytes, basis: Shown, client: str) -> None:
+    def acknowledge_empty_delete(self, reading: Reading, *, unasked: int, strict: bool, client: str) -> None:
+        """Note that a delete without a context has succeeded without writing, since its *reading* found nothing.
+
+        It must remove all earlier values, except one that came just before a partition was noticed, or whose W was no
+        more than the *unasked* replicas. A value that it missed because of an expiry may return, as after any expiry.
+        """
+        began = reading.started_ns
+        strict = strict and began > self._drifted_ns
+        self.note(lambda: f"{client} delete since {began / MS:.3f} wrote nothing")
+        earlier = over_before(self.writes, began) & sum(write.bit for write in self.writes if write.quorum > unasked)
+        noticed = 0 if self.has_lost else over_before(self.writes, began - NOTICE_NS)
+        earlier &= noticed | (reading.must if strict else 0)
+        removed = unexplained(self.writes, earlier, self._over(self._now, began), calm=self._is_calm)
+        borrowed = removed & ~self._unexplained(removed, 0, self._now, began)
+        self._deletions.append(Deletion(self._now, removed, removed if strict else 0, borrowed))
+
+    def tail_lost(self) -> None:
+        """Note that a disk has lost its unsynced writes."""
+        for deletion in self._deletions:
+            deletion.removed &= ~deletion.borrowed
+
+    def stored(self, record: Record, host: str, time: int) -> None:
+        """Note the copies of writes in a record that a node has stored. *time* is the one by which it orders writes.
+
+        A copy takes effect when its dot first appears. But all retries have one dot, so that counts once on each host.
+        """
+        for (actor, counter, _, id, _), end in zip(record.versions, record.expiries, strict=True):
+            if (write := self.by_id.get(id)) is None:
+                continue
+            write.ends.add(end)
+            copy = (actor, counter), host if actor == name_of(id) else ""
+            if copy not in write.copies:
+                write.copies.add(copy)
+                write.stored_ns = self._now
+                if write.overwrite:
+                    write.stored_time = self._stored_time = max(self._stored_time, time + from_ms(2))
+
+    def begin_touch(self, id: bytes, basis: Shown, client: str, ttl_ns: int) -> None:
         """Note that a client is about to change the expiry of the one version that it was shown."""
         assert basis.sole is not None
         write = self.by_id[id] = basis.sole[0]  # a node that wrote the value again would give it this id
+        earliest_ns = self._now + self._clocks.lowest(0) + ttl_ns
+        write.earliest_ns = min(write.earliest_ns, earliest_ns) if write.touched else earliest_ns
         write.touched = True
-        self.note(lambda: f"{client} touches w{write.index}")
+        self.note(lambda: f"{client} touches w{write.index} ttl={ttl_ns // MS}")
 
     def acknowledge_touch(self, basis: Shown, *, strict: bool) -> None:
         """Note that a touch was answered with ok: the expiry that its client had read is over."""
@@ -222,6 +268,8 @@ class KeyHistory:
         self.note(lambda: "the last seat that had all is lost")
         self.strict, self.gone, self.dead, self.newest = 0, 0, {}, 0
         self._drifted_ns = self._now
+        for deletion in self._deletions:
+            deletion.at_once = 0
 
     def know(self, write: Write, dot: Dot) -> None:
         """Note that a dot belongs to a write; check that it belongs to no other."""
@@ -259,19 +307,36 @@ class KeyHistory:
         if end != write.end or bool(end) != bool(write.ttl_ns):
             raise ViolationError("ends-agree", f"a copy of w{write.index} ends at {end}, another at {write.end}", self)
 
-    def _had_expired(self, write: Write, since_ns: int) -> bool:
-        """Whether a write has been expired for every node since a true time. That is unknown after a touch."""
-        return bool(write.end) and not write.touched and self._clocks.had_passed(write.end, since_ns)
+    def _had_expired(self, end: int, since_ns: int) -> bool:
+        """Whether an expiry has been over for every node since a true time."""
+        return bool(end) and self._clocks.had_passed(end, since_ns)
 
-    def _over(self, now_ns: int) -> int:
-        """Return the set of writes that may have ended for some node, and of the writes that these have seen."""
+    def _is_replaced(self, write: Write, end: int, since_ns: int | None) -> bool:
+        """Whether a touch has replaced an expiry, strictly and before *since_ns*; None: in any way."""
+        acked_ns, strict = write.extended.get(end, (0, False))
+        return bool(acked_ns) and not self.has_lost and (since_ns is None or (strict and acked_ns < since_ns))
+
+    def _may_have_expired(self, write: Write, latest_ns: int, since_ns: int | None) -> bool:
+        """Whether a write has expired for a clock that shows *latest_ns*, by an expiry that no touch has replaced."""
+        is_due = bool(write.ttl_ns) and write.started_ns + write.offset_ns + write.ttl_ns < latest_ns
+        if not write.touched:
+            return is_due and write.took_effect
+        ends = (end for end in write.ends if end and not self._is_replaced(write, end, since_ns))
+        return (is_due or write.earliest_ns < latest_ns) and any(offset_of(end, 0) < latest_ns for end in ends)
+
+    def _over(self, now_ns: int, since_ns: int | None = 0) -> int:
+        """Return the set of writes that may have expired for some node, and of the writes that these have seen.
+
+        *since_ns* says which touches count, as for `_is_replaced`.
+        """
         self._clocks.refresh()
         latest_ns = now_ns + self._clocks.highest()
-        return _and_seen(w for w in self.writes if w.ttl_ns and w.started_ns + w.offset_ns + w.ttl_ns < latest_ns)
+        return _and_seen(write for write in self.writes if self._may_have_expired(write, latest_ns, since_ns))
 
-    def taken_away(self, now_ns: int) -> int:
-        """Return the set of writes that may be gone for good: deleted, or ended."""
-        return _and_seen(write for write in self.writes if write.value is None) | self._over(now_ns)
+    def taken_away(self, now_ns: int, since_ns: int | None = 0) -> int:
+        """Return the set of writes that may be gone permanently: deleted, or expired."""
+        deletes = (write for write in self.writes if write.value is None and write.took_effect)
+        return _and_seen(deletes) | self._over(now_ns, since_ns)
 
     def _written(self, id: bytes, value: bytes | None) -> Write:
         """Return the write of a version, after checking that it had this value and was not refused."""
@@ -294,7 +359,7 @@ class KeyHistory:
                 hidden |= dots.masks[place]
                 seen |= dots.gone[place]
         hidden &= self.acked & ~seen
-        if self.kind is not Kind.NEWEST and (hidden := self._unexplained(hidden, self._now)):
+        if self.kind is not Kind.NEWEST and (hidden := self._unexplained(hidden, seen, self._now, 0)):
             detail = f"a context covers {members(hidden)}, shown to nobody: shown were {members(seen)}"
             raise ViolationError("context-true", detail, self)
         return Shown(context, covers, seen, tuple(w.value for _, w in found if w.value is not None))
@@ -304,23 +369,52 @@ class KeyHistory:
         self._clocks.refresh()
         return self._clocks.highest() - self._clocks.lowest(0) < CALM_NS
 
-    def _unexplained(self, missing: int, now_ns: int) -> int:
-        """Return those of a set of writes that no delete, expiry or overwrite may have taken away."""
-        missing = missing and missing & ~self.taken_away(now_ns)
-        return missing and missing & ~hideable(self.writes, missing, calm=self._is_calm)
+    def _unexplained(self, missing: int, seen: int, now_ns: int, since_ns: int | None) -> int:
+        """Return those of a set of writes that no delete, expiry or overwrite may have taken away.
+
+        *seen* is the set of writes that were shown instead, with those that they have seen.
+        """
+        if not missing & ~seen:
+            return 0
+        return unexplained(self.writes, missing, seen | self.taken_away(now_ns, since_ns), calm=self._is_calm)
 
     def _check_outcome(self, rows: list[list[Any]], covers: dict[int, int], since_ns: int | None) -> None:
-        """Check the versions that a record shows against overwrites and touches.
+        """Check the versions that a record shows against overwrites, deletes and touches.
 
-        Touches count if they were strictly acknowledged before *since_ns*; None: all count.
+        Deletes and touches count if they were strictly acknowledged before *since_ns*; None: all count.
         """
         shown = [self.by_id[row[3]] for row in rows]
         if why := outdated(self.writes, shown, covers, calm=self._is_calm):
             raise ViolationError("one-outcome", why, self)
+        live = 0
         for write, row in zip(shown, rows, strict=True):
-            acked_ns, strict = write.extended.get(row[5] if len(row) > 5 else 0, (0, False))
-            if acked_ns and not self.has_lost and (since_ns is None or (strict and acked_ns < since_ns)):
+            if self._had_expired(_end_of(row), self._now) or self._may_outlast_its_replacement(write):
+                continue
+            live |= write.bit
+            if self._is_replaced(write, _end_of(row), since_ns):
                 raise ViolationError("touch-holds", f"w{write.index} has the expiry that a touch has replaced", self)
+        for deletion in self._deletions:
+            back = live & deletion.removed & ~(deletion.borrowed if self.has_lost else 0)
+            if back and not self._is_calm:
+                back &= (
+                    deletion.at_once
+                )  # a leap of the clocks sweeps the tombstones from before a partition was noticed
+            if back and (since_ns is None or (back & deletion.at_once and deletion.ended_ns < since_ns)):
+                detail = f"{members(back)} shown after the delete that returned at {deletion.ended_ns / MS:.3f} ms"
+                raise ViolationError("delete-holds", detail, self)
+
+    def _may_outlast_its_replacement(self, write: Write) -> bool:
+        """Whether a touch may have extended a value while other nodes replaced it, and then forgot the expired key."""
+        if not write.touched:
+            return False
+        replacements = [other for other in self.writes if other.acked_ns and other.replaces(write)]
+        if not replacements:
+            return False
+        is_calm, latest_ns = self._is_calm, self._now + self._clocks.highest()
+        return all(
+            not is_calm if one.value is None else self._may_have_expired(one, latest_ns, 0)
+            for one in (write, *replacements)
+        )
 
     def _may_return(self, write: Write, dot: Dot, known: int) -> bool:
         """Whether a replaced write may be back, because its client had sent it again.
@@ -362,8 +456,8 @@ class KeyHistory:
         found = self.versions(rows)
         shown = self.shown(found, context)
         began = reading.started_ns
-        for _, write in found:
-            if self._had_expired(write, began):
+        for (_, write), row in zip(found, rows, strict=True):
+            if self._had_expired(_end_of(row), began):
                 raise ViolationError("ended-is-gone", f"w{write.index} is returned after its expiry", self)
         self.note(lambda: f"{client} get from {began / MS:.3f} found {_listed(found, strict=strict)}")
         for dot, write in found if len(found) > 1 else ():
@@ -376,7 +470,7 @@ class KeyHistory:
         self._check_outcome(rows, shown.covers, began if strict else 0)
         if strict:
             self._check_strict(self._now, reading, found, shown)
-        return replace(shown, sole=(found[0][1], (*rows[0], 0)[5])) if len(found) == 1 else shown
+        return replace(shown, sole=(found[0][1], _end_of(rows[0]))) if len(found) == 1 else shown
 
     def check_listed(self, acked: int, times: int) -> None:
         """Check how often a scan that ends now has listed the key.
@@ -397,6 +491,8 @@ class KeyHistory:
 
     def _check_strict(self, now_ns: int, reading: Reading, found: list[tuple[Dot, Write]], shown: Shown) -> None:
         for dot, write in found:
+            if self._may_outlast_its_replacement(write):
+                continue
             if reading.dead.get(dot[0], 0) >= dot[1] or (
                 reading.gone & write.bit and not self._may_return(write, dot, reading.must | shown.seen)
             ):
@@ -405,7 +501,7 @@ class KeyHistory:
                 )
         if self.kind is Kind.NEWEST:
             self._check_newest(now_ns, reading.newest, [write for _, write in found])
-        elif missing := self._unexplained(reading.must & ~shown.seen, now_ns):
+        if missing := self._unexplained(reading.must, shown.seen, now_ns, reading.started_ns):
             detail = f"{members(missing)} acknowledged before this get, which does not know it"
             raise ViolationError("read-your-writes", detail, self)
 
@@ -434,15 +530,17 @@ class KeyHistory:
         record = Record() if record is None else record
         rows: list[list[Any]] = record.shown_at(0)
         shown_ids, alive_seen = {row[3] for row in rows}, 0
-        for actor, counter, time, id, value in record.versions:
+        for (actor, counter, time, id, value), end in zip(record.versions, record.expiries, strict=True):
             write = self._written(id, value)
             self.know(write, (actor, counter))
             if value is not None and id not in shown_ids:
                 continue
             alive_seen |= write.bit | write.seen
             write.time = time
-            if self._had_expired(write, self._now):
+            if self._had_expired(end, self._now):
                 continue  # no node returns it, and its replacement may have been swept since it expired
+            if self._may_outlast_its_replacement(write):
+                continue
             # By now every write is there that has taken effect, whether it was acknowledged or not.
             back = self.gone_at_last & write.bit and not self._may_return(write, (actor, counter), ALL)
             if value is not None and (self.buried.get(actor, 0) >= counter or back):
@@ -450,7 +548,7 @@ class KeyHistory:
         self._check_outcome(rows, {entry[0]: entry[1] for entry in record.context}, None)
         if self.kind is Kind.NEWEST:
             self._check_newest(self._now, self.newest, [self.by_id[row[3]] for row in rows])
-        elif lost := self._unexplained(self.acked & ~alive_seen, self._now):
+        if lost := self._unexplained(self.acked, alive_seen, self._now, None):
             raise ViolationError("no-write-lost", f"acknowledged {members(lost)} gone", self)
         if self.kind is Kind.SET:
             self._check_set(record)
@@ -480,6 +578,11 @@ def members(mask: int) -> str:
     return "{" + " ".join(f"w{index}" for index in range(mask.bit_length()) if mask >> index & 1) + "}"
 
 
+def _end_of(row: list[Any]) -> int:
+    """Return the expiry of a version as FOUND lists it, or 0."""
+    return int(row[5]) if len(row) > 5 else 0
+
+
 def _and_seen(writes: Iterable[Write]) -> int:
     """Return the set of these writes, and of all that they have seen."""
     result = 0
@@ -499,6 +602,8 @@ def _latest(writes: list[Write]) -> list[Write]:
 
 def _told(write: Write, client: str) -> str:
     shown = "delete" if write.value is None else f"put {write.value[:24]!r}"
+    if write.ttl_ns:
+        shown += f" ttl={write.ttl_ns // MS}"
     return f"{client} w{write.index} {shown} having seen {members(write.seen)} {'overwrite' * write.overwrite}"
 
 

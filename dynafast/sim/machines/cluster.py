@@ -2,14 +2,18 @@
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
 from dynafast._ext.sim.wires import End
 from dynafast.core.cluster.identity import ClusterFacts
+from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op, partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.history import KeyHistory, Kind, ViolationError
+from dynafast.sim.machines.disk import record_of, stored_as
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.network import Network
 from dynafast.sim.machines.world import MS, SECOND, World
@@ -52,20 +56,25 @@ class SimulatedCluster:
             write_quorum=options.w,
         )
         kinds, items = world.random("kinds"), world.random("item keys")
+        choices = BLINDLY if options.blind else list(Kind)
+        if options.sessions:
+            choices = [Kind.SESSION]
         self.histories = [
             KeyHistory(
                 key_of(b"key", number, item=items.random() < options.habits.items),
-                Kind.CART if options.tour else kinds.choice(BLINDLY if options.blind else list(Kind)),
+                Kind.CART if options.tour else kinds.choice(choices),
                 self.facts.cluster,
                 ordered=2 * options.w > options.replicas,
                 clocks=self.clocks,
             )
             for number in range(options.keys)
         ]
+        self._by_object_key: dict[bytes, KeyHistory] = {}
         self.atomics: list[AtomicHistory] = []
         self.guarded: dict[bytes, None] = {}  # the atomic keys in use: no fault destroys their last copy
         self._wounds: dict[int, Callable[[], object]] = {}  # the faults in progress, and how to end each
         self._wound_count = 0
+        self.lasting: list[Callable[[], str | None]] = []  # faults do not end before each of these returns None
         self.lost_data_ns = -1  # when a disk last lost something
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
         self.members_change = False  # whether a change of the members has begun in this run
@@ -126,6 +135,8 @@ class SimulatedCluster:
         The node keeps its seats, so read and write quorums need not meet any more.
         """
         self.lost_data_ns = self.world.now
+        for history in self.histories:
+            history.tail_lost()
         self.votes_lost = self.votes_lost or everywhere
         self.tails_lost = self.tails_lost or everywhere or not self.options.group
         if self.tails_lost:
@@ -138,8 +149,22 @@ class SimulatedCluster:
         name = f"{self.name or 'n'}{len(self.every_host)}"
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
+        host.on_stored = self._stored
         self.every_host.append(host)
         return host
+
+    def _stored(self, host: Host, object_key: bytes) -> None:
+        """Show a key's history the record that a node has just written."""
+        if len(self._by_object_key) != len(self.histories):  # scenarios add histories as they go
+            self._by_object_key = {stored_as(history.key): history for history in self.histories}
+        history = self._by_object_key.get(object_key)
+        if history is None or not host.up:
+            return
+        clock = host.node.cluster.clock
+        time = clock.now() if clock.verified else max(clock.now(), from_ms(clock.system_ms))
+        with suppress(CorruptRecordError):
+            if data := host.disk.present(object_key):
+                history.stored(record_of(data), host.name, time)
 
     def welcome(self, host: Host) -> None:
         """Note that a machine belongs to the cluster now."""

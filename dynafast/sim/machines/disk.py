@@ -52,6 +52,7 @@ class Disk(MemoryStore):
         tampered: whether a record was removed behind the node's back.
         ever: every object key that has been written.
         away: called at each read of the request path; returns whether the object is on the medium alone.
+        watch: called with the key of each object that a write has changed.
     """
 
     tampered = False
@@ -60,6 +61,7 @@ class Disk(MemoryStore):
         self.full = False
         self.unreadable = False
         self.away: Callable[[], bool] = lambda: False
+        self.watch: Callable[[bytes], None] = lambda _key: None
         self._beneath: dict[bytes, bytes | None] = {}  # what discarding the corrupt file would uncover, sealed
         self._covered: list[tuple[int, bytes, bytes]] = []  # ranges deleted since it was found, by sequence number
         self.ever: set[bytes] = set()
@@ -86,7 +88,11 @@ class Disk(MemoryStore):
         changes = list(changes)
         if self.full and (changes or counts or self.staged):
             raise StoreError("no space left on device")
-        return super()._accept(changes, counts=counts)
+        objects = [*self.staged, *(key for family, key, _ in changes if family is Family.OBJECTS)]
+        sequence = super()._accept(changes, counts=counts)
+        for key in objects:
+            self.watch(key)
+        return sequence
 
     def _set(self, family: Family, key: bytes, stored: bytes | None) -> None:
         if family is Family.OBJECTS:

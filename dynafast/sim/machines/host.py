@@ -67,6 +67,7 @@ class Host:
         self.copy: tuple[bytes, Disk] | None = None  # a backup: the id of its node, and the disk
         self.seeds: list[str] = []  # where its node looks for others while none answers at its own address
         self.on_ended: Callable[[Host], None] = lambda _host: None
+        self.on_stored: Callable[[Host, bytes], None] = lambda _host, _object_key: None
         self.quiet: list[End] = []  # ends of wires cut by a power loss, of which the far ends know nothing yet
         self._rng = world.random(f"host/{name}")
         self._reads = world.random(f"reads/{name}")
@@ -168,6 +169,7 @@ class Host:
         if self.options.build_count < BUILD_COUNT and self._upkeep.random() < 0.5:
             self.disk.drop_trees()  # a slow build needs something to build
         self.process = Process(self, who, entry)
+        self.disk.watch = partial(self.on_stored, self)
         node = self.process.node
         check_derived(self.name, self.disk, node.cluster.replica)
         # Runs are short and small. Hurry checkpoints and the scrub, so that writes and crashes fall into them.

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from dynafast._ext.clock import from_ms
-from dynafast.client.calls.keys import MAY_BE_SPLIT
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.faults.operators import told
@@ -70,8 +69,7 @@ def logout_that_finds_nothing(stage: Stage) -> None:
     here, there, _ = stage.split(KEY)
     stage.put(here, KEY, b"ada", overwrite=True, ttl=HOUR_MS)
     stage.wait(1)
-    if stage.ask(there, Op.GET, KEY, None)[4][5] & MAY_BE_SPLIT:
-        stage.put(there, KEY, None, overwrite=True)
+    stage.delete(there, KEY)
     stage.wait(120)
     _expect_outcome(stage)
 

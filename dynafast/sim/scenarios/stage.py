@@ -8,6 +8,7 @@ from dataclasses import replace
 from itertools import count, product
 from typing import Any, ClassVar, Self, TypeVar
 
+from dynafast.client.calls.keys import MAY_BE_SPLIT
 from dynafast.protocol import Op
 from dynafast.sim.checks import invariants
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
@@ -189,7 +190,7 @@ class Stage:
         write = history.begin_write(id, value, basis, overwrite=overwrite, client="story", ttl_ns=ttl_ns)
         answer = self._served(host, Op.PUT, key, value, basis.context, id, options or None)
         _, _, dot, _, context, receipt, write.told, versions = answer
-        write.sent = options.get("time", dot[2])
+        write.sent, write.quorum = options.get("time", dot[2]), receipt[0]
         strict = self.sim.is_strict(Op.PUT, receipt)
         history.acknowledge(write, (dot[0], dot[1]), dot[2], strict=strict)
         self._sent.setdefault(key, [key, value, basis.context, id, {**options, "repeat": True, "time": dot[2]}])
@@ -199,10 +200,24 @@ class Stage:
             return history.end_read(reading, versions, context, strict=False, client="story")
         return NOTHING if context is None else history.shown([((dot[0], dot[1]), write)], context)
 
+    def delete(self, host: Host, key: bytes) -> None:
+        """Delete a key without a context, as clients do: write unless a read proves that it has no value."""
+        history, options = self.history(key), self.sim.options
+        reading = history.begin_read()
+        _, _, versions, context, receipt, _ = self._served(host, Op.GET, key, None)
+        strict = self.sim.is_strict(Op.GET, receipt)
+        shown = history.end_read(reading, versions, context, strict=strict, client="story")
+        if versions or receipt[5] & MAY_BE_SPLIT:
+            self.put(host, key, None, shown, overwrite=True)
+        else:
+            history.acknowledge_empty_delete(
+                reading, unasked=options.replicas - options.r, strict=strict, client="story"
+            )
+
     def touch(self, host: Host, key: bytes, ttl_ms: int, **options: object) -> None:
         """Read a key that has one value, and give that another TTL. Raises ViolationError if that fails."""
         history, basis, id = self.history(key), self.get(host, key), next(self._ids)
-        history.begin_touch(id, basis, "story")
+        history.begin_touch(id, basis, "story", ttl_ms * MS)
         options |= {"only": True, "touch": True, "ttl": ttl_ms}
         answer = self._served(host, Op.PUT, key, *basis.values, basis.context, id, options)
         history.acknowledge_touch(basis, strict=self.sim.is_strict(Op.PUT, answer[5]))

@@ -36,6 +36,7 @@ FAILED_PAUSE_NS = 200 * MS  # the longest pause after a verb that failed
 BRIEF_S = (None, 1, 3, 8, 8)  # times to live in runs in which values end
 EXPIRING = 4  # in other runs, every fourth write of a key has a time to live,
 LONG_S = 30 * 24 * 3600  # which ends long after the run, so that the ends of all its copies can be compared
+SESSION_S = (1, 3, 8, LONG_S, LONG_S, LONG_S)
 
 _T = TypeVar("_T")
 _Page = TypeVar("_Page", bound=tuple[Any, ...])
@@ -47,6 +48,17 @@ class _ToldCall(Call):
     def __init__(self, client: "Client", history: KeyHistory, shown: Shown = NOTHING) -> None:
         super().__init__(client.core, client, _union)
         self.client, self.history, self.shown = client, history, shown
+        self._has_written = self._read_strictly = False
+
+    def delete_checked(self, **options: Any) -> Generator[Step, Any, None]:
+        """Delete the key without a context. The history counts that as a delete even if it writes nothing."""
+        reading, sim = self.history.begin_read(), self.client._sim
+        yield from self.delete(self.history.key, **options)
+        if not self._has_written:
+            r = options.get("r", sim.options.r)
+            strict = self._read_strictly and r + sim.options.r > sim.options.replicas
+            unasked = sim.options.replicas - r
+            self.history.acknowledge_empty_delete(reading, unasked=unasked, strict=strict, client=self.client.name)
 
     def _reading(  # type: ignore[override]  # calls of one key take a generator for an `Exchange`
         self, kind: type[GetResult], key: bytes | str, options: dict[str, object]
@@ -54,7 +66,7 @@ class _ToldCall(Call):
         reading = self.history.begin_read()
         result = yield from super()._reading(kind, key, options)
         client, rows = self.client, [list(version) for version in result.versions]
-        strict = self._is_strict(Op.GET, options, result.receipt)
+        strict = self._read_strictly = self._is_strict(Op.GET, options, result.receipt)
         self.shown = self.history.end_read(reading, rows, result.context, strict=strict, client=client.name)
         client.stale[self.history.key] = self.shown
         return result
@@ -68,13 +80,14 @@ class _ToldCall(Call):
         options: dict[str, object],
         id: bytes | None,
     ) -> Generator[Step, Any, PutResult]:
+        self._has_written = True
+        ttl_ns = int(options.get("ttl", 0)) * MS  # type: ignore[call-overload]
         if options.get("touch"):
-            self.client.beginning = partial(self.history.begin_touch, basis=self.shown)
+            self.client.beginning = partial(self.history.begin_touch, basis=self.shown, ttl_ns=ttl_ns)
             result = yield from super()._writing(kind, key, value, context, options, id)
             strict = self._is_strict(Op.PUT, options, result.receipt)
             self.history.acknowledge_touch(self.shown, strict=strict)
             return result
-        ttl_ns = int(options.get("ttl", 0)) * MS  # type: ignore[call-overload]
         begin = partial(self.history.begin_write, value=value, basis=self.shown, ttl_ns=ttl_ns)
         self.client.beginning = partial(begin, overwrite=bool(options.get("overwrite")))
         try:
@@ -82,11 +95,16 @@ class _ToldCall(Call):
         except DynafastError as error:
             self.client.end_write(self.history, error)
             raise
-        self.client.acknowledge(self.history, result, strict=self._is_strict(Op.PUT, options, result.receipt))
+        strict = self._is_strict(Op.PUT, options, result.receipt)
+        self.client.acknowledge(self.history, result, options, strict=strict)
         return result
 
     def _is_strict(self, op: Op, options: dict[str, object], receipt: Receipt) -> bool:
         """Check that a response has met the options of its request, and return whether it is strict."""
+        if receipt.degraded and options.get("degrade"):
+            lowered = {"r": receipt.needed, "w": receipt.needed, "sloppy": options.get("sloppy", True)}
+            invariants.check_options(self.client._sim, self.history, op, lowered, _listed(receipt))
+            return False
         invariants.check_options(self.client._sim, self.history, op, options, _listed(receipt))
         return self.client._sim.is_strict(op, _listed(receipt))
 
@@ -194,9 +212,10 @@ class Client(Program):
         if choice < 0.3:
             yield from self._put(history, self._new_value(history, NOTHING), NOTHING, overwrite=True)
         elif choice < 0.6:  # each touch sets an expiry of its own
-            yield from self._try("touch", call.touch(history.key, LONG_S * (1 + self._rng.random()), **options))
+            ttl = self._session_ttl() * (1 + self._rng.random())
+            yield from self._try("touch", call.touch(history.key, ttl, **options))
         elif choice < 0.8:
-            yield from self._try("delete", call.delete(history.key, **options))
+            yield from self._try("delete", call.delete_checked(**options))
         else:
             yield from self._get(history)
 
@@ -276,6 +295,8 @@ class Client(Program):
         found = read.check([page.items for page in pages], [history.key for _, history in inside])
         strict = "r" not in quorum and self._sim.is_strict(Op.GET, [self._sim.options.r, 0, 0, 0, 0, 0])
         if quorum.get("sloppy", True) and any(page.sloppy for page in pages):
+            strict = False
+        if quorum.get("degrade") and any(page.degraded for page in pages):
             strict = False
         for (name, history), reading in zip(inside, readings, strict=True):
             result = found.get(name)
@@ -395,10 +416,14 @@ class Client(Program):
     def _ttl(self, history: KeyHistory) -> int | None:
         """Return the time to live of the next write in seconds, or None. Elements of a set must not go."""
         if history.kind is Kind.SESSION:
-            return LONG_S
+            return self._session_ttl()
         if not self._habits.brief:
             return LONG_S if len(history.writes) % EXPIRING == 0 else None
         return None if history.kind is Kind.SET else self._wishes.choice(BRIEF_S)
+
+    def _session_ttl(self) -> int:
+        """Return a TTL in seconds, which ends during the run for some sessions."""
+        return self._wishes.choice(SESSION_S)
 
     def _update(self, history: KeyHistory) -> Script[None]:
         call = _ToldCall(self, history)
@@ -417,6 +442,8 @@ class Client(Program):
                 options["dw"] = wishes.randint(1, self._replicas)
             if wishes.random() < 0.5:
                 options["sloppy"] = False
+        if self._habits.degrade and wishes.random() < self._habits.degrade:
+            options["degrade"] = True
         return options
 
     # ---- what the history is told
@@ -433,6 +460,7 @@ class Client(Program):
             self._request = request
             if self._write is not None:
                 self._write.resent = request.repeat
+                self._write.sent = request.first_sent or self.core.time
         if self._expiring is not None:
             time = self.core.time
             offset_ns = offset_of(time, self.now) if time else self._sim.clocks.lowest(0)
@@ -444,12 +472,13 @@ class Client(Program):
         if write is not None:
             history.end_write(write, _named(error), unsure=isinstance(error, WriteUncertainError))
 
-    def acknowledge(self, history: KeyHistory, result: PutResult, *, strict: bool) -> None:
+    def acknowledge(self, history: KeyHistory, result: PutResult, options: dict[str, Any], *, strict: bool) -> None:
         """Report a write that has succeeded."""
         write, self._write, self._expiring = self._write, None, None
         if write is None or self._request is None:
             raise AssertionError("a write that never began was acknowledged")
         write.sent, write.told = self._request.first_sent, self.core.time
+        write.quorum = options.get("w", self._sim.options.w)
         history.acknowledge(write, result.dot, result.time, strict=strict)
         invariants.check_receipt(self._sim, history, write, _listed(result.receipt))
 

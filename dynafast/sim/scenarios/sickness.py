@@ -1,0 +1,33 @@
+"""Scenarios in which one of three machines stays sick. `SickRun` has their clients and their checks."""
+
+from random import Random
+
+from dynafast.sim.faults.sickness import NARROW_RATES, narrowed, starved, unwritable
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.workloads.sickness import Cure, SickRun
+
+
+@shaped(nodes=3)
+def one_node_starved(stage: Stage) -> None:
+    """A node returns, and hardly gets the CPU. All clients are served, and it catches up."""
+    stage.sim.wait(SickRun(stage.sim, stage.hosts[0], starved, behind=True).unrest)
+
+
+@shaped(nodes=3)
+def one_link_narrow(stage: Stage) -> None:
+    """A node returns behind a link on which one hint takes nine seconds. All clients are served, and it catches up."""
+    stage.sim.wait(SickRun(stage.sim, stage.hosts[0], _narrowest, behind=True).unrest)
+
+
+@shaped(nodes=3)
+def one_disk_refuses_writes(stage: Stage) -> None:
+    """A disk refuses writes. All clients are served, including the Redis client that stays with its node."""
+    stage.sim.wait(SickRun(stage.sim, stage.hosts[0], unwritable, behind=False).unrest)
+
+
+def _narrowest(sim: SimulatedCluster, host: Host, rng: Random) -> Cure:
+    cure = narrowed(sim, host, rng)
+    sim.network.rates[host.name] = min(NARROW_RATES)
+    return cure

@@ -1,0 +1,74 @@
+"""The history of a key excuses a missing value only as far as the guarantees do."""
+
+import pytest
+
+from dynafast.sim.checks.history import NOTHING, ViolationError
+from dynafast.sim.checks.invariants import merged_record
+from dynafast.sim.scenarios.stage import KEY, Stage
+
+
+@pytest.fixture
+def stage():
+    stage = Stage(nodes=3)
+    stage.begin()
+    return stage
+
+
+def assert_loss_is_noticed(stage, record=None):
+    stage.history(KEY).check_final(merged_record(stage.sim, KEY))
+    with pytest.raises(ViolationError, match="no-write-lost"):
+        stage.history(KEY).check_final(record)
+
+
+@pytest.mark.parametrize("value", [b"resent", None])
+def test_a_resent_overwrite_excuses_no_later_loss(stage, value):
+    host = stage.hosts[0]
+    stage.put(host, KEY, value, overwrite=True, repeat=True, time=stage.sim.time)
+    earlier = merged_record(stage.sim, KEY)
+    stage.wait(1)
+    stage.put(host, KEY, b"later", overwrite=True)
+    assert_loss_is_noticed(stage)
+    assert_loss_is_noticed(stage, earlier)
+
+
+def test_concurrent_overwrites_do_not_excuse_each_other(stage):
+    time = stage.sim.time
+    for host in stage.hosts:
+        stage.put(host, KEY, host.name.encode(), overwrite=True, repeat=True, time=time)
+    assert_loss_is_noticed(stage)
+
+
+@pytest.mark.parametrize("unsure", [False, True])
+def test_a_delete_that_no_node_has_stored_excuses_nothing(stage, unsure):
+    history, seen = stage.history(KEY), stage.put(stage.hosts[0], KEY, b"ada")
+    assert seen is not NOTHING
+    delete = history.begin_write(b"never sent......", None, seen, overwrite=True, client="test")
+    history.end_write(delete, "failed", unsure=unsure)
+    assert_loss_is_noticed(stage)
+
+
+def test_an_expiry_that_a_touch_has_replaced_excuses_nothing(stage):
+    stage.put(stage.hosts[0], KEY, b"ada", ttl=1000)
+    stage.touch(stage.hosts[0], KEY, 4000)
+    stage.wait(2)
+    assert_loss_is_noticed(stage)
+    stage.wait(3)
+    stage.history(KEY).check_final(None)
+
+
+def test_a_touched_value_must_expire(stage):
+    stage.put(stage.hosts[0], KEY, b"ada", ttl=60_000)
+    stage.touch(stage.hosts[0], KEY, 1000)
+    history, rows = stage.history(KEY), merged_record(stage.sim, KEY).shown_at(0)
+    stage.wait(2)
+    with pytest.raises(ViolationError, match="ended-is-gone"):
+        history.end_read(history.begin_read(), rows, None, strict=False, client="test")
+
+
+def test_a_delete_that_writes_nothing_must_hold(stage):
+    history = stage.history(KEY)
+    stage.put(stage.hosts[0], KEY, b"ada", overwrite=True)
+    stage.wait(4)
+    history.acknowledge_empty_delete(history.begin_read(), unasked=1, strict=False, client="test")
+    with pytest.raises(ViolationError, match="delete-holds"):
+        history.check_final(merged_record(stage.sim, KEY))
