@@ -245,7 +245,7 @@ def _python() -> str:
     text += "## Errors\n\n"
     for name in errors:
         text += f"### {name}\n\n{_prose(getattr(dynafast, name))}"
-    text += _class("sessions.Sessions", sessions.Sessions).replace("~_Result", "Session").replace("~_Client", "Client")
+    text += _class("sessions.Sessions", sessions.Sessions).replace("-> Result", "-> Session")
     for name in ("AsyncSessions", "Session", "State", "SessionEndedError"):
         text += _class(f"sessions.{name}", getattr(sessions, name), methods=name == "Session", signature=False)
     text += _class("testing.Cluster", Cluster) + _class("testing.Node", Node)

@@ -58,8 +58,8 @@ def filled(section: str, directory: Path, *names: str) -> tuple[str, list[str]]:
     for name in names:
         whole = {"benchmark": name, "command": f"python -m bench {name}", "machine": describe(), **RESULTS[name]}
         (directory / f"{name}.json").write_text(json.dumps(whole))
-    text, missing = report.fill_in(f"<!-- bench: {section} -->\nstale\n<!-- end -->\n", directory)
-    assert "stale" not in text
+    text, missing = report.fill_in(f"<!-- bench: {section} -->\nan old figure\n<!-- end -->\n", directory)
+    assert "an old figure" not in text
     return re.sub(" +", " ", text), missing
 
 

@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 
+from dynafast import WriteUncertainError
 from dynafast.sessions.django import get_client
 
 TTL = timedelta(days=30)
@@ -22,7 +23,10 @@ class Cart:
 
         A removal stores 0. A delete would remove only what it can read, and during a partition that may not be all.
         """
-        self._items[product] = quantity
+        try:
+            self._items[product] = quantity
+        except WriteUncertainError:  # several nodes failed during the write; setting a quantity twice does no harm
+            self._items[product] = quantity
 
     def renew(self) -> None:
         """Keep the cart for another 30 days."""
