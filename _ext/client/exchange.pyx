@@ -380,7 +380,8 @@ cdef class Exchange(Steps):
         """Return the node that decides on updates of the key, which are exact as long as all clients ask the same one.
 
         That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
-        from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps its place.
+        from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps
+        its place.
         """
         cdef Core core = self.core
         if injected("update-at-full-disk"): return core.first(self.key)
