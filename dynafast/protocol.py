@@ -183,6 +183,8 @@ class Op(IntEnum):
     PAGE = 64, "prefix cursor end packed relay", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     MATCH = 65, "prefix bounded now extents", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     APPLY_PAGE = 66, "writer page", Role.CLIENT | Role.PEER, Level.WRITE, Scope.HANDLER
+    TOP = 80, "prefix", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
+    USAGE = 81, "prefix partition cursor", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER
     STANDBY = 60, "step role", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 

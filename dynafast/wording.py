@@ -1,6 +1,6 @@
-"""Sizes, durations, progress and availability as text, for the command line and the dashboard."""
+"""Keys, sizes, durations, progress and availability as text, for the command line and the dashboard."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 
@@ -24,6 +24,29 @@ def duration_text(seconds: int) -> str:
     if seconds < 100:
         return f"{seconds} s"
     return f"{seconds / 60:.0f} min" if seconds < 6000 else f"{seconds / 3600:.1f} h"
+
+
+def latency_text(ms: float) -> str:
+    """Return the duration of a slow request as text, for example "42 ms"."""
+    return f"{ms:.0f} ms" if ms < 999.5 else f"{ms / 1000:.1f} s"
+
+
+def waits_text(waits: Sequence[tuple[str, Sequence[str], int]], error: str | None) -> str:
+    """Return the waits of a slow request, for example "replica n2 40 ms, fsync 3 ms". Those below 1 ms are left out."""
+    text = ", ".join(" ".join([cause, *nodes, latency_text(us / 1000)]) for cause, nodes, us in waits if us >= 1000)
+    return text if error is None else f"{text}; failed: {error}"
+
+
+def key_text(key: bytes) -> str:
+    r"""Return a key as text that is safe on a terminal. Backslashes and all that is not printable become ``\xNN``."""
+    return "".join(
+        letter if letter.isprintable() and letter != "\\" else _escaped(letter)
+        for letter in key.decode(errors="surrogateescape")
+    )
+
+
+def _escaped(letter: str) -> str:
+    return "".join(f"\\x{byte:02x}" for byte in letter.encode(errors="surrogateescape"))
 
 
 def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: int) -> list[str]:

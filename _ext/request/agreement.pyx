@@ -23,6 +23,7 @@ from dynafast._ext.data.atomic cimport (
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
+from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.quorum cimport ASKED, FAILED
 from dynafast._ext.request.relay cimport no_majority
@@ -108,6 +109,7 @@ cdef class Proposer:
             agreement.address(self.table, object_key)
             agreement.line, agreement.batch = [], []
         agreement.line.append(request)
+        request.ballot = agreement
         return agreement.advance() if agreement.phase == RESTING else 0
 
     cdef bint leads(self, bytes object_key, Record own) except -1:
@@ -170,10 +172,18 @@ cdef class Agreement(Ballot):
     cdef int64_t contested_ns       # until when new requests go to the first replica
     cdef int64_t waiting_ns         # since when it waits for the ACCEPT of another node; 0: it does not
     cdef int64_t stale_ns           # since when other nodes have a higher round number; 0: they have not
+    cdef list preparation           # the timeline of this attempt's PREPARE; None: it was short, or not needed
+
+    cdef list timeline(self, bint failed):
+        """Until this attempt began, a request has waited for other changes of its key, here or at a rival leader."""
+        if self.phase == PAUSING:
+            return [waited(CONTENTION, self.table.now_ns)]
+        return [waited(CONTENTION, self.started_ns), *(self.preparation or ()), *Ballot.timeline(self, failed)]
 
     cdef int advance(self) except -1:
         """Begin the next agreement, if anybody waits for one."""
-        self.unsent = None
+        self.unsent = self.preparation = None
+        self.started_ns = self.table.now_ns
         if self.batch:                      # the last agreement has failed
             self.line = self.batch + self.line
             self.batch = []
@@ -310,6 +320,8 @@ cdef class Agreement(Ballot):
         now = self.table.clock.now()
         register = self.read_for_update(newest, digest, now)
         if register is None:
+            if self.table.now_ns - self.started_ns >= NOTABLE_NS:
+                self.preparation = Ballot.timeline(self, False)
             return self.propose_over(newest)
         self.register, self.state_ballot = register, 0 if newest is None else accepted(newest)
         readers, self.line = self.line, []
@@ -327,6 +339,7 @@ cdef class Agreement(Ballot):
             return self.abandon("corrupt", str(error))
 
     cdef int arrived(self, object error) except -1:
+        self.read_ns = self.table.now_ns
         if self.phase == ACCEPTING and self.register is not None:
             return self.ask_all(self.proposal)
         return self.prepare() if self.phase == PREPARING else self.again()

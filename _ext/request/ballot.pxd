@@ -25,6 +25,7 @@ cdef class Ballot(Quorum):
     cdef uint64_t round             # the round number under which this asks
     cdef uint64_t told_ballot       # the highest ballot for which a node has refused a lower one
     cdef uint64_t told_round        # the highest round number that a node has told
+    cdef int64_t read_ns            # when the record last came from the disk
     cdef int address(self, RequestTable table, bytes object_key) except -1
     cdef int open(self, int64_t patience_ms) except -1
     cdef int ask_others(self) except -1
@@ -43,6 +44,8 @@ cdef class ChangeRequest(Request):
     cdef ChangeOutcome outcome
     cdef Register register          # whose version and end the answer tells
     cdef int64_t started_ns
+    cdef Ballot ballot              # that it waits for; None: only for this node's store
+    cdef list earlier               # the timeline of the read in one trip that came before; None: it was short
     cdef int answer(self, Register register) except -1
     cdef bint end(self) except -1
     cdef int refuse(self, str code, str message) except -1

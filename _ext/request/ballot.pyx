@@ -20,9 +20,10 @@ from dynafast._ext.codec cimport (
 from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport READ, RUN
 from dynafast._ext.data.record cimport Record, decode_record
+from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
 from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot, count_bits
-from dynafast._ext.request.table cimport ATOMIC_CHANGING, ATOMIC_READING, Request, RequestTable
+from dynafast._ext.request.table cimport ATOMIC_CHANGING, ATOMIC_READING, Request, RequestTable, log_if_slow
 from dynafast._ext.request.view cimport Peer, count_seats
 from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED
 
@@ -84,11 +85,18 @@ cdef class Ballot(Quorum):
         cdef Slot *slot = &self.slots[place]
         if slot.state == ASKED:
             slot.state = DONE if seats else FAILED
+            slot.done_ns = self.table.now_ns
             slot.stated = seats
             slot.digest = record.hash() if record is not None and record.entry_count else 0
             self.records[place] = record
             return self.check_quorum()
         return 0
+
+    cdef list timeline(self, bint failed):
+        return [waited(DISK, self.read_ns), *self.quorum_timeline(failed)]
+
+    cdef Cause own_work(self) noexcept:
+        return DISK if self.object_key in self.table.backlog.reads else FSYNC
 
     cdef int ask_others(self) except -1:
         return 0
@@ -172,6 +180,7 @@ cdef class ChangeRequest(Request):
         cdef Py_ssize_t size
         if self.outcome.code is not None:
             return self.refuse(self.outcome.code, _PROBLEMS[self.outcome.code])
+        _log_if_slow(self, None)
         if self.end() and not self.client.lost:
             self.table.stats.sample(self.table.now_ns - self.started_ns)
             self.table.stats.note(self.client, ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.started_ns)
@@ -185,6 +194,15 @@ cdef class ChangeRequest(Request):
                 self.client.changed(self.client_id, self, self.change.action == READ and size >= DIRECT_MAX)
         return 0
 
+    cdef tuple subject(self):
+        return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.object_key[8:]
+
+    cdef list timeline(self, bint failed):
+        if self.ballot is None:
+            return [waited(FSYNC if self.change.name else BACKPRESSURE, self.table.now_ns)]
+        failed = not self.ballot.majority(pending=False, same=False, digest=0)      # a conflict has its majority too
+        return [*(self.earlier or ()), *self.ballot.timeline(failed)]
+
     cdef int fields(self, Buffer out) except -1:
         put_head(out, ARRAY, 4)
         encode_item(out, self.register.value if self.change.action == READ else self.outcome.result, 0)
@@ -196,6 +214,7 @@ cdef class ChangeRequest(Request):
         """End the request; return whether somebody waits for an answer."""
         cdef bint first = not self.over
         self.over = True
+        self.ballot = None
         self.table.pending.remove(self)
         return first and self.client is not None
 
@@ -204,6 +223,7 @@ cdef class ChangeRequest(Request):
         cdef uint64_t time = self.table.clock.now()
         if code == "late":                  # the epoch and the versions of the key may be ahead of the clock
             time = max(time, self.table.replica.round, self.outcome.register.newest())
+        _log_if_slow(self, code)
         if self.end():
             self.client.fail(self.client_id, code, message, {"time": time})
         return 0
@@ -216,6 +236,12 @@ cdef class ChangeRequest(Request):
 
     cdef int expired(self) except -1:
         return self.give_up("unavailable", "a majority of the replicas did not agree in time")
+
+
+cdef inline int _log_if_slow(ChangeRequest request, str error) except -1:
+    if request.over or request.client is None:
+        return 0
+    return log_if_slow(request, request.client, request.started_ns, error)
 
 
 _PROBLEMS = {

@@ -3,6 +3,7 @@ from typing import Any, Protocol, final
 
 from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import Replica
+from dynafast._ext.request.activity import Sampler, SlowLog
 from dynafast._ext.request.slices import Span
 from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection, Handler
@@ -48,6 +49,10 @@ class Coordinator(Handler):
     def view(self) -> View: ...
     @property
     def replica(self) -> Replica: ...
+    @property
+    def sampler(self) -> Sampler: ...
+    @property
+    def slow_log(self) -> SlowLog: ...
     @property
     def now_ns(self) -> int: ...
     @property

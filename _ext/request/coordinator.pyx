@@ -30,6 +30,7 @@ from dynafast._ext.data.record cimport Record, context_seal
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport name_offset
 from dynafast._ext.request.acceptor cimport on_ballot
+from dynafast._ext.request.activity cimport NOTABLE_NS, Sampler, SlowLog
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.get cimport Reader
@@ -112,6 +113,8 @@ cdef class Coordinator(RequestTable):
         self.commits = GroupCommit(replica, store)
         self.backlog = Backlog(self, self.pending, self.commits)
         self.stats = Stats()
+        self.sampler = Sampler()
+        self.slow_log = SlowLog(clock)
         self.reader = Reader(self)
         self.writer = Writer(self, DotIssuer(self, boot))
         self.relayer = Relayer(self)
@@ -125,6 +128,7 @@ cdef class Coordinator(RequestTable):
 
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         self.clock.observe(options.time)
+        _sample(self, conn, key, atomic=False, writes=False)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, False):
             return 0
         return self.begin_get(conn, id, key, options)
@@ -141,6 +145,7 @@ cdef class Coordinator(RequestTable):
         const Options *options,
     ) except -1:
         self.clock.observe(options.time)
+        _sample(self, conn, key, atomic=False, writes=True)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
             return 0
         if self.write_guard is not None and self.write_guard(conn, id):
@@ -168,6 +173,7 @@ cdef class Coordinator(RequestTable):
         return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, remote)
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
+        _sample(self, conn, key, atomic=True, writes=change.name != 0)
         if not self._takes(conn, id):
             return 0
         if self.write_guard is not None and change.name and self.write_guard(conn, id):
@@ -204,6 +210,7 @@ cdef class Coordinator(RequestTable):
     ):
         """Respond to a RANGE with a page from *need* seats. A relay passes *fields* on."""
         cdef Query query = Query.__new__(Query)
+        _sample(self, conn, span.key, atomic=False, writes=False)
         if not self._takes(conn, id):
             return
         if not self.has_items:
@@ -303,6 +310,8 @@ cdef class Coordinator(RequestTable):
 
     def sweep(self):
         """Fire the timers that are due, and retry what waits for the store, for memory or for a GC epoch."""
+        self.sampler.tick(self.now_ns)
+        self.slow_log.tick(self.now_ns)
         self.pending.expire(self.now_ns)
         if self.backlog.stalled:
             self.backlog.resume()
@@ -451,6 +460,8 @@ cdef class Coordinator(RequestTable):
         return 0
 
     cdef int sent(self, int64_t now_ns) noexcept:
+        if now_ns - self.now_ns >= NOTABLE_NS:
+            self.note_long_turn(now_ns)
         if self.stats.noted:
             self.stats.count(now_ns)
         return 0
@@ -498,6 +509,12 @@ cdef class AfterFlush(Operation):
     cdef int covered(self) except -1:
         self.done()
         return 0
+
+
+cdef inline int _sample(RequestTable table, Connection conn, bytes key, bint atomic, bint writes) except -1:
+    """Offer a request to the sampler. *atomic*: its key is stored with `ATOMIC_PREFIX`, which it does not have yet."""
+    table.sampler.countdown -= 1
+    return 0 if table.sampler.countdown else table.sampler.take(conn, key, atomic, writes, table.now_ns)
 
 
 cdef int _refuse_reserved(Connection conn, uint64_t id, bytes prefix) except -1:

@@ -16,6 +16,7 @@ from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
 from dynafast._ext.keys cimport name_offset
+from dynafast._ext.request.activity cimport DISK, Cause
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
 from dynafast._ext.request.quorum cimport (
     ASKED,
@@ -338,6 +339,7 @@ cdef class Get(Quorum):
             if round < self.round:
                 self.round = round
         slot.state = DONE
+        slot.done_ns = self.table.now_ns
         slot.stated = <uint8_t>seats
         slot.kept = slot.target >= 0
         if seats == 0 and slot.target < 0:
@@ -351,6 +353,7 @@ cdef class Get(Quorum):
         """Count this node's own record as its answer."""
         cdef Slot *slot = &self.slots[self.place(self.table.me)]
         slot.state = DONE
+        slot.done_ns = self.table.now_ns
         slot.stated = self.table.view.mine(self.partition)
         slot.kept = slot.target >= 0
         if record.entry_count:
@@ -406,6 +409,12 @@ cdef class Get(Quorum):
                 slowest = max(slowest, (<Peer>self.slots[i].peer).latency_ns)
             self.table.pending.remind(self, self.table.now_ns + LINGER_NS + <int64_t>slowest)
         return 0
+
+    cdef tuple subject(self):
+        return READING, self.key
+
+    cdef Cause own_work(self) noexcept:
+        return DISK
 
     cdef int reply(self) except -1:
         self.table.stats.note(self.client, READING, self.arrived_ns)
@@ -482,6 +491,9 @@ cdef class Get(Quorum):
 
 cdef class DeferredGet(Deferred):
     """A get, from a client or relayed by another node."""
+
+    cdef tuple subject(self):
+        return READING, self.key
 
     cdef int begin(self) except -1:
         self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)

@@ -49,6 +49,7 @@ from dynafast._ext.request.table cimport (
     Operation,
     RequestTable,
     deadline_of,
+    log_if_slow,
     position_in,
 )
 from dynafast._ext.request.view cimport Peer
@@ -305,6 +306,7 @@ cdef class Put(Quorum):
             return 0
         slot = &self.slots[place]
         slot.state = DONE
+        slot.done_ns = self.table.now_ns
         slot.synced = synced
         if slot.target < 0:
             slot.stated = self.table.view.mine(self.partition)
@@ -374,6 +376,7 @@ cdef class Put(Quorum):
             self.take_owners(decode_item(body.at, body.end - body.at)[4])
             slot = &self.slots[place]       # `take_owners` may have moved the slots
         slot.state = DONE
+        slot.done_ns = self.table.now_ns
         slot.stated = <uint8_t>seats
         slot.synced = flags & STORED_SYNCED
         slot.kept = slot.target >= 0 and flags & STORED_KEPT
@@ -434,6 +437,9 @@ cdef class Put(Quorum):
             return max(fate, _fate_in(self.table.replica.load(self.object_key, &local), &self.version))
         except StoreError:
             return fate
+
+    cdef tuple subject(self):
+        return REMOVING if self.value is None else WRITING, self.key
 
     cdef int reply(self) except -1:
         self.table.stats.note(self.client, REMOVING if self.value is None else WRITING, self.arrived_ns)
@@ -566,6 +572,7 @@ cdef class Put(Quorum):
         what, needed, have = self.lacking(pending=False)
         self.replied = True
         self.memory = None
+        log_if_slow(self, self.client, self.arrived_ns, "uncertain")
         self.client.fail(
             self.client_id, "uncertain",
             f"write not confirmed: needed {needed} {what}, {have} responded, the others did not",

@@ -4,6 +4,7 @@ from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from dynafast._ext.codec cimport Buffer
+from dynafast._ext.request.activity cimport Cause
 from dynafast._ext.request.table cimport Request, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection
@@ -42,6 +43,7 @@ cdef struct Slot:                   # one node that a request asks
     uint8_t stated                  # the node's seats, as its answer states them
     uint64_t digest                 # of the record that the node answered to a get; 0: none
     int64_t sent_ns
+    int64_t done_ns                 # when it became DONE
 
 
 cdef class Quorum(Request):
@@ -61,6 +63,7 @@ cdef class Quorum(Request):
     cdef int voters                 # nodes that have these seats, in the last count of `seats`
     cdef int64_t started_ns
     cdef int64_t arrived_ns         # before `started_ns` if the request was deferred
+    cdef bint awaited_record        # it was deferred until its record was read
     cdef tuple holders              # the `Peer` objects of the first slots
     cdef list others                # those of further slots; None: there are none
     cdef Slot *slots                # `usual`, or owned; freed in __dealloc__
@@ -99,6 +102,8 @@ cdef class Quorum(Request):
     cdef bint needs_suspected(self) noexcept
     cdef int send_away(self) except -1
     cdef int refuse(self, str code, str message, object details) except -1
+    cdef Cause own_work(self) noexcept
+    cdef list quorum_timeline(self, bint failed)
     cdef int receipt(self, Buffer out, int flags) except -1
 
 

@@ -8,12 +8,13 @@ from dynafast.errors import BadRequestError, UnavailableError
 
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from cpython.object cimport PyObject
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
-from dynafast._ext.request.table cimport Request, RequestTable, object_key_of
+from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
+from dynafast._ext.request.table cimport Request, RequestTable, log_if_slow, object_key_of
 from dynafast._ext.request.view cimport Peer, View, count_seats
 from dynafast._ext.wire.connection cimport PEER, Connection
 
@@ -67,6 +68,7 @@ cdef class Quorum(Request):
         if self.started_ns == 0:
             self.started_ns = table.now_ns
             self.arrived_ns = table.arrival()
+            self.awaited_record = table.awaited_record
         if view.mine(partition) == 0:
             if self.count == 0:
                 raise UnavailableError("no known node serves the key", {"needed": need, "reachable": 0})
@@ -355,6 +357,7 @@ cdef class Quorum(Request):
         """Answer the client, because the quorum is met; go on while other nodes may still answer."""
         self.replied = True
         self.table.stats.sample(self.table.now_ns - self.started_ns)
+        log_if_slow(self, self.client, self.arrived_ns, None)
         if not self.client.lost:
             self.reply()
         if self.memory is not None:
@@ -417,8 +420,45 @@ cdef class Quorum(Request):
 
     cdef int refuse(self, str code, str message, object details) except -1:
         self.finish()
+        log_if_slow(self, self.client, self.arrived_ns, code)
         self.client.fail(self.client_id, code, message, details)
         return 0
+
+    cdef list timeline(self, bint failed):
+        return [waited(DISK if self.awaited_record else BACKPRESSURE, self.started_ns), *self.quorum_timeline(failed)]
+
+    cdef Cause own_work(self) noexcept:
+        """Return what this node's own response waits for."""
+        return FSYNC
+
+    cdef list quorum_timeline(self, bint failed):
+        """Return the waits since the nodes were asked.
+
+        They work at the same time, so a replica is blamed only for the time after this node's own response. That goes
+        to the replica that completed the quorum. But if that one was asked late, in the place of silent replicas, the
+        time before goes to those.
+        """
+        cdef int64_t now_ns = self.table.now_ns, own_ns = 0, silent_ns
+        cdef Slot *last = NULL
+        cdef Slot *slot
+        cdef list silent = [], waits
+        cdef int i
+        for i in range(self.count):
+            slot = &self.slots[i]
+            if (<Peer>slot.peer).me:
+                own_ns = slot.done_ns or now_ns
+            elif slot.state == DONE and not slot.extra and (last == NULL or slot.done_ns > last.done_ns):
+                last = slot
+        silent_ns = now_ns if failed or last == NULL or last.done_ns < now_ns else last.sent_ns
+        for i in range(self.count):
+            slot = &self.slots[i]
+            if slot.state != DONE and not slot.extra and 0 < slot.sent_ns < silent_ns:
+                silent.append((<Peer>slot.peer).name)
+        waits = [waited(self.own_work(), own_ns)]
+        if silent:
+            waits.append(waited(REPLICA, silent_ns, tuple(sorted(silent))))
+        waits.append(waited(REPLICA, now_ns, () if last == NULL else ((<Peer>last.peer).name,)))
+        return waits
 
     cdef int receipt(self, Buffer out, int flags) except -1:
         cdef int i, primaries = 0, fallbacks = 0, synced = 0

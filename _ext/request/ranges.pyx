@@ -16,6 +16,7 @@ from libc.stdint cimport uint8_t, uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
 from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.activity cimport FSYNC, Cause
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
@@ -66,6 +67,9 @@ cdef class DeferredRange(Deferred):
     """A range read that waits for memory."""
 
     cdef Query query
+
+    cdef tuple subject(self):
+        return RANGING, self.query.span.key
 
     cdef int begin(self) except -1:
         return self.query.begin(self.conn, self.id)
@@ -128,6 +132,12 @@ cdef class Range(Get):
             self.ask(place)
         return 0
 
+    cdef tuple subject(self):
+        return RANGING, self.query.span.key
+
+    cdef Cause own_work(self) noexcept:
+        return FSYNC                        # its slice is read in the event loop
+
     cdef int covered(self) except -1:
         cdef int mine = self.place(self.table.me)
         if self.table.pending.has(self):
@@ -143,6 +153,7 @@ cdef class Range(Get):
         cdef Span span = self.query.span
         if self.slots[place].state == ASKED and not peer.me:
             fields = span.request(None, None) if self.own is None else span.request(self.own.last, self.own.digest)
+            self.slots[place].sent_ns = self.table.now_ns
             peer.link.request(_SLICE, self.rid, fields)
         return 0
 
@@ -175,6 +186,7 @@ cdef class Range(Get):
 
     cdef int count_slice(self, int place, int seats, Slice found) except -1:
         self.slots[place].state = DONE
+        self.slots[place].done_ns = self.table.now_ns
         self.slots[place].stated = <uint8_t>seats
         self.slots[place].kept = self.slots[place].target >= 0
         self.slices[place] = found
@@ -298,6 +310,9 @@ cdef class RangeRelay(Forward):
 
     cdef Query query
     cdef Peer asked
+
+    cdef tuple subject(self):
+        return RANGING, self.query.span.key
 
     cdef int next(self) except -1:
         op, key, options = self.query.fields

@@ -12,6 +12,7 @@ from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, 
 from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.request.activity cimport NOTABLE_NS
 from dynafast._ext.request.agreement cimport Proposer, readable
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.messages cimport send_fetch
@@ -92,6 +93,7 @@ cdef int _coordinate(
     request.client = conn
     request.client_id = id
     request.change = change
+    request.object_key = object_key
     request.only_copy = change.sent == 0 and not change.repeat
     change.sent = change.sent or table.clock.now()
     request.started_ns = table.arrival()
@@ -150,6 +152,9 @@ cdef class DeferredAtomic(Deferred):
     """A read or a change of an atomic key, from a client or relayed by another node."""
 
     cdef Change change
+
+    cdef tuple subject(self):
+        return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, _ATOMIC + self.key
 
     cdef int begin(self) except -1:
         self.change.timeout_ms = <uint64_t>timeout_of(self.deadline_ns, self.table.now_ns)
@@ -212,6 +217,7 @@ cdef class AtomicRead(Ballot):
         return self.heard(me, table.view.mine(self.partition), self.own)
 
     cdef int arrived(self, object error) except -1:
+        self.read_ns = self.table.now_ns
         return self.begin()
 
     cdef int ask_others(self) except -1:
@@ -267,6 +273,7 @@ cdef class AtomicRead(Ballot):
             return self.join()
         self.finish()
         self.request.outcome = register.apply(self.request.change, now, floor=0, tried=False)
+        self.request.ballot = self
         return self.request.answer(register)
 
     cdef int expired(self) except -1:
@@ -292,6 +299,8 @@ cdef class AtomicRead(Ballot):
     cdef int join(self) except -1:
         """Have the next agreement about the key settle what there is to read."""
         self.finish()
+        if self.table.now_ns - self.request.started_ns >= NOTABLE_NS:
+            self.request.earlier = self.timeline(False)
         self.table.enlist(self.request, timeout_of(self.request.deadline_ns, self.table.now_ns))
         return self.proposer.agree(self.object_key, self.request)
 
@@ -304,6 +313,9 @@ cdef class ChangeRelay(Forward):
     cdef Change change
     cdef tuple holders
     cdef Peer asked
+
+    cdef tuple subject(self):
+        return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, _ATOMIC + self.key
 
     cdef int next(self) except -1:
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000

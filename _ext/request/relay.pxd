@@ -13,6 +13,10 @@ cdef class Forward(Request):
     cdef uint64_t client_id
     cdef list left                  # replicas not asked yet, the best last
     cdef int64_t arrived_ns
+    cdef Peer first                 # the replica that was asked first
+    cdef int64_t first_ns           # when
+    cdef Peer latest                # the last one of any others
+    cdef int64_t latest_ns
     cdef Peer next_reachable(self)
     cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1
     cdef int fail(self, str code, str message, object details) except -1

@@ -23,6 +23,7 @@ from dynafast._ext.codec cimport (
     put_uint,
     read_expect,
 )
+from dynafast._ext.request.activity cimport BACKPRESSURE, COORDINATOR, waited
 from dynafast._ext.request.get cimport DeferredGet, coordinate_get
 from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.table cimport (
@@ -33,6 +34,7 @@ from dynafast._ext.request.table cimport (
     WRITING,
     Request,
     RequestTable,
+    log_if_slow,
     object_key_of,
     position_in,
     timeout_of,
@@ -199,11 +201,25 @@ cdef class Forward(Request):
         while self.left:
             peer = self.left.pop()
             if peer.reachable():
+                if self.first is None:
+                    self.first, self.first_ns = peer, self.table.now_ns
+                else:
+                    self.latest, self.latest_ns = peer, self.table.now_ns
                 return peer
         return None
 
+    cdef list timeline(self, bint failed):
+        cdef int64_t now_ns = self.table.now_ns
+        cdef list waits = [waited(BACKPRESSURE, self.first_ns or now_ns)]
+        if self.first is not None:
+            waits.append(waited(COORDINATOR, self.latest_ns or now_ns, (self.first.name,)))
+        if self.latest is not None:
+            waits.append(waited(COORDINATOR, now_ns, (self.latest.name,)))
+        return waits
+
     cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1:
         """Give the client a replica's response, and count it under *kind* or, if it is an ERROR, under *code*."""
+        log_if_slow(self, self.client, self.arrived_ns, str(code) if op == ERROR else None)
         if op != ERROR:
             self.table.stats.note(self.client, kind, self.arrived_ns)
         elif self.client.role_code == CLIENT:
@@ -215,6 +231,7 @@ cdef class Forward(Request):
 
     cdef int fail(self, str code, str message, object details) except -1:
         self.table.pending.remove(self)
+        log_if_slow(self, self.client, self.arrived_ns, code)
         self.client.fail(self.client_id, code, message, details)
         return 0
 
@@ -226,6 +243,9 @@ cdef class Relay(Forward):
     the budget for that allows it. A put asks the next replica only if the one before surely did nothing. If no replica
     is left to ask, this node coordinates the request itself, as a fallback.
     """
+
+    cdef tuple subject(self):
+        return _kind_of(self), self.key
 
     cdef int next(self) except -1:
         """Send the request to the next replica that can be reached; return 0 if there is none."""
@@ -316,6 +336,7 @@ cdef class Relay(Forward):
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
         cdef uint64_t position = position_in(self.table, self.key)
         self.table.pending.remove(self)
+        log_if_slow(self, self.client, self.arrived_ns, None)
         self.options.timeout_ms = <int>max(1, left_ms)
         if self.op == GET:
             return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
@@ -327,7 +348,6 @@ cdef class Relay(Forward):
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef uint64_t fields = 0
         cdef Py_ssize_t size
-        cdef int kind
         if who not in self.asked:
             return 0
         message = decode_item(body.at, body.end - body.at) if op == ERROR else None
@@ -347,8 +367,7 @@ cdef class Relay(Forward):
             size = rest.end - rest.at
             if op == FOUND and size >= LARGE and not self.table.admit(self, self.client, self.client_id, size):
                 return self.await_memory(size)
-        kind = READING if self.op == GET else REMOVING if self.value is None else WRITING
-        self.pass_back(kind, op, message and message[2], fields, rest)  # may raise: then the request is still pending
+        self.pass_back(_kind_of(self), op, message and message[2], fields, rest)    # if it raises, this stays pending
         self.table.pending.remove(self)
         return 0
 
@@ -384,3 +403,7 @@ cdef class Relay(Forward):
             return 0
         return self.fail("timeout", f"needed {self.need} replicas, none responded in time",
                          {"needed": self.need, "answered": 0})
+
+
+cdef inline int _kind_of(Relay relay) noexcept:
+    return READING if relay.op == GET else REMOVING if relay.value is None else WRITING

@@ -10,7 +10,17 @@ from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.relay cimport relays_writes
-from dynafast._ext.request.table cimport BUCKET_NS, ID_SIZE, Deferred, RequestTable, position_in, timeout_of
+from dynafast._ext.request.table cimport (
+    BUCKET_NS,
+    ID_SIZE,
+    REMOVING,
+    WRITING,
+    Deferred,
+    RequestTable,
+    log_if_slow,
+    position_in,
+    timeout_of,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
 
@@ -33,6 +43,9 @@ cdef class DeferredPut(Deferred):
             if relays_writes(table, self.conn, partition) and self.conn.hold_back(self.id):
                 error = self.remote = None
         return Deferred.arrived(self, error)
+
+    cdef tuple subject(self):
+        return REMOVING if self.value is None else WRITING, self.key
 
     cdef int begin(self) except -1:
         self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
@@ -74,6 +87,9 @@ cdef class Inquiry(Get):
     cdef uint8_t[16] write_id
     cdef Options options
 
+    cdef tuple subject(self):
+        return REMOVING if self.value is None else WRITING, self.key
+
     cdef bint met(self) noexcept:
         return Quorum.met(self)
 
@@ -94,6 +110,7 @@ cdef class Inquiry(Get):
     cdef int conclude(self) except -1:
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
         self.finish()
+        log_if_slow(self, self.client, self.arrived_ns, None)
         if self.deadline_ns:                    # 0 if this node's record was enough: then no time has passed
             self.options.timeout_ms = <int>max(1, left_ms)
         if self.round < self.table.replica.round:

@@ -8,6 +8,7 @@ from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Local, Record
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport position_of
+from dynafast._ext.request.activity cimport Sampler, SlowLog
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options, Outcome
 from dynafast._ext.xxh3 cimport hash_bytes
@@ -157,6 +158,9 @@ cdef class RequestTable
 
 cdef class Request(Operation):
     cdef RequestTable table
+    cdef tuple subject(self)
+    cdef list timeline(self, bint failed)
+    cdef int log_slow(self, Connection client, int64_t arrived_ns, str error) except -1
 
 
 cdef class RequestTable(Handler):
@@ -177,14 +181,18 @@ cdef class RequestTable(Handler):
     cdef GroupCommit commits
     cdef Backlog backlog
     cdef Stats stats
+    cdef readonly Sampler sampler
+    cdef readonly SlowLog slow_log
     cdef dict crowded               # as keys: connections whose requests were put off until there is room
     cdef Held memory                # counted already for the request that now begins, if it was put off; else None
     cdef int64_t arrived_ns         # of the deferred request that now begins; 0: it arrives now
+    cdef bint awaited_record        # that request has waited for the disk, not for memory or a write stall
     cdef list dirty                 # connections with new output
     cdef Buffer scratch
     cdef readonly int64_t now_ns
     cdef Clock clock
     cdef int64_t arrival(self) noexcept
+    cdef int note_long_turn(self, int64_t end_ns) except -1
     cdef int enlist(self, Request request, int64_t timeout_ms) except -1
     cdef Record peek(self, bytes object_key, Local *local)
     cdef Record borrow(self, bytes object_key)
@@ -212,6 +220,13 @@ cdef inline uint64_t position_in(RequestTable table, bytes key) except? 0:
     return position_of(key) if table.new_format else hash_bytes(key, 0)
 
 
+cdef inline int log_if_slow(Request request, Connection client, int64_t arrived_ns, str error) except -1:
+    """Call this when a request gets its response. *error* is its code, or None."""
+    if request.table.now_ns - arrived_ns >= request.table.slow_log.threshold_ns:
+        return request.log_slow(client, arrived_ns, error)
+    return 0
+
+
 cdef inline uint64_t max_age(uint64_t ttl_ms) noexcept:
     """Return how long after it was first sent a write may take effect, as a difference of timestamps."""
     return ms_to_time(min(<uint64_t>RETRY_MS, max(ttl_ms, <uint64_t>RETRY_EXPIRING_MS)) if ttl_ms else RETRY_MS)
@@ -229,6 +244,7 @@ cdef class Deferred(Request):
     cdef bytes key
     cdef Py_ssize_t needed          # bytes of values that it waits to have room for; 0: it waits for the disk
     cdef int64_t arrived_ns
+    cdef bint awaits_record
     cdef int start(self) except -1
     cdef int begin(self) except -1
     cdef int bind(self, RequestTable table, Connection conn, uint64_t id, bytes key, bytes object_key) except -1

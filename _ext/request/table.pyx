@@ -2,6 +2,8 @@
 
 from dynafast.errors import CorruptRecordError, HintsFullError, StoreBusyError
 
+from dynafast._ext.request.activity cimport EVENT_LOOP, waited
+
 include "table_operation.pxi"       # the base of everything that waits
 include "table_pending.pxi"         # operations in flight, and their timers
 include "table_commit.pxi"          # group commit
@@ -11,6 +13,22 @@ include "table_stats.pxi"           # latencies and errors
 
 cdef class Request(Operation):
     """An operation that knows its node."""
+
+    cdef tuple subject(self):
+        """Return the `Kind` and the stored key for the slow log; None if this is not the request of a client."""
+        return None
+
+    cdef list timeline(self, bint failed):
+        """Return what this request has `waited` for until now, in order."""
+        return []
+
+    cdef int log_slow(self, Connection client, int64_t arrived_ns, str error) except -1:
+        cdef tuple subject = self.subject()
+        if subject is None:
+            return 0
+        kind, key = subject
+        waits = self.timeline(error is not None)
+        return self.table.slow_log.add(_KINDS[kind], key, client, error, arrived_ns, self.table.now_ns, waits)
 
 
 cdef class RequestTable(Handler):
@@ -26,6 +44,14 @@ cdef class RequestTable(Handler):
     cdef int64_t arrival(self) noexcept:
         """Return when the request that now begins has arrived."""
         return self.arrived_ns or self.now_ns
+
+    cdef int note_long_turn(self, int64_t end_ns) except -1:
+        """Tell the slow log that this turn has lasted until *end_ns*. One entry stands for all of its responses."""
+        self.slow_log.stall_begin_ns, self.slow_log.stall_end_ns = self.now_ns, end_ns
+        if self.stats.noted and end_ns - self.now_ns >= self.slow_log.threshold_ns:
+            op = _KINDS[self.stats.kinds[0]]
+            self.slow_log.add(op, b"", None, None, self.now_ns, end_ns, [waited(EVENT_LOOP, end_ns)])
+        return 0
 
     cdef bint settle(self, bytes object_key) except -1:
         """Have the store accept a staged write of a key. Return False if earlier requests wait for the key's record."""

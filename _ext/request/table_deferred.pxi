@@ -1,5 +1,6 @@
 # Part of table.pyx: requests that have not started, and wait for their record or for memory for a large value.
 
+from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, waited
 from dynafast._ext.wire.connection cimport LARGE
 
 
@@ -21,9 +22,11 @@ cdef class Deferred(Request):
     cdef int start(self) except -1:
         self.table.memory = self.memory         # the request that `begin` makes takes these over
         self.table.arrived_ns = self.arrived_ns
+        self.table.awaited_record = self.awaits_record
         self.begin()
         self.table.memory = None
         self.table.arrived_ns = 0
+        self.table.awaited_record = False
         return 0
 
     cdef int begin(self) except -1:
@@ -32,9 +35,13 @@ cdef class Deferred(Request):
     cdef int expired(self) except -1:
         cdef str late = "earlier responses were not read" if self.needed else "the disk did not respond"
         self.table.pending.remove(self)
+        log_if_slow(self, self.conn, self.arrived_ns, "overloaded")
         self.conn.fail(self.id, "overloaded", f"{late} in time, and nothing was done",
                        {"retry_after_ms": RETRY_AFTER_MS})
         return 0
+
+    cdef list timeline(self, bint failed):
+        return [waited(DISK if self.awaits_record else BACKPRESSURE, self.table.now_ns)]
 
     cdef int bind(self, RequestTable table, Connection conn, uint64_t id, bytes key, bytes object_key) except -1:
         """Say which request this is; call it before one of the methods that wait."""
@@ -49,6 +56,7 @@ cdef class Deferred(Request):
     cdef int await_record(self, Py_ssize_t size, int timeout_ms) except -1:
         """Start once the record of the key has been read; *size* bytes are to be written. Raises StoreBusyError."""
         self.table.backlog.check_deferred(size)
+        self.awaits_record = True
         self.deferred_bytes = size
         self.memory = self.table.memory
         self.table.enlist(self, timeout_ms)

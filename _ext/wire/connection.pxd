@@ -157,6 +157,13 @@ cdef class MemoryAccount:
     cdef int defer(self, object request) except -1
 
 
+cdef class Origin:
+    cdef public str address         # HOST:PORT of the caller, which the shell tells
+    cdef public str local_address
+    cdef public str user            # the name in its token
+    cdef public bytes name          # that a Redis client has given itself
+
+
 cdef class Connection(MemoryAccount):
     cdef object node                # handles rare messages
     cdef FrameSplitter splitter
@@ -170,6 +177,7 @@ cdef class Connection(MemoryAccount):
     cdef public bytes prefix        # the caller may use only keys that begin with this; None: all keys
     cdef public object filter       # the shell's TLS for this connection; None: it is plain
     cdef public object caller       # the `Pass` of the certificate at the other end; None: the connection is plain
+    cdef readonly Origin origin
     cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1
     cpdef int resume(self) except -1
     cdef Py_ssize_t begin_message(self, int fields, int op, uint64_t id) except -1

@@ -2,7 +2,7 @@ from typing import Any, Protocol, final
 
 from typing_extensions import disjoint_base
 
-__all__ = ["Connection", "Handler", "Held", "MemoryAccount", "MemoryBudget", "Outcome"]
+__all__ = ["Connection", "Handler", "Held", "MemoryAccount", "MemoryBudget", "Origin", "Outcome"]
 
 @disjoint_base
 class MemoryBudget:
@@ -18,6 +18,13 @@ class Held:
 
 @disjoint_base
 class Outcome: ...
+
+@final
+class Origin:
+    address: str
+    local_address: str
+    user: str
+    name: bytes
 
 class _Node(Protocol):
     def hello(self, connection: Connection, fields: dict[Any, Any]) -> dict[str, object]: ...
@@ -46,6 +53,8 @@ class Connection(MemoryAccount):
     filter: Any
     caller: Any
     def __init__(self, handler: Handler, node: _Node, *, hello: dict[str, object] | None = None) -> None: ...
+    @property
+    def origin(self) -> Origin: ...
     @property
     def role(self) -> str: ...
     @property

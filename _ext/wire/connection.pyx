@@ -41,7 +41,7 @@ cdef struct Problem:                # why a message is refused
 
 cdef tuple _ROLE_NAMES = ("new", "client", "peer", "dialling", "link", "joiner")     # by `Role`
 
-__all__ = ["Connection", "Handler", "Held", "MemoryAccount", "MemoryBudget", "Outcome"]
+__all__ = ["Connection", "Handler", "Held", "MemoryAccount", "MemoryBudget", "Origin", "Outcome"]
 
 include "connection_memory.pxi"     # backpressure
 include "connection_handler.pxi"    # the interface to the request path
@@ -49,6 +49,14 @@ include "connection_hello.pxi"      # the handshake
 include "connection_rights.pxi"     # the table of operations: roles, rights and arity
 include "connection_options.pxi"    # the options of GET and PUT
 include "connection_requests.pxi"   # the parsers of frequent requests
+
+
+cdef class Origin:
+    """Who has opened a connection; what is unknown is empty. Samples of requests keep it after the connection ends."""
+
+    def __cinit__(self):
+        self.address = self.local_address = self.user = ""
+        self.name = b""
 
 
 cdef class Connection(MemoryAccount):
@@ -76,6 +84,7 @@ cdef class Connection(MemoryAccount):
 
     def __cinit__(self):
         self.level = MAY_ALL
+        self.origin = Origin()
 
     def __init__(self, Handler handler not None, node, *, hello=None):
         self.handler = handler

@@ -25,13 +25,11 @@ class Typed:
 @final
 class RespConnection(Connection):
     protocol: int
-    name: bytes
     in_multi: bool
     multi_failed: bool
     atomic: bool
     key_prefix: bytes
     session: Any
-    endpoints: tuple[str, str]
     subscriptions: int
     def __init__(self, handler: Handler, node: _Node, number: int) -> None: ...
     @property

@@ -73,13 +73,11 @@ cdef class RespConnection(Connection):
     """
 
     cdef public int protocol        # 2 or 3
-    cdef public object name         # that the client has given itself
     cdef public bint in_multi       # a transaction is open
     cdef public bint multi_failed   # one of its commands was rejected, so EXEC must do nothing
     cdef public bint atomic         # whether the selected database has atomic keys
     cdef public bytes key_prefix    # what its keys begin with at the nodes
     cdef public object session      # the node keeps the other state of the connection here
-    cdef public tuple endpoints     # the addresses of the client and of this node, which the shell tells
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
     cdef readonly uint64_t number
     cdef uint64_t writes            # number of the last write
@@ -109,8 +107,7 @@ cdef class RespConnection(Connection):
         self.reader = CommandReader()
         self.role_code = CLIENT
         self.protocol = 2
-        self.name = self.key_prefix = b""
-        self.endpoints = ("", "")
+        self.key_prefix = b""
 
     # ---- what the shell calls
 

@@ -34,6 +34,8 @@ from dynafast.core.requests.feed_reads import FeedReads
 from dynafast.core.requests.page_reads import PageReads
 from dynafast.core.requests.ranges import Ranges
 from dynafast.core.requests.scan import Scans
+from dynafast.core.requests.top import Top
+from dynafast.core.requests.usage import Usage
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.give import Give
@@ -80,6 +82,8 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Plan,
     StatusAnswers,
     StorageAnswers,
+    Top,
+    Usage,
     Channels,
     Upgrade,
 )

@@ -13,7 +13,6 @@ import structlog
 import trio
 
 from dynafast._ext.wire.connection import Connection
-from dynafast._ext.wire.resp import RespConnection
 from dynafast.address import Address
 from dynafast.storage.descriptors import for_connections
 
@@ -92,11 +91,11 @@ class ConnectionLimit:
 
 
 def tell_endpoints(fd: int, connection: Connection) -> None:
-    """Tell the connection of a Redis client the addresses of its socket, for ``CLIENT INFO``."""
-    if isinstance(connection, RespConnection):
-        with suppress(OSError):  # the client has gone already
-            sock = socket.socket(fileno=fd)
-            try:
-                connection.endpoints = str(Address(*sock.getpeername()[:2])), str(Address(*sock.getsockname()[:2]))
-            finally:
-                sock.detach()
+    """Tell a connection the addresses of its socket, for ``dynafast top`` and ``CLIENT LIST``."""
+    with suppress(OSError):  # the client has gone already
+        sock = socket.socket(fileno=fd)
+        try:
+            connection.origin.address = str(Address(*sock.getpeername()[:2]))
+            connection.origin.local_address = str(Address(*sock.getsockname()[:2]))
+        finally:
+            sock.detach()

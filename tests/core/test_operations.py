@@ -24,6 +24,8 @@ ASKS_FOR_OUTSIDE = {
     Op.RANGE: [OUTSIDE, None],
     Op.SLOPPY_RANGE: [OUTSIDE, None],
     Op.FEED: [OUTSIDE, None, 0],
+    Op.TOP: [OUTSIDE],
+    Op.USAGE: [OUTSIDE, 0, None],
     Op.STATES: [[OUTSIDE]],
     Op.PAGE: [OUTSIDE, None, None, True, None],
     Op.APPLY: [[None, 2, 2, 0], [[OUTSIDE, [], 0, 0, 0]]],
@@ -110,7 +112,20 @@ def test_a_row_grants_nothing_by_default() -> None:
 
 def test_only_these_operations_need_no_admin() -> None:
     """A second look at the table, since the matrix believes it: opening an operation to tokens shows up here."""
-    reading = {"PING", "GET", "RING", "STATUS", "SCAN", "RANGE", "SLOPPY_RANGE", "FEED", "STATES", "PAGE"}
+    reading = {
+        "PING",
+        "GET",
+        "RING",
+        "STATUS",
+        "SCAN",
+        "RANGE",
+        "SLOPPY_RANGE",
+        "FEED",
+        "STATES",
+        "PAGE",
+        "TOP",
+        "USAGE",
+    }
     assert {op.name for op in Op if op.right < Level.WRITE} == reading
     assert {op.name for op in Op if op.right is Level.WRITE} == {
         "APPLY",

@@ -3,7 +3,7 @@
 import cbor2
 
 from dynafast._ext.wire.connection import Connection
-from tests.core.harness import Cluster, framed
+from tests.core.harness import MS, Cluster, framed
 from tests.ext.leaks import assert_no_leak
 
 W1 = b"1" * 16
@@ -59,5 +59,10 @@ def test_requests_of_every_kind_leak_nothing() -> None:
             for _ in range(30):
                 cluster.step()  # what has a deadline reaches it
 
-    assert_no_leak(turn, per_turn=80)
+    def let_samples_expire() -> None:
+        for _ in range(120):
+            cluster.now_ns += 95 * MS
+            cluster.step()
+
+    assert_no_leak(turn, per_turn=80, settle=let_samples_expire)
     assert answered > 10_000

@@ -64,7 +64,7 @@ WORDS: dict[str, list[bytes]] = {
     **dict.fromkeys(("integer", "index", "start", "stop", "offset"), INTEGERS),
 }
 # They describe the server, change the protocol or end the connection: tests/core has them.
-OWN = (b"AUTH", b"HELLO", b"QUIT", b"CLIENT ID", b"CLIENT INFO", b"CLIENT SETINFO")
+OWN = (b"AUTH", b"HELLO", b"QUIT", b"CLIENT ID", b"CLIENT INFO", b"CLIENT LIST", b"CLIENT SETINFO")
 ROWS = [row for row in rows() if row.family != "server" and row.name not in OWN and b"SUBSCRIBE" not in row.name]
 ROWS += [row for row in rows() if row.name == b"TIME"]
 FILLING = {"strings": b"SET", "hashes": b"HSET", "sets": b"SADD", "zsets": b"ZADD", "lists": b"RPUSH"}

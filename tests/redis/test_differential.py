@@ -202,6 +202,8 @@ def test_the_table_has_the_arities_flags_and_key_positions_of_redis(server: Path
             [found] = real.ask(b"COMMAND", b"INFO", row.name.replace(b" ", b"|")).value
             arity, flags, *keys = (item.value for item in found.value[1:6])
             assert int(arity) == row.arity or row.name == b"COMMAND LIST", row.name
+            if row.name == b"SLOWLOG RESET":  # Redis flags it as admin; here it needs a token that may write
+                continue
             if row.family not in ("connection", "scripting", "transactions"):
                 assert tuple(map(int, keys)) == row.keys[:3], row.name
                 named = {flag.value for flag in flags}

@@ -80,6 +80,15 @@ def test_client_info_has_fields_of_redis_in_their_order(real: Real, ours: Ours) 
     assert {b"addr", b"laddr", b"age", b"db", b"user"} <= set(mine)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [b"SLOWLOG RESET", b"SLOWLOG GET 0", b"SLOWLOG GET -2", b"SLOWLOG GET x"]
+    + [b"CLIENT LIST " + rest for rest in (b"x", b"ID", b"ID x", b"ID 99999", b"TYPE x", b"TYPE master")],
+)
+def test_options_of_slowlog_and_client_list(real: Real, ours: Ours, line: bytes) -> None:
+    assert ours.reply(*line.split()) == real.ask(*line.split())
+
+
 def test_the_replies_of_scripts_that_a_connection_holds_are_bounded(ours: Ours) -> None:
     large = b"local s = string.rep(string.rep('x', 2^10), 2^10) return {%b}" % b",".join([b"s"] * 20)
     ours.send_raw(command(b"MULTI") + command(b"EVAL", large, b"0") * 6 + command(b"EXEC"))

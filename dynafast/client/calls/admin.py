@@ -1,6 +1,6 @@
 """Calls that inspect the cluster or change its members."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from datetime import timedelta
 from typing import Any
 
@@ -9,11 +9,13 @@ from dynafast._ext.client.arguments import (
     check_name,
     check_weight,
 )
-from dynafast._ext.client.messages import Request
+from dynafast._ext.client.exchange import Exchange
+from dynafast._ext.client.messages import Done, Request
 from dynafast.client.calls.base import Step
 from dynafast.client.calls.scan import ScanCalls
 from dynafast.errors import (
     BadRequestError,
+    DynafastError,
     RefusedError,
 )
 from dynafast.protocol import RESERVED_PREFIX, Op
@@ -37,6 +39,24 @@ class AdminCalls(ScanCalls):
     def status(self, *, at: str | None = None, config: bool = False) -> Generator[Step, Any, dict[str, Any]]:
         """Return the status of the cluster as the node at the address *at* sees it; None: any node."""
         return (yield from self._done(at, Request(Op.STATUS, (), {"config": True} if config else {})))
+
+    def top(
+        self, addresses: Sequence[str], prefix: bytes, *, timeout: float
+    ) -> Generator[Step, Any, list[Any | DynafastError]]:
+        """Ask nodes for their recent requests, all at once. Return the response or the error of each."""
+
+        def begin(address: str) -> Exchange[Done]:
+            return Exchange(self._core, Request(Op.TOP, (prefix,)), self._deadline, self._owner, only=address)
+
+        self._limit(timeout)
+        responses = yield from self._together(begin, [(address,) for address in addresses])
+        return [response if isinstance(response, DynafastError) else response.result for response in responses]
+
+    def usage(
+        self, *, at: str, prefix: bytes, partition: int, cursor: bytes | None
+    ) -> Generator[Step, Any, dict[str, Any]]:
+        """Return the sizes of the next keys of a partition, from its replica at the address *at*."""
+        return (yield from self._done(at, Request(Op.USAGE, (prefix, partition, cursor))))
 
     def leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
         """Tell a member to hand over its data and leave the cluster."""

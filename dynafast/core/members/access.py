@@ -72,6 +72,7 @@ class Access:
         if self.has_ended(given, now_ms):
             raise AccessDeniedError(f"the credentials of {given.name} have expired or were revoked")
         connection.level, connection.prefix = given.level, given.prefix
+        connection.origin.user = given.name
         self._given[connection] = given
 
     def pass_of(self, connection: Connection) -> Pass | None:

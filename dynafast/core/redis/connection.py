@@ -84,7 +84,7 @@ def hello(session: Session, args: Words) -> Reply:
     protocol = integer(args[0], "Protocol version is not an integer or out of range") if args else connection.protocol
     if protocol not in (2, 3):
         raise CommandError("unsupported protocol version: 2 and 3 are supported", "NOPROTO")
-    name, credentials, at = connection.name, None, 1
+    name, credentials, at = connection.origin.name, None, 1
     while at < len(args):
         if args[at].upper() == b"SETNAME" and at + 1 < len(args):
             name, at = _name(args[at + 1]), at + 2
@@ -96,7 +96,7 @@ def hello(session: Session, args: Words) -> Reply:
         authenticate(session, credentials)
     if connection.level == Level.NONE:
         raise AccessDeniedError("HELLO must be called with AUTH and a token: HELLO 3 AUTH NAME TOKEN")
-    connection.protocol, connection.name = protocol, name
+    connection.protocol, connection.origin.name = protocol, name
     return {
         b"server": b"dynafast",
         b"version": REDIS_VERSION.encode(),
@@ -123,13 +123,13 @@ def client_id(session: Session, _args: Words) -> Reply:
 @command("CLIENT|GETNAME", 2, LWW, kind=Kind.NODE)
 def get_name(session: Session, _args: Words) -> Reply:
     """Return the name of the connection."""
-    return session.connection.name or None
+    return session.connection.origin.name or None
 
 
 @command("CLIENT|SETNAME name", 3, LWW, kind=Kind.NODE)
 def set_name(session: Session, args: Words) -> Reply:
     """Name the connection."""
-    session.connection.name = _name(args[0])
+    session.connection.origin.name = _name(args[0])
     return "OK"
 
 
@@ -145,24 +145,50 @@ def set_info(_session: Session, args: Words) -> Reply:
 @command("CLIENT|INFO", 2, LWW, kind=Kind.NODE, shape=as_text)
 def client_info(session: Session, _args: Words) -> Reply:
     """Describe the connection."""
+    return _line(_fields(session) | {"idle": 0, "cmd": "client|info"})
+
+
+@command("CLIENT|LIST [(TYPE type)|(ID id [id ...])]", -2, LWW, kind=Kind.NODE, shape=as_text)
+def client_list(session: Session, args: Words) -> Reply:
+    """Describe the Redis connections of this node; to a token with a prefix, only those with that token."""
+    access, connections = session.node.access, list(session.node.connections)
+    if session.connection.prefix is not None:
+        connections = [each for each in connections if access.pass_of(each) == access.pass_of(session.connection)]
+    if len(args) == 2 and args[0].upper() == b"TYPE":
+        wanted = args[1].lower()
+        if wanted not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise CommandError(f"Unknown client type '{shown(args[1])}'")
+        connections = [each for each in connections if wanted == (b"pubsub" if each.subscriptions else b"normal")]
+    elif len(args) >= 2 and args[0].upper() == b"ID":
+        ids = {integer(word, "Invalid client ID") for word in args[1:]}
+        connections = [each for each in connections if client_id(each.session, []) in ids]
+    elif args:
+        raise syntax_error()
+    return b"".join(_line(_fields(each.session) | {"tot-cmds": each.commands}) for each in connections)
+
+
+def _fields(session: Session) -> dict[str, object]:
     node, connection = session.node, session.connection
     token, patterns = node.access.pass_of(connection), node.channels.count_patterns(connection)
-    fields = {
+    return {
         "id": client_id(session, []),
-        "addr": connection.endpoints[0],
-        "laddr": connection.endpoints[1],
-        "name": connection.name.decode(),
+        "addr": connection.origin.address,
+        "laddr": connection.origin.local_address,
+        "name": connection.origin.name.decode(),
         "age": (node.runner.now_ns - session.opened_ns) // 10**9,
-        "idle": 0,
+        "idle": (node.runner.now_ns - session.note_activity()) // 10**9,
         "flags": "P" if connection.subscriptions else "N",
         "db": session.database,
         "sub": connection.subscriptions - patterns,
         "psub": patterns,
-        "multi": -1,
-        "cmd": "client|info",
+        "multi": len(session.queue) if connection.in_multi else -1,
+        "cmd": "NULL",  # as Redis has it when it knows no last command
         "user": token.name if token else "default",
         "resp": connection.protocol,
     }
+
+
+def _line(fields: dict[str, object]) -> bytes:
     return (" ".join(f"{name}={value}" for name, value in fields.items()) + "\n").encode()
 
 

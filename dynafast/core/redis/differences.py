@@ -52,5 +52,6 @@ DIFFERENCES = {
     "server": Difference(
         "`INFO`, `CONFIG GET`, `COMMAND`, `HELLO`, `CLIENT` and `SENTINEL` describe dynafast. `AUTH` takes a token, and"
         " succeeds on a node without access control. `PUBLISH` counts the subscribers of its own node."
+        " `SLOWLOG` lists the operations on single keys that commands consist of, with their waits in place of values."
     ),
 }

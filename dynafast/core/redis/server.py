@@ -3,6 +3,7 @@
 import re
 
 from dynafast._ext.data.values import CommandError
+from dynafast._ext.request.activity import SLOW_LOG_SIZE, SLOW_US
 from dynafast.core.redis.census import ORDINARY
 from dynafast.core.redis.connection import REDIS_VERSION
 from dynafast.core.redis.patterns import glob
@@ -33,6 +34,8 @@ def _settings(session: Session) -> dict[str, str]:
         "maxmemory": "0",
         "maxmemory-policy": "noeviction",
         "save": "",
+        "slowlog-log-slower-than": str(SLOW_US),
+        "slowlog-max-len": str(SLOW_LOG_SIZE),
         **settings,
     }
 

@@ -9,7 +9,8 @@ from functools import partial
 from typing import Any, Protocol
 
 import dynafast.core.redis.keyspace
-import dynafast.core.redis.server  # noqa: F401 - importing the families fills the table
+import dynafast.core.redis.server
+import dynafast.core.redis.slowlog  # noqa: F401 - importing the families fills the table
 from dynafast._ext.data.values import CommandError
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
@@ -87,6 +88,8 @@ class Redis:
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
             self._turns.expire(now_ns)
+            for connection in node.connections:
+                connection.session.note_activity()
             node.channels.close_if(partial(node.access.has_ended, now_ms=node.cluster.clock.system_ms))
 
     def accept(self, *, all_atomic: bool) -> RespConnection:

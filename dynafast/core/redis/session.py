@@ -75,13 +75,26 @@ class Session:
         queued_size: bytes of their arguments.
     """
 
-    __slots__ = ("all_atomic", "connection", "database", "node", "opened_ns", "prefix", "queue", "queued_size", "watch")
+    __slots__ = (
+        "_active_ns",
+        "_commands",
+        "all_atomic",
+        "connection",
+        "database",
+        "node",
+        "opened_ns",
+        "prefix",
+        "queue",
+        "queued_size",
+        "watch",
+    )
 
     def __init__(self, node: Services, connection: RespConnection, *, all_atomic: bool) -> None:
         self.node = node
         self.connection = connection
         self.all_atomic = all_atomic
-        self.opened_ns = node.runner.now_ns
+        self.opened_ns = self._active_ns = node.runner.now_ns
+        self._commands = 0
         self.queue: list[Job] = []
         self.queued_size = 0
         self.watch: Watch | None = None
@@ -101,6 +114,12 @@ class Session:
     def now_ms(self) -> int:
         """The time by which keys expire, in Unix milliseconds."""
         return to_ms(self.node.runner.requests.time)
+
+    def note_activity(self) -> int:
+        """Return when the client was last seen to send a command. Calling this each second spares commands the work."""
+        if self._commands != self.connection.commands:
+            self._commands, self._active_ns = self.connection.commands, self.node.runner.now_ns
+        return self._active_ns
 
     def select(self, database: int) -> None:
         """Switch to a database that the port has."""

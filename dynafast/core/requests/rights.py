@@ -1,7 +1,7 @@
 """Which stored keys a scan lists, given the prefix that it asks for and the token of its caller."""
 
 from dynafast._ext.keys import item_key, items_prefix
-from dynafast.errors import AccessDeniedError
+from dynafast.errors import AccessDeniedError, BadRequestError
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, ITEM_PREFIX, RESERVED_PREFIX, database_prefix
 
 # What precedes the user's key in the stored key: in each Redis database, the last being `Client.atomic`; in other keys.
@@ -24,6 +24,13 @@ def narrowed_items(wanted: bytes, prefix: bytes) -> bytes:
     """Do as `narrowed` for a scan of items alone, whose *wanted* begins with one of `ITEM_MARKS`."""
     mark = ATOMIC_PREFIX if wanted.startswith(ATOMIC_PREFIX) else b""
     return _narrowed(wanted, [mark + allowed for allowed in item_prefixes(prefix)])
+
+
+def visible_prefix(wanted: object, prefix: bytes | None) -> bytes:
+    """Do as `narrowed` for the unchecked field of a request that applies it to the names of all kinds of key."""
+    if not isinstance(wanted, bytes):
+        raise BadRequestError("the prefix must be a byte string")
+    return _narrowed(wanted, [prefix or b""])
 
 
 def _narrowed(wanted: bytes, allowed: list[bytes]) -> bytes:

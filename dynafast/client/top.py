@@ -1,0 +1,93 @@
+"""Adds up what all nodes know of recent requests, for ``dynafast top`` and the dashboard.
+
+docs/operations/slow.md describes the report. It can be serialized as JSON, and its texts are safe to print.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Generator, Mapping
+from typing import Any
+
+from dynafast.client.calls import Call, Step
+from dynafast.errors import AccessDeniedError, DynafastError, RequestError
+from dynafast.wording import key_text, waits_text
+
+RECENT_S = 60  # the causes are those of the slow requests in this time
+
+Json = dict[str, Any]
+
+
+def read_top(call: Call, *, prefix: bytes = b"", limit: int, timeout: float) -> Generator[Step, Any, Json]:
+    """Return the report, with up to *limit* rows in each list. Each node has *timeout* seconds to respond."""
+    nodes = (yield from call.ring(None, at=None))["nodes"]
+    results = yield from call.top([node["address"] for node in nodes], prefix, timeout=timeout)
+    responses, missing = {}, {}
+    for node, result in zip(nodes, results, strict=True):
+        if isinstance(result, AccessDeniedError):
+            raise result
+        if isinstance(result, RequestError) and result.code == "unknown-op":
+            missing[node["name"]] = "it runs an earlier release"
+        elif isinstance(result, DynafastError):
+            missing[node["name"]] = "it did not respond"
+        else:
+            responses[node["name"]] = result
+    return {**merge(responses, limit), "missing": missing}
+
+
+def merge(responses: Mapping[str, Json], limit: int) -> Json:
+    """Return the report for the responses to TOP, which are given by the names of their nodes."""
+    total = sum(1000 * response["requests"] / response["window_ms"] for response in responses.values())
+    keys, clients = (_rates(responses, table, total)[:limit] for table in ("keys", "clients"))
+    slow = [_slow_request(node, entry) for node, response in responses.items() for entry in response["slow"]]
+    slow.sort(key=lambda request: request["age_s"])
+    return {
+        "nodes": sorted(responses),
+        "requests_per_s": round(total, 1),
+        "keys": [{"key": key_text(key), "kind": kind, **rates} for (kind, key), rates in keys],
+        "clients": [
+            {"host": host, "token": key_text(token.encode()), "name": name, **rates}
+            for (host, token, name), rates in clients
+        ],
+        "causes": _causes([request for request in slow if request["age_s"] <= RECENT_S])[:limit],
+        "slow": slow[:limit],
+    }
+
+
+def _rates(responses: Mapping[str, Json], table: str, total: float) -> list[tuple[tuple[Any, ...], Json]]:
+    """Add up one table of all responses. Return its names with their rates, the busiest first."""
+    requests: defaultdict[tuple[Any, ...], float] = defaultdict(float)
+    writes: defaultdict[tuple[Any, ...], float] = defaultdict(float)
+    for response in responses.values():
+        for *name, count, written in response[table]:
+            requests[tuple(name)] += 1000 * count / response["window_ms"]
+            writes[tuple(name)] += 1000 * written / response["window_ms"]
+    return [
+        (name, {"requests_per_s": round(rate, 1), "writes_per_s": round(writes[name], 1), "share": rate / total})
+        for name, rate in sorted(requests.items(), key=lambda item: item[1], reverse=True)
+    ]
+
+
+def _slow_request(node: str, entry: Json) -> Json:
+    return {
+        "node": node,
+        "age_s": entry["age_ms"] / 1000,
+        "ms": entry["took_us"] / 1000,
+        "op": entry["op"],
+        "key": key_text(entry["key"]) or None,
+        "kind": entry["kind"] or None,
+        "client": entry["client"],
+        "error": entry["error"],
+        "waits": [{"cause": cause, "nodes": nodes, "ms": took_us / 1000} for cause, nodes, took_us in entry["waits"]],
+        "summary": waits_text(entry["waits"], entry["error"]),
+    }
+
+
+def _causes(slow: list[Json]) -> list[Json]:
+    """Return the share of each cause and node in the time of slow requests, the largest first."""
+    spent: Counter[tuple[str, str]] = Counter()
+    for request in slow:
+        for wait in request["waits"]:
+            nodes = wait["nodes"] or [request["node"]]
+            for node in nodes:
+                spent[wait["cause"], node] += wait["ms"] / len(nodes)
+    total = spent.total()
+    return [{"cause": cause, "node": node, "share": ms / total} for (cause, node), ms in spent.most_common()]

@@ -1,0 +1,93 @@
+"""Answers USAGE with the sizes of the keys in a partition, without their values.
+
+This node's replica is enough for statistics, so no other node is asked. It is background work: `Admission` limits it.
+"""
+
+from collections.abc import Generator
+from typing import Any
+
+from dynafast._ext.data.atomic import is_atomic_key, register_of
+from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.keys import item_key, item_start
+from dynafast._ext.request.activity import user_key
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.conversation import Conversations, Rest, Step
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.requests.rights import visible_prefix
+from dynafast.errors import BadRequestError, OverloadedError, UnavailableError
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import ATOMIC_PREFIX, Op, is_uint
+
+REQUESTS_MAX = 4  # at once
+READ_COUNT = 64  # records in one slice of work
+READS_MAX = 8  # slices for one response
+RETRY_AFTER_MS = 100
+_OF_EMPTY_KEY = (item_key(b"", b""), ATOMIC_PREFIX + item_key(b"", b""))
+
+
+class Usage(BackgroundTask):
+    """Answers USAGE."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._conversations = Conversations(runner, REQUESTS_MAX, awaited=True)
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.USAGE: self._usage}
+
+    def _usage(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """USAGE [prefix, partition, cursor] -> {"rows": [...], "cursor": bytes or null}."""
+        prefix, (partition, cursor) = visible_prefix(fields[0], connection.prefix), fields[1:]
+        if not is_uint(partition) or partition >= self.cluster.facts.partitions:
+            raise BadRequestError(f"the partition must be in 0..{self.cluster.facts.partitions - 1}")
+        if cursor is not None and not (
+            isinstance(cursor, bytes) and len(cursor) > 8 and self.cluster.partition_of(cursor) == partition
+        ):
+            raise BadRequestError("the cursor must be null, or come from a response for the same partition")
+        if self._conversations.full:
+            raise OverloadedError("too many USAGE requests are in flight", {"retry_after_ms": RETRY_AFTER_MS})
+        self._conversations.respond(connection, id, self._page(prefix, partition, cursor or b""))
+
+    def _page(self, prefix: bytes, partition: int, after: bytes) -> Generator[Step, Any, dict[str, object]]:
+        rows: list[list[object]] = []
+        cursor = None  # the last place that the caller may know: it must not name a key without the prefix
+        reads = 0
+        while reads < READS_MAX or cursor is None:
+            yield Rest()
+            if not self.cluster.view.own[partition]:
+                raise UnavailableError(f"this node is not a replica of partition {partition}")
+            page = self.cluster.replica.scan(partition, after, READ_COUNT)
+            if not page:
+                return {"rows": rows, "cursor": None}
+            reads += 1
+            now = self.runner.requests.time
+            for object_key, record in page:
+                kind, name = user_key(object_key[8:])
+                if name.startswith(prefix):
+                    if not isinstance(record, Record):
+                        raise UnavailableError(f"a record of partition {partition} is corrupt")
+                    if sizes := _value_sizes(object_key, record, now):
+                        size = _name_size(object_key, name) + sum(sizes)
+                        rows.append([kind, name, size, len(sizes), record.expiry() != NEVER])
+                    cursor = object_key
+            after = page[-1][0]
+            if after != cursor and not after.startswith(_OF_EMPTY_KEY, 8):  # its further items lack the prefix too
+                after = cursor = after[:8] + b"\xff" * KEY_MAX
+        return {"rows": rows, "cursor": cursor}
+
+
+def _name_size(object_key: bytes, name: bytes) -> int:
+    """Return the length of a key's *name*, or for an item that of its own name."""
+    start = item_start(object_key, 8)
+    return len(object_key) - start if start else len(name)
+
+
+def _value_sizes(object_key: bytes, record: Record, now: int) -> list[int]:
+    """Return the size of each value that a client would see."""
+    if is_atomic_key(object_key):
+        register = register_of(record)
+        return [] if register.value is None or register.is_over(now) else [len(register.value)]
+    versions: list[list[Any]] = record.shown_at(now)
+    return [len(version[4]) for version in versions]

@@ -1,0 +1,203 @@
+"""Each cause of a slow day is planted in virtual time, and the report of ``dynafast top`` must name it."""
+
+import pytest
+
+from dynafast._ext.keys import item_key
+from dynafast._ext.request.activity import SLOW_LOG_SIZE
+from dynafast.access import NOBODY, Level
+from dynafast.client.top import merge
+from dynafast.core.cluster.formats import Stage
+from dynafast.errors import StoreBusyError
+from dynafast.protocol import Op
+from tests.core.harness import MS, Cluster
+from tests.core.redis import RedisPipe
+from tests.core.stories import holders, put
+from tests.core.test_access import Issued, encrypted, made
+from tests.core.test_requests import refuse_commits
+
+REQUESTS = {
+    "get": [Op.GET, 1, b"k", None],
+    "put": [Op.PUT, 1, b"k", b"v", None, bytes(16), None],
+    "atomic-get": [Op.CHANGE, 1, b"k", "get", None, None, {}],
+    "atomic-change": [Op.CHANGE, 1, b"k", "add", 1, bytes(16), {}],
+    "range": [Op.RANGE, 1, b"k", None],
+}
+
+
+def report(cluster):
+    return merge({member.name: cluster.client(i).ask(Op.TOP, b"")[2] for i, member in enumerate(cluster.members)}, 999)
+
+
+def run_for(cluster, ms):
+    until_ns = cluster.now_ns + ms * MS
+    cluster.run_until(lambda: cluster.now_ns >= until_ns)
+
+
+def longest_wait(entry):
+    assert sum(wait["ms"] for wait in entry["waits"]) == pytest.approx(entry["ms"])
+    return entry["waits"][0]["cause"], *entry["waits"][0]["nodes"]
+
+
+def only_entry(cluster):
+    run_for(cluster, 200)
+    (entry,) = report(cluster)["slow"]
+    return entry
+
+
+def test_a_key_with_a_twentieth_of_the_traffic_is_the_hottest():
+    cluster = Cluster(4)  # a quarter of the requests is relayed, and must not count twice
+    pipes = [cluster.client(0), cluster.client(0), cluster.client(1)]
+    for pipe, address in zip(pipes, ("192.0.2.1:1", "192.0.2.2:1", "192.0.2.2:2"), strict=True):
+        pipe.connection.origin.address = address
+    for number in range(12_000):
+        pipes[number % 3].send([Op.GET, 1, b"k%d" % number if number % 20 else b"hot", None])
+        pipes[number % 3].received = b""
+        if number % 20 == 0:
+            cluster.step()
+    found = report(cluster)
+    assert (found["keys"][0]["key"], found["keys"][0]["share"]) == ("hot", pytest.approx(0.05, abs=0.02))
+    assert found["requests_per_s"] == pytest.approx(1200, rel=0.1)
+    assert [row["host"] for row in found["clients"]] == ["192.0.2.2", "192.0.2.1"]
+    assert found["slow"] == []
+    run_for(cluster, 10_100)
+    assert report(cluster)["keys"] == []
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("op", ["put", "atomic-change"])
+def test_a_slow_fsync_is_named(op, nodes):
+    cluster = Cluster(nodes)
+    for member in cluster.members:
+        member.flushing = False
+    cluster.client(0).send(REQUESTS[op])
+    run_for(cluster, 80)
+    for member in cluster.members:
+        member.flushing = True
+    entry = only_entry(cluster)
+    assert (entry["op"], entry["key"], longest_wait(entry)) == (op, "k", ("fsync",))
+
+
+@pytest.mark.parametrize("op", REQUESTS)
+def test_a_slow_replica_is_named(op):
+    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster.delays["n2", "n0"] = 60 * MS
+    cluster.kill(cluster.members[1])
+    del cluster.members[1]
+    cluster.client(0).send(REQUESTS[op])
+    entry = only_entry(cluster)
+    assert (entry["op"], entry["key"], longest_wait(entry)) == (op, "k", ("replica", "n2"))
+    assert report(cluster)["causes"][0]["node"] == "n2"
+
+
+@pytest.mark.parametrize(("timeout", "error"), [(1000, None), (40, "timeout")])
+def test_the_fast_replica_is_not_blamed(timeout, error):
+    cluster = Cluster(3)
+    cluster.delays["n1", "n0"] = 60 * MS
+    cluster.client(0).send([*REQUESTS["put"][:-1], {"w": 3, "timeout": timeout}])
+    entry = only_entry(cluster)
+    assert (entry["error"], longest_wait(entry)) == (error, ("replica", "n1"))
+
+
+def test_a_hedged_get_blames_the_replica_that_stayed_silent():
+    cluster = Cluster(3)
+    for peer in cluster.members[0].node.cluster.peers.values():
+        peer.latency_ns = (5 if peer.name == "n1" else 6) * MS
+    cluster.delays["n1", "n0"] = 90 * MS
+    for _ in range(2):  # one of them may belong to the sample that asks all replicas
+        cluster.client(0).ask(Op.GET, b"k", None)
+    assert report(cluster)["causes"] == [{"cause": "replica", "node": "n1", "share": 1}]
+
+
+def test_a_relay_names_the_coordinator_whose_entry_has_the_cause():
+    cluster = Cluster(4)
+    first, _, last = replicas = holders(cluster, b"k")
+    (outside,) = set(cluster.members) - set(replicas)
+    cluster.delays[last.name, first.name] = 60 * MS
+    put(cluster.client(cluster.members.index(outside)), b"k", b"v", w=3)
+    found = {entry["node"]: longest_wait(entry) for entry in report(cluster)["slow"]}
+    assert found == {outside.name: ("coordinator", first.name), first.name: ("replica", last.name)}
+
+
+@pytest.mark.parametrize("op", ["get", "put", "atomic-get", "atomic-change"])
+def test_a_slow_disk_is_named(op):
+    cluster = Cluster(3)
+    member = cluster.members[0]
+    member.store.cold, member.reading = None, False
+    cluster.client(0).send(REQUESTS[op])
+    run_for(cluster, 30)
+    member.reading = True
+    assert longest_wait(only_entry(cluster)) == ("disk",)
+
+
+def test_a_contended_key_is_named():
+    cluster = Cluster(3)
+    pipe = cluster.client(0)
+    for number in range(1, 900):
+        pipe.send([Op.CHANGE, number, b"stock", "add", 1, number.to_bytes(16, "big"), {}])
+    run_for(cluster, 200)
+    slowest = max(report(cluster)["slow"], key=lambda entry: entry["ms"])
+    assert (slowest["key"], slowest["kind"], longest_wait(slowest)) == ("stock", "atomic", ("contention",))
+
+
+def test_a_write_stall_is_named_as_backpressure(monkeypatch):
+    cluster = Cluster(1)
+    pipe = cluster.client(0)
+    with monkeypatch.context() as patch:
+        refuse_commits(patch, cluster.members[0], StoreBusyError("stall"))
+        pipe.send(REQUESTS["put"])
+        run_for(cluster, 50)
+    assert longest_wait(only_entry(cluster)) == ("backpressure",)
+
+
+def test_the_log_and_the_sample_have_a_fixed_size():
+    cluster = Cluster(1)
+    pipe, requests = cluster.client(0), cluster.members[0].node.coordinator
+    for number in range(5000):
+        pipe.send([Op.PUT, 1, b"k%d" % number, b"v", None, bytes(16), None])
+        if number % 25 == 24:
+            cluster.now_ns += 1000 * MS
+            cluster.step()
+    assert len(requests.slow_log.entries) == SLOW_LOG_SIZE
+    assert requests.slow_log.entries[-1].key.startswith(b"k49")
+    assert len(requests.sampler.count(b"", 0)[1]) == 4096
+
+
+def test_a_token_sees_only_names_within_its_prefix():
+    keys = Issued(admin=made(Level.ADMIN, id="0"), shop=made(Level.WRITE, prefix=b"shop:"))
+    cluster = Cluster(1, partitions=1, keys=keys, stage=Stage.ENABLED)
+    admin, shop = encrypted(cluster), encrypted(cluster)
+    admin.hello(token="admin")
+    shop.hello(token="shop")
+    names = [b"secret", item_key(b"secret", b"shop:"), item_key(b"", b"secret"), item_key(b"", b"shop:2"), b"shop:1"]
+    for name in names:
+        admin.send([Op.PUT, 99, name, b"v", None, bytes(16), None])
+        cluster.now_ns += 1000 * MS
+        cluster.step()
+    seen = shop.ask(Op.TOP, b"")[2]
+    assert {row[1] for row in seen["keys"]} == {entry["key"] for entry in seen["slow"]} == {b"shop:1", b"shop:2"}
+    assert seen["requests"] == 2
+    assert "secret" not in repr((admin.ask(Op.STATUS, None), cluster.members[0].events))
+
+    redis = {token: RedisPipe(cluster.members[0]) for token in keys.tokens}
+    for token, pipe in redis.items():
+        pipe.connection.caller = NOBODY
+        pipe.ask(b"AUTH", token.encode())
+    assert [entry[3][1] for entry in redis["shop"].ask(b"SLOWLOG", b"GET")] == [b"shop:1", b"shop:2"]
+    assert [pipe.ask(b"CLIENT", b"LIST").count(b"\n") for pipe in redis.values()] == [2, 1]
+    redis["shop"].ask(b"SLOWLOG", b"RESET")
+    assert [pipe.ask(b"SLOWLOG", b"LEN") for pipe in redis.values()] == [3, 0]
+
+    for number in range(700):
+        put(admin, b"secret%d" % number, b"v")
+        put(admin, item_key(b"", b"secret%d" % number), b"v")
+    pages = [shop.ask(Op.USAGE, b"", 0, None)[2]]
+    while pages[-1]["cursor"]:
+        pages.append(shop.ask(Op.USAGE, b"", 0, pages[-1]["cursor"])[2])
+    assert len(pages) > 1
+    assert "secret" not in repr(pages)
+    assert sorted(row[1] for page in pages for row in page["rows"]) == [b"shop:1", b"shop:2"]
+
+
+@pytest.mark.parametrize("fields", [("", 0, None), (b"", 16, None), (b"", -1, None), (b"", 0, 1), (b"", 1, bytes(9))])
+def test_a_malformed_usage_request_is_refused(fields):
+    assert Cluster(1).client(0).ask(Op.USAGE, *fields)[2] == "bad-request"
