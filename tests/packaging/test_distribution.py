@@ -34,6 +34,7 @@ extras |= {name for name in names if name.startswith("dynafast.copies.") and ".t
 extras |= {"dynafast.copies.backups.bucket", "dynafast.testing.fixtures"}  # need botocore and pytest
 extras |= {f"dynafast.sessions.{name}" for name in ("django", "flask", "starlette")}
 extras |= {f"dynafast.web.{name}" for name in "access answers app changes keys metrics search view".split()}
+extras |= {"dynafast.tracing"}  # needs OpenTelemetry
 # These need the extra `dynamodb`.
 packages = ("dynafast._ext.dynamodb.", "dynafast.dynamodb.", "dynafast.http.", "dynafast.sim.dynamodb")
 for name in names:
