@@ -11,6 +11,7 @@ import click
 
 from dynafast import AtomicSortedMap, AtomicValue, Client, GetResult, PutResult, SortedMap
 from dynafast._ext.clock import to_ms
+from dynafast.cli.kinds import mention_other_key
 from dynafast.cli.listing import scan_keys
 from dynafast.cli.main import Exit
 from dynafast.cli.options import (
@@ -183,10 +184,12 @@ def get(
     name = key if item is None else item
     with open_client(at, timeout) as client:
         found = _atomic(client, key, item).get(name) if atomic else _ordinary(client, key, item).get(name, **needs)
+        if not found and not as_json:
+            click.echo("dynafast: not found", err=True)
+            if item is None:
+                mention_other_key(client, key, atomic=atomic)
     if as_json:
         print_json(_atomic_object(found) if isinstance(found, AtomicValue) else _found_object(found))
-    elif not found:
-        click.echo("dynafast: not found", err=True)
     if not found:
         ctx.exit(Exit.NOT_FOUND)
     if isinstance(found, GetResult) and len(found.versions) > 1:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import click
 
 from dynafast import AtomicValue, Client, GetResult
+from dynafast.cli.kinds import mention_other_kinds
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import open_stdout, print_json
 
@@ -66,6 +67,8 @@ def count(*, prefix: str, atomic: bool, items: bool, as_json: bool, at: tuple[st
         for number, _ in enumerate((_scan_items if items else scan_keys)(client, prefix, atomic=atomic), 1):
             if shown and number % 10_000 == 0:
                 click.echo(f"\r{number}", nl=False, err=True)
+        if not (number or atomic or items or as_json):
+            mention_other_kinds(client, prefix.encode(errors="surrogateescape"))
     if shown and number >= 10_000:
         click.echo("\r", nl=False, err=True)
     if as_json:

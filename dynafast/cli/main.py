@@ -73,6 +73,8 @@ _COMMANDS = {
     "promote": "standby",
     "demote": "standby",
     "status": "inspect",
+    "top": "top",
+    "usage": "usage",
     "ring": "inspect",
     "upgrade": "upgrade",
     "leave": "members",

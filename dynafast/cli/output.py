@@ -25,7 +25,7 @@ COLUMN_GAP = "  "
 TEXT_MIN = 8  # characters to which a table shortens a text at most, however narrow the terminal is
 
 _Draw = Callable[[str, float | None], None]
-_NUMBER = re.compile(r"-|[\d.]+( [kMGT]?B)?")
+_NUMBER = re.compile(r"-|[\d.]+( [kMGT]?B|%)?")
 
 
 def open_stdout() -> BinaryIO:
@@ -96,7 +96,12 @@ def warn(text: str) -> None:
 
 
 def print_table(header: Sequence[str], rows: Sequence[Sequence[object]], *, whole: bool = False) -> None:
-    """Print a table with aligned columns.
+    """Print the `table_lines`."""
+    click.echo("\n".join(table_lines(header, rows, whole=whole)))
+
+
+def table_lines(header: Sequence[str], rows: Sequence[Sequence[object]], *, whole: bool = False) -> Iterator[str]:
+    """Yield the lines of a table with aligned columns.
 
     Numbers are aligned to the right. Texts are shortened until a line fits the terminal, unless *whole* is set.
     """
@@ -117,7 +122,7 @@ def print_table(header: Sequence[str], rows: Sequence[Sequence[object]], *, whol
             text.rjust(width) if right else text.ljust(width)
             for text, width, right in zip(texts, widths, numeric, strict=True)
         ]
-        click.echo(COLUMN_GAP.join(padded).rstrip())
+        yield COLUMN_GAP.join(padded).rstrip()
 
 
 @contextmanager

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from dynafast.cli.main import main
-from tests.client.fake import CHECK, LEAVE, OK, PLAN, REMOVE, RING, STATUS, WEIGHT, Node
+from tests.client.fake import CHANGE, CHECK, LEAVE, OK, PLAN, REMOVE, RING, STATUS, WEIGHT, Node
 from tests.client.server import Server
 
 CONFIG = {
@@ -81,6 +81,8 @@ class StatusNode(Node):
             return [OK, item[1], {**_next(self.statuses), **config}]
         if item[0] in (LEAVE, REMOVE, WEIGHT):
             return [OK, item[1], {"lost": self.lost} if item[0] == REMOVE else {}]
+        if item[0] == CHANGE and item[3] == "get":
+            return [OK, item[1], [None, 0, 0, self.store.time]]
         if item[0] == PLAN:
             return [OK, item[1], PLAN_RESULT]
         if item[0] == CHECK:

@@ -21,7 +21,7 @@ import redis
 import trio
 import uvloop
 
-from dynafast import AsyncClient
+from dynafast import AsyncClient, tracing
 from dynafast.access import Level
 from dynafast.address import parse_address
 from dynafast.cli.main import Exit, main
@@ -54,8 +54,11 @@ def tour(folder: Path, backups: str) -> None:
             ["backup", backups],
             ["restore", backups, "--overwrite"],
             ["status"],
+            ["usage"],
         ):
             command(*words)
+
+        tracing.instrument(keys=True)
 
         async def read() -> bytes | None:
             async with AsyncClient(address, ca=ca, token=token) as client:

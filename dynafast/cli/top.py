@@ -1,0 +1,97 @@
+"""``dynafast top``: the hottest keys, the busiest clients and the slow requests of the whole cluster."""
+
+import os
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import click
+
+from dynafast import Client
+from dynafast.cli.listing import prefix_option
+from dynafast.cli.main import Exit
+from dynafast.cli.options import json_option, node_options, open_client
+from dynafast.cli.output import print_json, table_lines
+from dynafast.client.top import read_top
+from dynafast.errors import NotReachedError, RequestTimeoutError
+from dynafast.wording import count_text, duration_text, latency_text
+
+REFRESH_S = 1.0
+DEFAULT_ROWS = 10
+OTHER_LINES = 11  # of the screen, beside the rows of the three tables
+CAUSES_SHOWN = 3
+_RATES = ("requests/s", "writes/s", "share")
+
+
+@click.command()
+@prefix_option
+@click.option("--once", is_flag=True, help="Print one report and exit. That is the default without a terminal.")
+@click.option("--limit", type=click.IntRange(1, 100), help="Rows of each table. Default: 10, or what fits the screen.")
+@json_option
+@node_options(timeout_s=2.0)
+def top(*, prefix: str, once: bool, limit: int | None, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
+    """Show hot keys, busy clients, and why requests are slow.
+
+    Rates are estimated from a sample of the last 10 seconds. On a terminal, the report is refreshed until you press
+    Ctrl-C. If a single report lacks some nodes, it says so, and the exit status is 6.
+    """
+    start = os.fsencode(prefix)
+    with open_client(at, timeout) as client:
+        report = client._run(partial(read_top, prefix=start, limit=limit or DEFAULT_ROWS, timeout=timeout))
+        if sys.stdout.isatty() and not (once or as_json):  # only now, so that a wrong address or token is an error
+            _show_live(client, start, limit, timeout)
+            return
+    if as_json:
+        print_json(report)
+    else:
+        click.echo("\n".join(_lines(report)))
+    if report["missing"]:
+        click.get_current_context().exit(Exit.NOT_REACHED)
+
+
+def _show_live(client: Client, prefix: bytes, limit: int | None, timeout: float) -> None:
+    from rich import live, text  # here: only a terminal needs it
+
+    with suppress(KeyboardInterrupt), live.Live(screen=True, auto_refresh=False) as screen:
+        while True:
+            rows = limit or max(1, (shutil.get_terminal_size().lines - OTHER_LINES) // 3)
+            try:
+                lines = list(_lines(client._run(partial(read_top, prefix=prefix, limit=rows, timeout=timeout))))
+            except (NotReachedError, RequestTimeoutError) as error:
+                lines = [f"No node responds, trying again: {error}"]
+            screen.update(text.Text("\n".join(lines)), refresh=True)
+            time.sleep(REFRESH_S)
+
+
+def _lines(report: dict[str, Any]) -> Iterator[str]:
+    yield f"{report['requests_per_s']:,.1f} requests/s on {count_text(len(report['nodes']), 'node')}"
+    for node, reason in report["missing"].items():
+        yield f"warning: {node} is left out, since {reason}"
+    if causes := report["causes"][:CAUSES_SHOWN]:
+        yield "slow in the last minute: " + ", ".join(f"{it['cause']} {it['node']} {it['share']:.0%}" for it in causes)
+    else:
+        yield "no slow requests in the last minute"
+    tables = {
+        ("hot key", "kind", *_RATES): [(row["key"], row["kind"], *_rates(row)) for row in report["keys"]],
+        ("client", "token", "name", *_RATES): [
+            (row["host"], row["token"] or None, row["name"] or None, *_rates(row)) for row in report["clients"]
+        ],
+        ("slow request", "node", "age", "took", "waited for"): [_slow_row(row) for row in report["slow"]],
+    }
+    for header, rows in tables.items():
+        if rows:
+            yield ""
+            yield from table_lines(header, rows, whole=not sys.stdout.isatty())
+
+
+def _rates(row: dict[str, Any]) -> tuple[str, ...]:
+    return f"{row['requests_per_s']:.1f}", f"{row['writes_per_s']:.1f}", f"{row['share']:.1%}"
+
+
+def _slow_row(row: dict[str, Any]) -> tuple[str, ...]:
+    request = f"{row['op']} {row['key']}" if row["key"] else row["op"]
+    return request, row["node"], duration_text(round(row["age_s"])), latency_text(row["ms"]), row["summary"]
