@@ -109,6 +109,11 @@ async def _cluster(request: Request) -> Response:
     return JSONResponse((await view.state()).shown(request.query_params.get("ring", "")))
 
 
+async def _top(request: Request) -> Response:
+    view = await request.app.state.visitors.view(request)
+    return JSONResponse(await view.top(), headers={"Cache-Control": "no-store"})
+
+
 async def _key(request: Request) -> Response:
     """Answer the dashboard's search for a key."""
     name = request.query_params.get("key", "").encode()
@@ -173,6 +178,7 @@ def make_app(
             Route("/key", _key),
             Route("/metrics", _metrics),
             Route("/ready", _ready),
+            Route("/top", _top),
             _key_route("/keys/{key:path}", keys.key),
             _key_route("/atomic/{key:path}", keys.atomic),
             Mount("/page", StaticFiles(directory=PAGE)),

@@ -11,6 +11,7 @@ from typing import Any, Self
 import anyio
 
 from dynafast import AsyncClient
+from dynafast.client.top import read_top
 from dynafast.errors import DynafastError
 from dynafast.protocol import NO_NODE
 from dynafast.web.sentences import sentences
@@ -19,6 +20,7 @@ from dynafast.wording import availability_lines
 FRESH_S = 0.5  # a collection is shown again for so long
 ANSWER_S = 1.5  # a node that has not answered by then is shown as silent
 ASKED_MAX = 32  # nodes that are asked at the same time
+TOP_ROWS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,9 @@ class View:
         self.client = client
         self._state: State | None = None
         self._lock = anyio.Lock()
+        self._top: dict[str, Any] = {}
+        self._top_s = 0.0
+        self._top_lock = anyio.Lock()
 
     async def state(self) -> State:
         """Return the present state. Raises a `DynafastError` if no node answers."""
@@ -122,6 +127,14 @@ class View:
             if self._state is None or time.monotonic() - self._state.time_s > FRESH_S:
                 self._state = await self._collect()
             return self._state
+
+    async def top(self) -> dict[str, Any]:
+        """Return the hot keys and slow requests. They are no part of `State`, so that no key can reach the metrics."""
+        async with self._top_lock:
+            if not self._top or time.monotonic() - self._top_s > FRESH_S:
+                self._top = await self.client._run(lambda call: read_top(call, limit=TOP_ROWS, timeout=ANSWER_S))
+                self._top_s = time.monotonic()
+            return self._top
 
     async def place(self, key: bytes) -> dict[str, Any]:
         """Return where *key* belongs, and what each node of its preference list has of it."""

@@ -84,6 +84,22 @@ def test_the_address_names_a_key_even_if_it_is_not_percent_encoded(cluster: Clus
     expect(tab.locator("#found .replicas .same b")).to_have_text(replicas, timeout=WAIT_MS)
 
 
+def test_the_first_screen_has_what_an_operator_needs_in_order(cluster: Cluster, tab: Page) -> None:
+    tab.set_viewport_size({"width": 1280, "height": 800})
+    with cluster.client() as client:
+        members = client.status()["members"]
+        list(client.get_many([b"<b>hot</b>\n"] * 2000))
+    expect(tab.locator("#hot tbody code").first).to_have_text(r"<b>hot</b>\x0a", timeout=WAIT_MS)
+    with cluster.client() as client:
+        list(client.get_many([b"hotter"] * 6000))
+    expect(tab.locator("#hot tbody code").first).to_have_text("hotter", timeout=WAIT_MS)
+    expect(tab.locator("#available td")).to_have_text(["100%"] * 4, timeout=WAIT_MS)
+    expect(tab.locator("#nodes .stored")).to_contain_text([f"{member['partitions']} partitions" for member in members])
+    tops = [tab.locator(f"#{name}").bounding_box()["y"] for name in ("latency", "nodes", "slow", "ring")]
+    assert tops == sorted(tops)
+    assert tops[2] < 800
+
+
 def test_the_items_of_a_key_are_listed(cluster: Cluster, tab: Page, page: str) -> None:
     with cluster.client() as client:
         client.sorted_map(b"basket").put_many({b"milk": b"1", b"<i>tea</i>": b"2"})

@@ -2,10 +2,11 @@
 
 import { chart, duration, gained, plus, quantile, rate, size, total } from "./figures.js";
 import { Ring, colour, fill, make } from "./ring.js";
+import { hideTop, showTop } from "./top.js";
 
 const PERIOD_MS = 1000;
 const ANSWER_MS = 8000;
-const POINTS = 60; // of each chart
+const POINTS = 300; // of each chart: about five minutes
 const WINDOW = 5; // latencies are those of the last so many answers
 const VALUE_SHOWN = 200;
 const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "range"];
@@ -13,11 +14,13 @@ const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "r
 const $ = (id) => document.getElementById(id);
 const ring = new Ring($("ring"));
 const history = []; // the last answers, the oldest first
-const charts = new Map(); // node name -> {rates, p50s, p99s}
+const newTrend = () => ({ rates: [], p50s: [], p99s: [] });
+const overall = newTrend();
+const charts = new Map(); // node name -> its trend
 let asked = null; // the key that is shown
 let holders = []; // for each partition the names of its nodes
 
-const up = (node) => node.answers && node.status === "up";
+const up = (node) => node.answers && node.status === "up" && !node.slow && !node.warnings.length;
 const requestsOf = (state, name) => state?.nodes.find((node) => node.name === name)?.requests;
 
 /** Return what a node has answered between two states, as one histogram; all kinds if none is given.
@@ -71,14 +74,38 @@ function show(state) {
   if (seconds) {
     const recent = names.map((name) => between(state, last, name)).reduce(plus, []);
     const longer = names.map((name) => between(state, first, name)).reduce(plus, []);
-    $("pulse").querySelector("b").textContent = rate(total(recent) / seconds);
-    $("pulse").querySelector("small").textContent = `p99 ${duration(quantile(longer, 0.99))}`;
+    extend(overall, total(recent) / seconds, longer);
     showRequests(state, first, names);
   }
+  showOverview(state);
   showNodes(state, last, first, seconds);
   const waits = state.sentences.map(({ level, text }) => make("li", { class: level }, text));
   const quiet = make("li", { class: "good" }, "Nothing pending: all replicas are in sync.");
   fill($("waits"), ...(waits.length ? waits : [quiet]));
+}
+
+/** Add a point to a trend: a rate, and the latencies of a histogram. */
+function extend(trend, perSecond, buckets) {
+  trend.rates.push(perSecond);
+  trend.p50s.push(quantile(buckets, 0.5));
+  trend.p99s.push(quantile(buckets, 0.99));
+  for (const row of Object.values(trend)) if (row.length > POINTS) row.shift();
+}
+
+const latest = (trend) => [trend.rates, trend.p50s, trend.p99s].map((row) => row.at(-1) ?? null);
+
+function showOverview({ available_partitions: available, cluster }) {
+  const share = (count) => {
+    if (count === undefined) return make("td", {}, "–"); // nodes of earlier releases do not tell
+    return make("td", { class: count < cluster.partitions ? "bad" : "good" }, `${Math.floor((100 * count) / cluster.partitions)}%`);
+  };
+  fill($("available").tBodies[0], ...["ordinary", "atomic"].map((kind) =>
+    make("tr", {}, make("th", { scope: "row" }, kind), share(available[kind]?.read), share(available[kind]?.write))));
+  const [requests, p50, p99] = latest(overall);
+  const peak = (row, format) => make("p", { class: "hint" }, `Peak in this chart: ${format(Math.max(0, ...row) || null)}`);
+  fill($("rate"), make("b", {}, rate(requests)), chart([overall.rates], "Requests per second over time"), peak(overall.rates, rate));
+  fill($("latency"), make("b", {}, `${duration(p50)} / ${duration(p99)}`),
+    chart([overall.p99s, overall.p50s], "Latencies over time"), peak(overall.p99s, duration));
 }
 
 function word(node) {
@@ -121,20 +148,14 @@ function showNodes(state, last, first, seconds) {
   fill(
     $("nodes"),
     ...state.nodes.map((node, number) => {
-      const rows = charts.get(node.name) ?? { rates: [], p50s: [], p99s: [] };
+      const rows = charts.get(node.name) ?? newTrend();
       charts.set(node.name, rows);
       const knows = node.answers && node.requests; // a node of release 0.1 tells no figures
-      if (seconds) {
-        const longer = between(state, first, node.name);
-        rows.rates.push(knows ? total(between(state, last, node.name)) / seconds : null);
-        rows.p50s.push(knows ? quantile(longer, 0.5) : null);
-        rows.p99s.push(knows ? quantile(longer, 0.99) : null);
-        for (const row of Object.values(rows)) if (row.length > POINTS) row.shift();
-      }
-      const [requests, p50, p99] = [rows.rates, rows.p50s, rows.p99s].map((row) => row.at(-1) ?? null);
+      if (seconds) extend(rows, knows ? total(between(state, last, node.name)) / seconds : null, between(state, first, node.name));
+      const [requests, p50, p99] = latest(rows);
       const dot = make("span", { class: "dot" });
       dot.style.setProperty("--colour", colour(number));
-      const stored = `${holders.filter((row) => row.includes(node.name)).length} of ${state.cluster.partitions} partitions · ${size(node.bytes)}`;
+      const stored = `${node.partitions} partitions · ${size(node.bytes)}`;
       const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hint.target === node.name);
       const waiting = kept.reduce((sum, hint) => sum + hint.count, 0).toLocaleString("en");
       const card = make("li", { class: up(node) ? "up" : node.answers ? "busy" : "down" },
@@ -143,9 +164,9 @@ function showNodes(state, last, first, seconds) {
       if (node.answers) {
         card.append(
           make("dl", {},
-            make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart([rows.rates], "Requests per second in the last minute")),
-            make("div", {}, make("dt", {}, "p50 / p99"), make("dd", {}, `${duration(p50)} / ${duration(p99)}`), chart([rows.p99s, rows.p50s], "Latencies in the last minute"))),
-          make("p", { class: "stored" }, stored));
+            make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart([rows.rates], "Requests per second over time")),
+            make("div", {}, make("dt", {}, "p50 / p99"), make("dd", {}, `${duration(p50)} / ${duration(p99)}`), chart([rows.p99s, rows.p50s], "Latencies over time"))),
+          make("p", { class: "stored", title: "Partitions whose first replica it is, and the size of all its replicas" }, stored));
       } else card.append(make("p", { class: "stored" }, `Other nodes hold ${waiting} hints for it.`));
       return card;
     }),
@@ -279,9 +300,15 @@ async function look() {
   await find();
 }
 
-async function run() {
-  if (!document.hidden) await look().catch(complain);
-  setTimeout(run, PERIOD_MS);
+async function lookAtTop() {
+  const response = await fetch("top", { signal: AbortSignal.timeout(ANSWER_MS) });
+  if (response.ok) showTop(await response.json());
+  else hideTop();
+}
+
+async function repeat(step, onError) {
+  if (!document.hidden) await step().catch(onError);
+  setTimeout(repeat, PERIOD_MS, step, onError);
 }
 
 /** Search for the key in the address. One that is not percent-encoded, like "50%", is taken literally. */
@@ -297,4 +324,5 @@ function followHash() {
 
 addEventListener("hashchange", followHash);
 followHash();
-run();
+repeat(look, complain);
+repeat(lookAtTop, hideTop);
