@@ -1,15 +1,16 @@
 """Runs an operation (`dynafast.dynamodb.steps`) inside the callbacks that deliver the results of its steps.
 
 A *done* is such a callback. It gets a result and None, or None and an error.
+
+May not: touch a socket, a clock or an event loop. All waiting goes through the `Scheduler` that is passed in.
 """
 
-from asyncio import get_running_loop
 from collections import deque
 
 from dynafast._ext.client.arguments import as_value, ttl_ms
 from dynafast._ext.keys import item_key
 from dynafast.client.calls.items import Items
-from dynafast.dynamodb.steps import Follow, InTurn, Pause, Read, ReadRange, Start, Together, Write
+from dynafast.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadRange, Start, Together, Write
 from dynafast.errors import PeerProtocolError, RefusedError
 
 from cpython.object cimport PyObject
@@ -44,15 +45,15 @@ cdef class Turns:
                 run = queue.popleft()
                 if run.operation is not None:
                     run.enter()
-                    run.waiting = get_running_loop().call_soon(run.resume, None, None)
+                    run.waiting = run.scheduler.call_later(0, run.resume, None, None)
             if not queue:
                 del self.waiting[address]
 
 
 cdef class Run:
-    """One operation of a `Driver`, from `start` until it has ended or is cancelled."""
+    """One operation on a `Scheduler`, from `start` until it has ended or is cancelled."""
 
-    cdef object driver, done
+    cdef object scheduler, done
     cdef Turns turns
     cdef object operation               # None: the run is over
     cdef list outer                     # the operations that wait inside an `InTurn`, each with its address
@@ -61,8 +62,8 @@ cdef class Run:
     cdef _Group group                   # it gets the outcome instead of *done*, as that of its run *number*
     cdef Py_ssize_t number
 
-    def __init__(self, driver, operation):
-        self.driver, self.turns, self.operation, self.outer = driver, driver.turns, operation, []
+    def __init__(self, scheduler, operation):
+        self.scheduler, self.turns, self.operation, self.outer = scheduler, scheduler.turns, operation, []
 
     def start(self, done):
         """Run until the first step that waits. *done* is called once at the end, perhaps before this returns."""
@@ -135,17 +136,17 @@ cdef class Run:
         cdef _Group group
         kind = type(step)
         if kind is Read:
-            self.waiting = self.driver.start_call(self._read, self._changed)
+            self.waiting = self.scheduler.start_call(self._read, self._changed)
         elif kind is Write:
-            self.waiting = self.driver.start_call(self._write, self._changed, len(step.value or b""))
+            self.waiting = self.scheduler.start_call(self._write, self._changed, len(step.value or b""))
         elif kind is InTurn:
             if step.address not in self.turns.holders:
                 return self.enter()
             self.turns.waiting.setdefault(step.address, deque()).append(self)
         elif kind is ReadRange:
-            self.waiting = self.driver.start_call(self._read_range, self.resume)
+            self.waiting = self.scheduler.start_call(self._read_range, self.resume)
         elif kind is Together:
-            group = _Group(self.driver, step.operations)
+            group = _Group(self.scheduler, step.operations)
             if group.left:
                 group.parent, self.waiting = self, group
             elif group.error is not None:
@@ -153,11 +154,11 @@ cdef class Run:
             else:
                 return group.results
         elif kind is Pause:
-            self.waiting = get_running_loop().call_later(step.seconds, self.resume, None, None)
+            self.waiting = self.scheduler.call_later(step.seconds, self.resume, None, None)
         elif kind is Follow:
-            self.waiting = self.driver.start_following(step, self.resume)
+            self.waiting = self.scheduler.start_following(step, self._followed)
         elif kind is Start:
-            return self.driver.start_in_background(step)
+            return self.scheduler.start_in_background(step)
         else:
             raise TypeError(f"{step!r} is no step")
         return self
@@ -189,6 +190,16 @@ cdef class Run:
         else:
             self.resume(0 if self.step.value is None else found[0], None)
 
+    def _followed(self, page, error):
+        if error is not None:
+            return self.resume(None, error)
+        changes = [
+            (Address(change.key, change.item), change.versions[0].value if change.versions else None)
+            for change in page.changes
+            if change.atomic and change.item is not None
+        ]
+        self.resume((changes, page.cursor), None)
+
     def _read_range(self, call):
         step, items = self.step, Items(self.step.key, atomic=True)
         return call.range_page(
@@ -204,10 +215,10 @@ cdef class _Group:
     cdef object error                   # of the first run that has failed, which is number *failed*
     cdef Py_ssize_t failed, left
 
-    def __init__(self, driver, list operations):
+    def __init__(self, scheduler, list operations):
         cdef Run run
         cdef Py_ssize_t number
-        self.runs = [Run(driver, operation) for operation in operations]
+        self.runs = [Run(scheduler, operation) for operation in operations]
         self.results = [None] * len(operations)
         self.failed = self.left = len(operations)
         for number, run in enumerate(self.runs):

@@ -5,25 +5,19 @@ An operation has no task: see `Run`. The client sends all steps of one turn of t
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Any, TypeVar
 
 import structlog
 
-from dynafast import AsyncClient, Change
-from dynafast._ext.dynamodb.runs import Run as Run
-from dynafast._ext.dynamodb.runs import Turns
+from dynafast import AsyncClient, ChangePage
 from dynafast.client.streams import Streams
-from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.items import times
-from dynafast.dynamodb.steps import Address, Context, Follow, Operation, Start
-from dynafast.errors import DynafastError
+from dynafast.dynamodb.scheduler import Done, Run, Scheduler
+from dynafast.dynamodb.steps import Context, Follow, Operation
 from dynafast.monotonic import monotonic_s
 
-BACKGROUND_MAX_COUNT = 1024
-
-Done = Callable[[Any, BaseException | None], object]  # gets a result and None, or None and an error
 _T = TypeVar("_T")
 
 _tasks: set[asyncio.Future[Any]] = set()  # the event loop does not keep a task alive
@@ -31,13 +25,9 @@ _tasks: set[asyncio.Future[Any]] = set()  # the event loop does not keep a task 
 log = structlog.get_logger("dynafast")
 
 
-def changed_items(changes: Iterable[Change]) -> list[tuple[Address, bytes | None]]:
-    """Return the changes of atomic items, as the result of `Follow` has them."""
-    return [
-        (Address(change.key, change.item), change.versions[0].value if change.versions else None)
-        for change in changes
-        if change.atomic and change.item is not None
-    ]
+def _call_later(seconds: float, callback: Callable[..., object], *arguments: object) -> asyncio.Handle:
+    loop = asyncio.get_running_loop()
+    return loop.call_later(seconds, callback, *arguments) if seconds else loop.call_soon(callback, *arguments)
 
 
 def start_task(work: Awaitable[Any], done: Done) -> asyncio.Future[Any]:
@@ -54,18 +44,17 @@ def start_task(work: Awaitable[Any], done: Done) -> asyncio.Future[Any]:
     return task
 
 
-class Driver:
+class Driver(Scheduler):
     """Runs operations with the rights of one client.
 
     Args:
         client: an open client.
-        background: holds the runs of `Start` steps until they end. Its owner cancels them. None: nothing is started.
+        background: see `Scheduler`.
     """
 
     def __init__(self, client: AsyncClient, background: set[Run] | None = None) -> None:
-        self.start_call = Streams.of(client).start
-        self.turns = Turns()
-        self._client, self._background = client, background
+        super().__init__(Streams.of(client).start, self._start_following, _call_later, background)
+        self._client = client
         self._time = lambda: times.present(client.cluster_time(), time.time)
         self._tables: dict[str, Any] = {}
         self._renewals: dict[str, Any] = {}
@@ -92,31 +81,14 @@ class Driver:
         finally:
             run.cancel()
 
-    def start_following(self, step: Follow, done: Done) -> asyncio.Future[Any]:
-        """Begin a `Follow`."""
+    def report_bug(self, error: BaseException) -> None:
+        """See `Scheduler`."""
+        log.error("gateway.failed", exc_info=error)
+
+    def _start_following(self, step: Follow, done: Done) -> asyncio.Future[Any]:
         return start_task(self._follow(step), done)
 
-    async def _follow(self, step: Follow) -> Any:
+    async def _follow(self, step: Follow) -> ChangePage:
         step.consumer = step.consumer or self._client.change_pages(step.prefix, cursor=step.cursor)
-        page = await anext(step.consumer)
-        return changed_items(page.changes), page.cursor
-
-    def start_in_background(self, step: Start) -> bool:
-        """Return the result of a `Start`."""
-        background = self._background
-        if background is None or len(background) >= BACKGROUND_MAX_COUNT:
-            return False
-
-        def done(_result: object, error: BaseException | None) -> None:
-            background.discard(run)
-            for address in step.items:
-                self.turns.leave(address)
-            if error is not None and not isinstance(error, DynafastError | ApiError):
-                log.error("gateway.failed", exc_info=error)
-
-        run = Run(self, step.operation)
-        background.add(run)
-        for address in step.items:
-            self.turns.hold(address)
-        asyncio.get_running_loop().call_soon(run.start, done)
-        return True
+        page: ChangePage = await anext(step.consumer)
+        return page

@@ -210,7 +210,7 @@ def _preparing(addresses: Collection[Address], operation: Operation[_T]) -> Oper
 
 
 def interpret(operation: Operation[_T], handle: Callable[[Step], Generator[_Y, Any, Any]]) -> Generator[_Y, Any, _T]:
-    """Run an operation by handing each step to *handle*. For drivers that are generators themselves."""
+    """Pass each step of an operation through *handle*, which may watch, delay or replace it."""
     try:
         step = next(operation)
         while True:

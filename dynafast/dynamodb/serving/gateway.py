@@ -13,8 +13,9 @@ import structlog
 from dynafast import AsyncClient
 from dynafast.dynamodb import errors
 from dynafast.dynamodb.background import janitor
-from dynafast.dynamodb.driver import Done, Driver, Run, start_task
+from dynafast.dynamodb.driver import Driver, start_task
 from dynafast.dynamodb.operations import is_write, perform
+from dynafast.dynamodb.scheduler import Done, Run
 from dynafast.dynamodb.steps import Context
 from dynafast.dynamodb.streams import publisher
 from dynafast.errors import (

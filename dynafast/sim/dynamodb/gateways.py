@@ -1,33 +1,42 @@
-"""A gateway process in virtual time: it performs steps with the real client, and may stall or die before any."""
+"""A gateway process in virtual time. It runs the real interpreter and client, and may stall or die before any step."""
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from dynafast._ext.clock import to_seconds
-from dynafast.client import changes
-from dynafast.client.calls.items import Items
-from dynafast.client.feed import Consumer
+from dynafast._ext.keys import item_key
+from dynafast.copies.operations import next_page
 from dynafast.dynamodb import steps
 from dynafast.dynamodb.data import envelope
-from dynafast.dynamodb.driver import changed_items
 from dynafast.dynamodb.errors import ApiError
 from dynafast.dynamodb.items import times
 from dynafast.dynamodb.layout import CATALOG_KEY
 from dynafast.dynamodb.restore import Refused
-from dynafast.dynamodb.steps import Context, Follow, Operation, Pause, Read, ReadRange, Start, Step, Write, interpret
-from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
+from dynafast.dynamodb.scheduler import Done, Run, Scheduler
+from dynafast.dynamodb.steps import Context, Follow, Operation, Pause, Read, Start, Step, Write, interpret
+from dynafast.errors import DynafastError, PeerProtocolError, WriteUncertainError
 from dynafast.sim.bugs.patches import Function, nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb.workload import Request
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.run import Simulation
-from dynafast.sim.workloads.programs import Program, Script, Sleep, Task
+from dynafast.sim.workloads.programs import Begin, Program
 
 DEATHS, STALLS, LOST_RESPONSES, CLOCK_STEPS = 0.01, 0.02, 0.02, 0.02  # shares of all steps, while faults strike
 STALL_MAX_S = 4.0
 FEED_S = 3  # without progress, after which `Follow` fails
 CLOCK_ERRORS_S = (0, 5, 600, 7200, 2 * 86_400)  # in either direction
+
+
+@dataclass(slots=True, eq=False)
+class Outcome:
+    """How an operation has ended. Once it is *done*, it has a *result* or an *error*."""
+
+    done: bool = False
+    result: Any = None
+    error: BaseException | None = None
 
 
 class Gateway(Program):
@@ -36,8 +45,8 @@ class Gateway(Program):
     Args:
         sim: the cluster.
         name: unique in the run.
-        died: called if it dies; its tasks then never end.
-        stalled: called with the seconds for which a task begins to stall.
+        died: called if it dies; its operations then never end.
+        stalled: called with the seconds for which an operation begins to stall.
     """
 
     ERRORS = (DynafastError, ApiError)
@@ -49,6 +58,7 @@ class Gateway(Program):
         self._clock_error_s = 0
         self._tables: dict[str, Any] = {}
         self._renewals: dict[str, Any] = {}
+        self._scheduler = Scheduler(self._start_call, self._start_following, self._call_later, background=set())
 
     def context(self) -> Context:
         """Return the context of a new request."""
@@ -63,9 +73,50 @@ class Gateway(Program):
     def _now(self) -> float:
         return self._world.now / SECOND
 
-    def start(self, operation: Operation[Any], ended: Function = nothing, *, background: bool = False) -> Task:
-        """Begin an operation. No user waits for one in the *background*, so none resends when it stalls."""
-        return self.spawn(interpret(operation, partial(self._perform, background=background)), ended)
+    def start(self, operation: Operation[Any], ended: Function = nothing) -> Outcome:
+        """Begin an operation."""
+        outcome = Outcome()
+
+        def done(result: object, error: BaseException | None) -> None:
+            outcome.done, outcome.result, outcome.error = True, result, error
+            ended()
+
+        self._call_later(0, Run(self._scheduler, self._watched(operation, background=False)).start, done)
+        return outcome
+
+    # ---- the scheduler
+
+    def _start_call(self, begin: Begin, done: Done, _size: int = 0) -> None:
+        def ended() -> None:
+            done(task.result, task.error)
+
+        task = self.spawn(self.calling(begin), ended)
+
+    def _start_following(self, step: Follow, done: Done) -> None:
+        self._start_call(partial(next_page, step, timeout_s=FEED_S), done)
+
+    def _call_later(self, seconds: float, callback: Function, *arguments: object) -> None:
+        def fire() -> None:
+            if self.alive:
+                callback(*arguments)
+
+        self._world.after(int(seconds * SECOND) + 1, fire)
+
+    # ---- faults
+
+    def _watched(self, operation: Operation[Any], *, background: bool) -> Operation[Any]:
+        """Return *operation* with faults. No user waits for one in the *background*, so none resends when it stalls.
+
+        An unexpected error ends the simulation at once, since a `Together` could hide it behind an expected one.
+        """
+        if not self.alive:
+            yield Pause(0)  # the timers of a dead process never fire
+        try:
+            return (yield from interpret(operation, partial(self._with_faults, background=background)))
+        except Exception as error:
+            if isinstance(error, PeerProtocolError) or not isinstance(error, self.ERRORS):
+                self._world.after(0, self._scheduler.report_bug, error)
+            raise
 
     def _strikes(self, fault: str, share: float) -> bool:
         if not self._sim.faulty or self._random.random() >= share:
@@ -74,37 +125,31 @@ class Gateway(Program):
         self._world.trace(f"fault {fault}")
         return True
 
-    def _perform(self, step: Step, *, background: bool) -> Script[Any]:
+    def _with_faults(self, step: Step, *, background: bool) -> Operation[Any]:
         # These steps store nothing, and renewals have so many that no gateway would live to see its next request.
         idle = isinstance(step, Pause | Start) or (isinstance(step, Read) and step.address.key == CATALOG_KEY)
         if not (background and idle) and self._strikes("gateway_dies", DEATHS):
             self.stop()
             self._died()
-            yield []
+            yield Pause(0)
         if self._strikes("gateway_stalls", STALLS):
             seconds = self._random.uniform(0, STALL_MAX_S)
             if not background:
                 self._stalled(seconds)
-            yield Sleep(int(seconds * SECOND))
+            yield Pause(seconds)
         if self._strikes("gateway_clock_steps", CLOCK_STEPS):
             self._clock_error_s = self._random.choice(CLOCK_ERRORS_S) * self._random.choice((-1, 1))
         match step:
-            case Pause(seconds):
-                return (yield Sleep(int(seconds * SECOND) + 1))
-            case steps.InTurn(_, operation):  # without a queue, which must not matter
-                return (yield from interpret(operation, partial(self._perform, background=background)))
-            case Start(operation):
-                self.start(operation, background=True)
-                return True
+            case steps.InTurn(address, operation):
+                step = steps.InTurn(address, interpret(operation, partial(self._with_faults, background=background)))
+            case Start(operation, items):
+                step = Start(self._watched(operation, background=True), items)
             case steps.Together(operations):
-                yield (tasks := [self.start(operation, background=background) for operation in operations])
-                for task in tasks:
-                    if task.error is not None:
-                        raise task.error
-                return [task.result for task in tasks]
-        if isinstance(step, Write):
-            self._check_expiry(step)
-        result = yield from self._request(step)
+                step = steps.Together([self._watched(operation, background=background) for operation in operations])
+            case Write(address):
+                self._check_expiry(step)
+                self._sim.guarded[item_key(*address)] = None
+        result = yield step
         if isinstance(step, Write) and self._strikes("response_lost", LOST_RESPONSES):
             raise WriteUncertainError("the response was lost")
         return result
@@ -115,30 +160,6 @@ class Gateway(Program):
             assert isinstance(state, envelope.State)
             if state.expires is not None and self._unix() + step.ttl < state.expires:
                 raise ViolationError("expires-on-time", f"an item that lives until {state.expires} gets {step.ttl} s")
-
-    def _request(self, step: Read | Write | ReadRange | Follow) -> Script[Any]:
-        if isinstance(step, Follow):
-            step.consumer = step.consumer or Consumer(step.prefix, step.cursor, existing=False, timeout=FEED_S)
-            feed = yield from self.calling(step.consumer.page)
-            return changed_items(feed.changes), feed.cursor
-        if isinstance(step, ReadRange):
-            bounds = {name: getattr(step, name) for name in ("limit", "start", "stop", "reverse")}
-            items = Items(step.key, atomic=True)
-            return (yield from self.calling(lambda call: call.range_page(items, step.cursor, bare=True, **bounds)))
-        key = Items(step.address.key, atomic=True).wire_key(step.address.name)
-        if isinstance(step, Read):
-            return (yield from self.calling(lambda call: changes.read(call, key, None, for_update=step.for_update)))[:2]
-        self._sim.guarded[key] = None
-        action = "delete" if step.value is None else "set"
-        try:
-            result = yield from self.calling(
-                lambda call: changes.change(call, key, action, step.value, version=step.version, ttl=step.ttl)
-            )
-        except RefusedError as error:
-            if error.code != "conflict":
-                raise
-            return None
-        return 0 if step.value is None else result
 
 
 class Persistent:

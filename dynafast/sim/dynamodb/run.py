@@ -7,14 +7,13 @@ from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.streams import lifecycle, publisher
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import restores, streams, workload
-from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Persistent
+from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Outcome, Persistent
 from dynafast.sim.dynamodb.history import ITEMS
 from dynafast.sim.dynamodb.workload import Request, Workload
 from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
 from dynafast.sim.machines.cluster import LIVENESS_NS
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.run import Phases, Simulation
-from dynafast.sim.workloads.programs import Task
 
 USERS_COUNT = 5
 EVENTS_MAX_COUNT = 40  # of a group, after which users move on
@@ -41,12 +40,12 @@ class User:
 
     def __init__(self, sim: Simulation, load: Workload, name: str) -> None:
         self._stopped = False
-        self._left: dict[Gateway, Task] = {}
+        self._left: dict[Gateway, Outcome] = {}
         self._sim, self._load, self._name = sim, load, name
         self._random = sim.world.random(f"user/{name}")
         self._starts = 0
         self._gateway = self._new_gateway()
-        self._task: Task | None = None
+        self._task: Outcome | None = None
         self._kind, self._request = self._draw()
         self._resends = 0
         sim.world.after(0, self._send)
@@ -69,7 +68,7 @@ class User:
             if patience_s < stall_s:
                 self._sim.world.after(int(patience_s * SECOND), self._time_out, self._task)
 
-    def _time_out(self, task: Task) -> None:
+    def _time_out(self, task: Outcome) -> None:
         if task is self._task and isinstance(self._request, Resendable):
             self._request.abandon()
             self._left[self._gateway] = task
