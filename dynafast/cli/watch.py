@@ -11,8 +11,8 @@ import click
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.options import node_options, open_client
 from dynafast.cli.output import open_stdout
-from dynafast.client.feed_cursor import REMEDY
-from dynafast.client.feed_text import change_fields, cursor_text, parse_cursor
+from dynafast.client.feed.cursor import REMEDY
+from dynafast.client.feed.text import change_fields, cursor_text, parse_cursor
 from dynafast.errors import BadCursorError, FeedGapError
 
 SAVE_S = 1.0  # between two saves of the cursor, each of which costs an fsync

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
 from dynafast.client.feed import ChangePage
-from dynafast.client.feed_text import change_fields, cursor_text, parse_cursor
+from dynafast.client.feed.text import change_fields, cursor_text, parse_cursor
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError, RequestError, without_tokens
 from dynafast.web.access import Visitors
 from dynafast.web.answers import problem, status_of

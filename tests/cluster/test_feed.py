@@ -17,7 +17,7 @@ import redis
 from dynafast import AccessDeniedError, AsyncClient, BadCursorError, Client, FeedGapError, RefusedError
 from dynafast._ext.codec import dumps, loads
 from dynafast.access import Level
-from dynafast.client.feed_text import cursor_text
+from dynafast.client.feed.text import cursor_text
 from dynafast.errors import UnavailableError
 from dynafast.testing import Cluster
 from dynafast.web import app

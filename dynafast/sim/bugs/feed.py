@@ -4,8 +4,10 @@ from contextlib import nullcontext
 from copy import copy
 from typing import Any
 
-from dynafast.client.feed import Consumer
-from dynafast.client.feed_cursor import Log, Place
+from dynafast.client.feed.consumer import Consumer, Phase
+from dynafast.client.feed.cursor import Log, Place
+from dynafast.client.feed.deliveries import Deliveries
+from dynafast.client.feed.logs import LogReaders
 from dynafast.core.cluster import feed_log
 from dynafast.core.repair.answers import ABSENT
 from dynafast.core.requests import feed_polls
@@ -30,13 +32,13 @@ def _trust_own_vote(is_majority: Function, read: Any, one: Any, votes: Any) -> o
 
 
 def _read_at_once(send: Function, consumer: Consumer, core: object) -> None:
-    for _ in consumer._readers or "1":
-        consumer._reading.clear()
+    for _ in consumer._logs.readers or "1":
+        consumer._requests.reading.clear()
         send(consumer, core)
 
 
-def _drop_absent(is_delivered: Function, consumer: Consumer, key: bytes, tag: int | None) -> object:
-    return tag == 0 or is_delivered(consumer, key, tag)
+def _drop_absent(is_delivered: Function, deliveries: Deliveries, key: bytes, tag: int | None) -> object:
+    return tag == 0 or is_delivered(deliveries, key, tag)
 
 
 def _forgive_at_once(check: Function, place: Place) -> None:
@@ -51,20 +53,20 @@ def _ignore_strangers(learn: Function, place: Place, members: list[list[Any]], t
 def _cursor_after_scan(pass_window: Function, consumer: Consumer, *given: object) -> None:
     pass_window(consumer, *given)
     if consumer._place.scan is None:
-        consumer._cursor = b""
+        consumer._phase, consumer._place.cursor = Phase.POSITIONING, b""
         for log in consumer._place.logs.values():
             log.position, log.fresh = None, 0
 
 
-def _begin_at_head(take: Function, consumer: Consumer, id: bytes, log: Log, reader: object, response: Any) -> None:
+def _begin_at_head(take: Function, logs: LogReaders, id: bytes, log: Log, reader: object, response: Any) -> None:
     log.position = log.position or response["head"]
-    take(consumer, id, log, reader, response)
+    take(logs, id, log, reader, response)
 
 
-def _stay_without_keys(take: Function, consumer: Consumer, id: bytes, log: Any, reader: object, response: Any) -> None:
+def _stay_without_keys(take: Function, logs: LogReaders, id: bytes, log: Any, reader: object, response: Any) -> None:
     if log.position is not None and not response["keys"] and not response["lost"]:
         response["position"] = response["head"] = log.position
-    take(consumer, id, log, reader, response)
+    take(logs, id, log, reader, response)
 
 
 def _no_own_doubts(match: Function, page: _Page, now: int) -> object:
@@ -93,7 +95,7 @@ BUGS = {
     "late-write-back": bug("write-back-after-gc", instead(FeedReads, "_is_stale", lambda *_: False)),
     "overlapping-reads": bug("read-overtaken", around(Consumer, "_send", _read_at_once)),
     "deliver-unchosen": bug("vote-without-majority", around(_Read, "_is_majority", _trust_own_vote)),
-    "drop-collected": bug("tombstone-collected", around(Consumer, "_is_delivered", _drop_absent)),
+    "drop-collected": bug("tombstone-collected", around(Deliveries, "has", _drop_absent)),
     "ignore-lost-logs": bug("logs-trimmed", instead(Place, "lose", nothing)),
     "report-w": bug("atomic-write-in-lost-logs", REPORT_W),
     "forgive-early": bug("logs-trimmed-in-turn", around(Place, "check", _forgive_at_once)),
@@ -105,11 +107,11 @@ BUGS = {
     "skip-unread-log": bug(
         "another-node-down-at-each-run",
         instead(Log, "rewind_if_unread", nothing),
-        around(Consumer, "_take_poll", _begin_at_head),
+        around(LogReaders, "_take_poll", _begin_at_head),
     ),
     "ignore-strangers": bug("member-comes-and-goes", around(Place, "learn", _ignore_strangers)),
     "cursor-after-scan": bug("write-behind-the-scan", around(Consumer, "_pass", _cursor_after_scan)),
-    "no-bare-cursor": bug("quiet-prefix", around(Consumer, "_take_poll", _stay_without_keys)),
+    "no-bare-cursor": bug("quiet-prefix", around(LogReaders, "_take_poll", _stay_without_keys)),
     # The next bugs concern PAGE, which reads the existing keys.
     "scan-below-w": page("first-scan-at-a-stale-replica", instead(_Page, "_quorum", lambda _page: 1)),
     "page-by-majority": page("page-with-a-write-quorum-of-one", instead(_Page, "_quorum", lambda _page: 2)),

@@ -155,7 +155,7 @@ def read_overtaken(stage: FeedStage) -> None:
     stage.wait(1)
     process: Any = stage.follower.process
     stage.send_put(KEY, b"old")
-    while not (reading := [reader for reader in process.consumer._readers.values() if reader.keys]):
+    while not (reading := [reader for reader in process.consumer._logs.readers.values() if reader.keys]):
         stage.world.run(stage.world.now + 20 * US)
     end = process._ends[reading[0].ticket.link]
     stage.sim.network.clog(end.far)

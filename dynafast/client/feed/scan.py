@@ -5,7 +5,7 @@ so the last pages tell how wide that is. If a response ends early, the rest of i
 
 Nodes without PAGE are scanned by one window, which lists its keys with SCAN and reads them with STATES.
 
-May not: send a request, or decide when to. `dynafast.client.feed` does.
+May not: send a request, or decide when to. The `Consumer` does.
 """
 
 from dataclasses import dataclass, field
@@ -14,10 +14,10 @@ from operator import itemgetter
 from typing import Any
 
 from dynafast._ext.client.core import Core
-from dynafast._ext.client.link import Ticket
 from dynafast._ext.client.messages import Request
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.scan import page_in
+from dynafast.client.feed.requests import Asker
 from dynafast.errors import DynafastError, PeerProtocolError, UnavailableError
 from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, cursor_parts, is_uint, partition_at, size_of
 
@@ -25,24 +25,6 @@ RING_SIZE = 2**64
 WINDOWS_MAX = 4  # in flight or waiting for their turn, apart from the rests of those that ended early
 AHEAD_SIZE = 6 * 1024 * 1024  # bytes that these should hold at most
 LOAD = 0.7  # the share of a page that a window should fill
-
-
-@dataclass(slots=True, eq=False)
-class Asker:
-    """Something that has one request in flight at a time.
-
-    Attributes:
-        ticket: the request in flight.
-        keys: those that it reads by STATES.
-        due, deadline: when to look at it, or without one to send the next; when to give it up.
-        failures: of the last requests, in a row.
-    """
-
-    ticket: Ticket | None = None
-    keys: list[bytes] = field(default_factory=list)
-    due: float = 0.0
-    deadline: float = 0.0
-    failures: int = 0
 
 
 @dataclass(slots=True, eq=False)

@@ -3,8 +3,8 @@
 import base64
 from collections.abc import Sequence
 
-from dynafast.client.feed import Change
-from dynafast.client.feed_cursor import REMEDY
+from dynafast.client.feed.cursor import REMEDY
+from dynafast.client.feed.pages import Change
 from dynafast.errors import BadCursorError
 
 

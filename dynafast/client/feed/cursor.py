@@ -54,6 +54,7 @@ class Place:
         losses: host -> the turn in which the loss of one of its logs was learned; until it is forgiven.
         w: the smallest write quorum under which undelivered writes may have been made.
         scan: the prefix and the cursor of the scan of existing data, until that ends.
+        cursor: the last one that the consumer was given or has handed out; empty: none yet.
     """
 
     def __init__(self, cluster: bytes, w: int) -> None:
@@ -62,7 +63,13 @@ class Place:
         self.departed: set[bytes] = set()
         self.losses: dict[str, int] = {}
         self.scan: tuple[bytes, bytes | None] | None = None
+        self.cursor = b""
         self._low_turn = 0  # the last in which a member has reported no more than `w`
+
+    @property
+    def is_new(self) -> bool:
+        """Whether there is no cursor yet, so that no change is owed to anybody."""
+        return not self.cursor
 
     def encode(self) -> bytes:
         """Return the cursor."""
@@ -79,6 +86,7 @@ class Place:
             match fields:
                 case [1, bytes(cluster), int(w), [*logs], [*departed], [*losses], scan] if w > 0:
                     place = cls(cluster, w)
+                    place.cursor = cursor
                     place.logs = {id: Log(host, position) for id, host, position in logs}
                     place.departed, place.losses = set(departed), dict.fromkeys(losses, 0)
                     place.scan = tuple(scan) if scan else None

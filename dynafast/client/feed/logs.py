@@ -1,0 +1,189 @@
+"""Follows the log of every member.
+
+Each log has a reader, which repeats three steps:
+
+1. *Poll* (FEED): the node returns keys with tags. Keys whose tags have been delivered are dropped.
+2. *Read* (STATES): the same node returns the states of the other keys. Of all readers, only one reads a key at a time,
+   so its states arrive in order.
+3. *Advance*: once all keys of the poll are delivered, the log's position moves past them.
+"""
+
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from dynafast._ext.client.link import Ticket
+from dynafast._ext.client.messages import Request
+from dynafast.client.feed.cursor import Log, Place
+from dynafast.client.feed.deliveries import Deliveries
+from dynafast.client.feed.requests import Asker, Requests
+from dynafast.client.feed.scan import states_in, unread_error
+from dynafast.errors import (
+    DynafastError,
+    NotReachedError,
+    PeerProtocolError,
+)
+from dynafast.protocol import FEED_KEYS_MAX, Op
+
+WAIT_MS = 1000  # of a poll
+
+
+@dataclass(slots=True, eq=False)
+class _Reader(Asker):
+    """The work on one log.
+
+    Attributes:
+        tags: the keys of the last poll that are not delivered yet, each with its tag.
+        position: the one that the log reaches with them.
+        goal: the turn of a poll, and the head that it has returned; None once the log has reached that.
+        turn: the turn in which the last request was sent.
+    """
+
+    tags: dict[bytes, int | None] = field(default_factory=dict)
+    position: bytes | None = None
+    goal: tuple[int, bytes] | None = None
+    turn: int = 0
+
+
+class LogReaders:
+    """The readers of one consumer. They move the positions in *place*, and add states to *deliveries*.
+
+    Args:
+        existing: whether the consumer also wants what was written before its first cursor.
+
+    Attributes:
+        readers: by node id.
+        turn: the number of requests sent so far, by which `Place` orders events.
+    """
+
+    def __init__(
+        self, prefix: bytes, place: Place, requests: Requests, deliveries: Deliveries, *, existing: bool
+    ) -> None:
+        self.readers: dict[bytes, _Reader] = {}
+        self.turn = 0
+        self._prefix, self._existing = prefix, existing
+        self._place, self._requests, self._deliveries = place, requests, deliveries
+
+    def expects_head(self, turn: int) -> bool:
+        """Whether a log whose node is not failing has yet to be read to a head from after *turn*."""
+        failing = {id for id, reader in self.readers.items() if reader.failures}
+        return any(log.fresh <= turn and id not in failing for id, log in self._place.logs.items())
+
+    def send(self, now: float) -> None:
+        """Send the next request of each reader that can."""
+        for id, log in self._place.logs.items():
+            reader = self.readers.setdefault(id, _Reader())
+            if reader.ticket is not None or now < reader.due or not log.address:
+                continue
+            reader.keys = self._next_keys(reader)
+            wait_ms = 0
+            if reader.keys:
+                request = Request(Op.STATES, (reader.keys,))
+            elif reader.tags or (self._place.is_new and log.fresh):
+                continue
+            else:
+                wait_ms = WAIT_MS if log.fresh and reader.goal is None else 0
+                if self._existing and not self._place.is_new:
+                    log.rewind_if_unread()
+                request = Request(Op.FEED, (self._prefix, log.position, wait_ms))
+            self.turn += 1
+            reader.turn = self.turn
+            self._requests.send(reader, log.address, request, wait_ms)
+
+    def receive(self) -> bool:
+        """Handle the requests that have ended. Return whether a log that has never reached its head has progressed.
+
+        The other logs may move forever without bringing the end of an iteration nearer.
+        """
+        has_progressed = False
+        for id, reader in list(self.readers.items()):
+            if (log := self._place.logs.get(id)) is not None:
+                is_awaited = not log.fresh
+                if self._requests.collect(reader, partial(self._take, id, log, reader)) and is_awaited:
+                    has_progressed = True
+        for id, reader in list(self.readers.items()):
+            if id not in self._place.logs:
+                self._requests.end(self.readers.pop(id))
+            elif reader.tags and reader.ticket is None:
+                self._next_keys(reader)
+                self._advance(id, reader)
+        return has_progressed
+
+    def _next_keys(self, reader: _Reader) -> list[bytes]:
+        """Return the first keys of a reader that no request is reading. Drop the delivered ones that precede them."""
+        keys, delivered = [], []
+        for key, tag in reader.tags.items():
+            if self._deliveries.has(key, tag):
+                delivered.append(key)
+            elif key not in self._requests.reading:
+                keys.append(key)
+                if len(keys) == FEED_KEYS_MAX:
+                    break
+        for key in delivered:
+            del reader.tags[key]
+        return keys
+
+    def _take(self, id: bytes, log: Log, reader: _Reader, keys: list[bytes], ticket: Ticket) -> DynafastError | None:
+        """Take in the outcome of a reader's request. Return why it should be sent again."""
+        response = self._requests.response(ticket)
+        if isinstance(response, DynafastError):
+            return response
+        if response.get("node") != id:
+            if not keys:  # it may know where the member has gone
+                self._place.learn(checked_poll(response)["members"], self.turn, new=self._place.is_new)
+            return NotReachedError(f"another node listens at {ticket.link.address}")
+        if keys:
+            return self._take_states(id, reader, keys, states_in(response, keys))
+        self._take_poll(id, log, reader, checked_poll(response))
+        return None
+
+    def _take_poll(self, id: bytes, log: Log, reader: _Reader, response: dict[str, Any]) -> None:
+        place = self._place
+        if response["lost"] or (log.position is None and not place.is_new):
+            place.lose(log.host, self.turn)
+            reader.goal = None
+        place.report(log, response["w"], self.turn)
+        reader.tags = dict(zip(response["keys"], response["tags"], strict=True))
+        reader.position = response["position"]
+        reader.goal = reader.goal or (reader.turn, response["head"])
+        self._advance(id, reader)
+        place.learn(response["members"], self.turn, new=self._place.is_new)
+
+    def _take_states(self, id: bytes, reader: _Reader, keys: list[bytes], states: list[Any]) -> DynafastError | None:
+        for key, state in zip(keys, states, strict=True):
+            tag = reader.tags.pop(key)
+            if state is None:
+                reader.tags[key] = tag  # at the end, so that it does not hold up the others
+            elif not self._deliveries.has(key, state[0]):
+                self._deliveries.remember(key, state[0])
+                self._deliveries.states.append((key, state))
+        self._advance(id, reader)
+        return None if any(states) else unread_error(keys[0])
+
+    def _advance(self, id: bytes, reader: _Reader) -> None:
+        """Move a position past the last poll, if all its keys are delivered."""
+        if reader.tags:
+            return
+        log = self._place.logs[id]
+        self._deliveries.moved |= log.position != reader.position
+        log.position = reader.position
+        if reader.goal is not None and reader.position is not None and reader.position >= reader.goal[1]:
+            log.fresh, reader.goal = reader.goal[0], None
+
+
+def checked_poll(response: dict[str, Any]) -> dict[str, Any]:
+    """Return a response to FEED. Raises PeerProtocolError if it is malformed."""
+    match response:
+        case {"lost": bool(), "position": bytes(), "head": bytes(), "keys": [*keys], "tags": [*tags], "w": int()}:
+            members = response.get("members")
+            listed = isinstance(members, list) and all(map(_is_member, members))
+            if listed and len(keys) == len(tags) and set(map(type, keys)) <= {bytes}:
+                return response
+    raise PeerProtocolError("a response to FEED is malformed")
+
+
+def _is_member(row: object) -> bool:
+    match row:
+        case [bytes(), int(), str(), None | str()]:
+            return True
+    return False

@@ -1,0 +1,137 @@
+"""A consumer's requests in flight: sends them, watches silent nodes, and paces retries.
+
+Requests outlast the call that has sent them, so that a slow member's response is not thrown away with every page.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+from dynafast._ext.client.core import Core
+from dynafast._ext.client.link import Ticket
+from dynafast._ext.client.messages import Done, Request
+from dynafast.backoff import Backoff
+from dynafast.client.calls import Call
+from dynafast.errors import (
+    DynafastError,
+    PeerProtocolError,
+    RefusedError,
+    RequestError,
+    RequestTimeoutError,
+)
+from dynafast.protocol import Next, meaning
+
+PATIENCE_S = 0.5  # a node that owes a response and is silent for so long must respond to a PING
+RETRY = Backoff(0.01, 0.5)
+
+Take = Callable[[list[bytes], Ticket], DynafastError | None]  # handles an outcome, and returns why to send it again
+
+
+@dataclass(slots=True, eq=False)
+class Asker:
+    """Something that has one request in flight at a time.
+
+    Attributes:
+        ticket: the request in flight.
+        keys: those that it reads by STATES.
+        due, deadline: when to look at it, or without one to send the next; when to give it up.
+        failures: of the last requests, in a row.
+    """
+
+    ticket: Ticket | None = None
+    keys: list[bytes] = field(default_factory=list)
+    due: float = 0.0
+    deadline: float = 0.0
+    failures: int = 0
+
+
+class Requests:
+    """The requests of one consumer. *timeout_s* and *slowness* are its own.
+
+    Attributes:
+        core: of the client that makes the current call.
+        reading: the keys that a request is reading.
+        failure: why a request has last failed since the previous page.
+    """
+
+    core: Core
+
+    def __init__(self, timeout_s: float, slowness: float) -> None:
+        self.reading: set[bytes] = set()
+        self.failure: DynafastError | None = None
+        self._timeout_s = timeout_s
+        self._patience_s = slowness * PATIENCE_S
+        self._owner: object = None
+
+    def resume(self, call: Call, askers: Iterable[Asker], away_s: float) -> None:
+        """Let a call take over the requests of the previous one. The *away_s* between the two do not count."""
+        for asker in askers:
+            if call._core is not self.core:
+                self.end(asker)
+            elif asker.ticket is not None:
+                asker.due += away_s
+                asker.deadline += away_s
+                asker.ticket.hand_to(call._owner)
+        self.core, self._owner = call._core, call._owner
+
+    def suspend(self, askers: Iterable[Asker]) -> None:
+        """Leave the requests in flight, with nobody to wake."""
+        self._owner = None
+        for asker in askers:
+            if asker.ticket is not None:
+                asker.ticket.hand_to(None)
+
+    def send(self, asker: Asker, address: str, request: Request, wait_ms: int = 0) -> None:
+        """Send a request that the node may hold for *wait_ms*."""
+        self.reading.update(asker.keys)
+        asker.due = self.core.clock() + wait_ms / 1000 + self._patience_s
+        asker.deadline = asker.due + max(self.core.timeout_s, self._timeout_s / 2)
+        asker.ticket = self.core.send(address, request, asker.deadline, self._owner)
+
+    def end(self, asker: Asker) -> None:
+        """Forget the request of *asker*, whether or not it has a response."""
+        if asker.ticket is not None:
+            asker.ticket.link.recall(asker.ticket)
+        self.reading.difference_update(asker.keys)
+        asker.ticket, asker.keys, asker.due = None, [], 0.0
+
+    def collect(self, asker: Asker, take: Take) -> bool:
+        """Give *take* the request of *asker* if that has ended. Return whether it has succeeded."""
+        now, ticket, keys = self.core.clock(), asker.ticket, asker.keys
+        if ticket is None:
+            return False
+        if not ticket.settled and now >= asker.due:
+            self.core.examine(ticket, self._patience_s)
+            asker.due = now + self._patience_s
+        if not ticket.settled and now < asker.deadline:
+            return False
+        self.end(asker)
+        if (failure := take(keys, ticket)) is not None:
+            self.failure, asker.due = failure, now + RETRY.pause(asker.failures)
+            asker.failures += 1
+            return False
+        asker.failures = 0
+        return True
+
+    def response(self, ticket: Ticket) -> dict[str, Any] | DynafastError:
+        """Return the response to a request, or why it should be sent again. Raise if that is no use."""
+        answer, address = ticket.answer, ticket.link.address
+        if isinstance(answer, Done):
+            if not isinstance(answer.result, dict):
+                raise PeerProtocolError("a request of the change feed was not answered with a map")
+            return answer.result
+        error = answer or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
+        assert isinstance(error, DynafastError)
+        if isinstance(error, RequestError) and error.code != "wrong-cluster":
+            if error.code == "unknown-op" or meaning(error.code).then is Next.GIVE_UP:
+                raise explained(error, address)
+            if error.code == "unauthenticated" and answer is not None:
+                self.core.lost(ticket.link, error)  # a new connection presents the current token
+        return error
+
+
+def explained(error: RequestError, who: str) -> RequestError:
+    """Return *error*, with a remedy if it comes from a release without the feed."""
+    if error.code != "unknown-op":
+        return error
+    return RefusedError(f"{who} runs a release without the change feed: upgrade it, and add --feed", code="no-feed")
