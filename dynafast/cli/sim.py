@@ -21,7 +21,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_workloads, named_faults
 from dynafast.sim.film import Film
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
-from dynafast.sim.report import as_json, failure, last_line, replay
+from dynafast.sim.report import as_json, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
 from dynafast.web.player import player
 
@@ -173,7 +173,7 @@ def _tell(result: Result, command: str, *, json: bool) -> None:
     if json:
         print_json(as_json(result, command))
         return
-    for line in [*result.options.lines(), *failure(result, command), last_line(result)]:
+    for line in [*result.options.lines(), *unchecked(result), *failure(result, command), last_line(result)]:
         click.echo(line)
 
 
@@ -188,7 +188,7 @@ def _many(
     run: "partial[Result]", seeds: Iterator[int], faults: str, broken: frozenset[str], failures: Path | None
 ) -> int:
     """Run many seeds, on all processors, and print those that fail. Return the exit status."""
-    ran = failed = ops = 0
+    ran = failed = ops = given_up = 0
     begun = told = time.monotonic()
     cores = os.cpu_count() or 1
     os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
@@ -197,6 +197,9 @@ def _many(
             for result in pool.imap_unordered(run, batch):
                 ran += 1
                 ops += result.ops
+                given_up += len(result.unchecked)
+                for line in unchecked(result):
+                    click.echo(line)
                 if result.violation is not None:
                     failed += 1
                     click.echo(f"{last_line(result)} {result.violation.detail[:200]}")
@@ -206,7 +209,8 @@ def _many(
                     told = time.monotonic()
                     click.echo(f"sim: seeds={ran} failed={failed} seconds={told - begun:.0f}", err=True)
     state = "ok" if not failed else "failed"
-    click.echo(f"sim: {state} seeds={ran} failed={failed} ops={ops} seconds={time.monotonic() - begun:.0f}")
+    seconds = time.monotonic() - begun
+    click.echo(f"sim: {state} seeds={ran} failed={failed} ops={ops} seconds={seconds:.0f} unchecked={given_up}")
     return FAILED if failed else Exit.DONE
 
 

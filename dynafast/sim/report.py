@@ -21,9 +21,16 @@ def replay(result: Result, *, faults: str, bugs: frozenset[str] = frozenset()) -
 def last_line(result: Result) -> str:
     """Return the line that a run ends with."""
     figures = f"seed={result.seed} ops={result.ops} events={result.events} digest={result.digest}"
+    if result.unchecked:
+        figures += f" unchecked={len(result.unchecked)}"
     if result.violation is None:
         return f"sim: ok {figures}"
     return f"sim: failed invariant={result.violation.invariant} {figures}"
+
+
+def unchecked(result: Result) -> list[str]:
+    """Return a line for each history that has neither passed nor failed."""
+    return [f"unchecked: seed={result.seed} the linearizability search gave up on {one}" for one in result.unchecked]
 
 
 def failure(result: Result, command: str) -> list[str]:
@@ -55,6 +62,7 @@ def as_json(result: Result, command: str) -> dict[str, object]:
         "options": result.options.lines(),
         "outcomes": dict(sorted(result.outcomes.items())),
         "faults": dict(sorted(result.faults.items())),
+        "unchecked": list(result.unchecked),
         "invariant": None if violation is None else violation.invariant,
         "detail": None if violation is None else violation.detail,
         "history": [] if violation is None or violation.history is None else violation.history.lines,

@@ -58,6 +58,7 @@ class Result:
     outcomes: dict[str, int] = field(default_factory=dict)
     faults: dict[str, int] = field(default_factory=dict)
     virtual_s: float = 0.0
+    unchecked: tuple[str, ...] = ()  # histories that have neither passed nor failed
 
 
 class Simulation(SimulatedCluster):
@@ -236,6 +237,7 @@ class Simulation(SimulatedCluster):
             outcomes=dict(self.outcomes),
             faults=dict(self.faults),
             virtual_s=self.world.now / SECOND,
+            unchecked=tuple(self.unchecked),
         )
 
 

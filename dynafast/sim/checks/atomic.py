@@ -78,8 +78,8 @@ class AtomicHistory:
             operation.offset_ns = self.clocks.lowest(operation.started_ns)
         self.operations.append(operation)
 
-    def check(self, now_ns: int) -> None:
-        """Raise ViolationError unless the history is linearizable."""
+    def check(self, now_ns: int) -> bool:
+        """Raise ViolationError if the history is not linearizable. Return False if the search gave up."""
         self.clocks.refresh()
         for operation in self.operations:
             self._check_end(operation)
@@ -88,9 +88,11 @@ class AtomicHistory:
             for one in self.operations
             if one.ttl_ns
         ]
-        if not linearizable([*self.operations, *ends]):
+        explained = linearizable([*self.operations, *ends])
+        if explained is False:
             told = "; ".join(_told(operation) for operation in self.operations)
             raise ViolationError("linearizable", f"no order explains what {self.key!r} has shown by {now_ns}: {told}")
+        return explained is not None
 
     def _check_end(self, read: Operation) -> None:
         if read.kind != "get" or read.value is None:
@@ -103,14 +105,14 @@ class AtomicHistory:
                 raise ViolationError("ended-is-gone", f"{read.value!r} of {self.key!r} is returned after its expiry")
 
 
-def linearizable(operations: list[Operation]) -> bool:
-    """Whether an order of *operations* explains their outcomes. Gives up on histories that would take too long."""
+def linearizable(operations: list[Operation]) -> bool | None:
+    """Whether an order of *operations* explains their outcomes; None: the search takes too long."""
     events = [
         Event("", one.effect, one.started_ns, one.ended_ns, reads=one.kind == "get" or one.outcome == "conflict")
         for one in operations
         if one.kind != "get" or one.outcome == "ok"
     ]
-    return explain(events, (None,), SEARCHED_MAX) is not False
+    return explain(events, (None,), SEARCHED_MAX)
 
 
 def _told(one: Operation) -> str:

@@ -186,7 +186,8 @@ def check_atomic(sim: SimulatedCluster) -> None:
         if not register.end:
             value = members_of(register.value) if register.collection else register.value
             history.begin(Operation("get", now, value, ended_ns=now, outcome="ok"))
-        history.check(now)
+        if not history.check(now):
+            sim.unchecked.append(f"atomic key {history.key!r}, {len(history.operations)} operations")
 
 
 def _covers(data: bytes, dots: list[Dot]) -> bool:

@@ -173,5 +173,4 @@ def run(sim: Simulation) -> Phases:
             _complete(sim, "stream check", subscriber.finish)
             sim.outcomes["stream record"] = subscriber.count
         _complete(sim, "audit", load.audit)
-    if load.unchecked:
-        sim.outcomes["history unchecked"] = load.unchecked
+    sim.unchecked += load.unchecked

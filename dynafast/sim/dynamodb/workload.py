@@ -250,14 +250,14 @@ class Workload:
     """The groups of one run, which begins at the Unix time *now*.
 
     Attributes:
-        unchecked: the number of groups whose history was too tangled for the audit.
+        unchecked: the groups whose history was too tangled for the audit.
     """
 
     def __init__(self, now: float) -> None:
         self.groups: list[Group] = []
         self.acknowledged: set[str] = set()
         self.made: list[Made] = []
-        self.unchecked = 0
+        self.unchecked: list[str] = []
         self._until = {"N": str(int(now) + LIFETIME_S)}
         self._ticks = count()
 
@@ -290,7 +290,8 @@ class Workload:
                 if LATE_INDEX in table.indexes and not group.volatile:
                     self._check_backfill(found, color, (yield from _colored(group, color, LATE_INDEX, context, table)))
             group.observed(group.now(), "the end", lambda values: values[-1] != DOOMED)
-            self.unchecked += not group.check()
+            if not group.check():
+                self.unchecked.append(f"group {group.name}, {len(group.events)} requests")
         yield from janitor.sweep(context)
         held = [envelope.decode(value) for value in (yield from stored(table.space))]
         registers = [locks.Register.decode(value) for value in (yield from stored(table.registers))]

@@ -85,6 +85,7 @@ class SimulatedCluster:
         self.tails_lost = False  # whether a node with seats has lost acknowledged writes
         self.ops = 0
         self.outcomes: Counter[str] = Counter()
+        self.unchecked: list[str] = []  # the histories on which the search for an order gave up
         self.faults: Counter[str] = Counter()
         self._over = False  # whether clients must begin nothing new
 
