@@ -253,8 +253,6 @@ cdef class Agreement(Ballot):
         self.phase = PREPARING
         try:
             self.open(AGREE_MS)
-            if not self.expects_majority():
-                return self.abandon("unavailable", no_majority(self.holders))
             own = table.peek(self.object_key, &local)
             if own is None:
                 table.backlog.check_deferred(0)
@@ -283,6 +281,8 @@ cdef class Agreement(Ballot):
         if alone and own is not None:
             self.unsent = [request for request in self.line if not (<ChangeRequest>request).tried]
             return self.propose_over(own)
+        if not self.expects_majority():
+            return self.abandon("unavailable", no_majority(self.holders))
         self.early = len(self.line)
         return self.ask_all(None)
 
