@@ -9,6 +9,10 @@ Waits draw on two budgets. While either is exhausted, `glance` consults only Roc
 
 * Short waits, as on a local SSD, cost less than a thread does. They may take half of the time, 2 ms in a row.
 * Long waits may take 0.5 % of the time, 5 ms in a row.
+
+Even a local SSD serves more reads if it gets several at once. That pays only if requests are queueing and a core is
+free for the threads. Then short waits may take only a quarter of the time, and the threads keep the reads for as long
+as these overlap (`Lookup.prolong`).
 """
 
 from dynafast._ext.checksum import unseal
@@ -44,11 +48,16 @@ cdef enum:
     WATCH_NS = 1_000_000_000        # samples are taken for this long after a slow lookup
     SHORT_NS = 250_000              # the longest short wait
     SHORT_FACTOR = 2                # short waits may take the inverse of this as their share of the time
+    QUEUEING_FACTOR = 4             # the same while requests are queueing and a core is free
     SHORT_BURST_NS = 2_000_000
     LONG_FACTOR = 200
     LONG_BURST_NS = 1_000_000_000
     FIRST_WAIT_NS = 10_000_000      # an isolated wait counts as no more than this: a good disk has outliers too
     RECUR_LOOKUPS = 100             # see `Lookup.recurs`
+    PROLONG_NS = 5_000_000          # how long threads keep the reads after these have last overlapped
+    PROBE_NS = 200_000_000          # after this, the loop tries again: the data may be in the page cache by now
+    LOAD_WINDOW_NS = 50_000_000     # of running or waiting for a core, over which the two are compared
+    STARVED_PERCENT = 33            # no core is free if the loop waits for one for more than this part of a window
 
 __all__ = ["Lookup"]
 
@@ -83,14 +92,20 @@ cdef class Lookup:
         lookups: the number of keys looked up in RocksDB.
         waited: how many of these lookups waited for the disk.
         deferred: how many of them were left to a thread.
+        wait_ns: a moving average of those waits. It includes no wait for a core or for the GIL.
+        starved: whether the event loop has lately had to wait much for a core.
     """
 
     cdef public object get, key_may_exist
     cdef readonly uint64_t lookups, waited, deferred
+    cdef readonly int64_t wait_ns
+    cdef public bint starved
     cdef dict staged
     cdef object on_disk, failed
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
+    cdef int64_t probe_at
+    cdef int64_t window_cpu_ns, window_queued_ns    # at the start of the load window
     cdef int64_t sampled_ns, sampled_cpu_ns     # the latter includes the time spent waiting for a core
     cdef int schedstat
     cdef long sleeps, preemptions, blocks
@@ -131,6 +146,26 @@ cdef class Lookup:
             self.charge(begun, ended)
         return None if stored is None else _unseal(key, stored)
 
+    def prolong(self):
+        """Leave the next reads to threads too, if a core is free. Call this while several reads wait for the disk."""
+        if not self.starved:
+            self.short_until = max(self.short_until, min(_time_ns(CLOCK_MONOTONIC) + PROLONG_NS, self.probe_at))
+
+    def start_timing(self):
+        """Start to time a read that no thread can take over. Pass the result to `waited_since`."""
+        cdef int64_t now = _time_ns(CLOCK_MONOTONIC)
+        if now < self.watch_until and now - self.sampled_ns > SAMPLE_NS:
+            self.sample(now)
+        return now
+
+    def waited_since(self, int64_t begun):
+        """Return for how many nanoseconds a read has waited; 0 if it was quick, or the first slow one in a while."""
+        cdef int64_t ended = _time_ns(CLOCK_MONOTONIC)
+        if ended - begun <= SHORT_NS:
+            return 0
+        self.watch_until = max(self.watch_until, ended + WATCH_NS)
+        return self.slept_ns(begun, ended)
+
     cdef object from_memory(self, bytes key):
         """Look into the memtables, the filters and the block cache. Values in blob files are never found there."""
         try:
@@ -149,20 +184,35 @@ cdef class Lookup:
 
     cdef void sample(self, int64_t now) noexcept:
         cdef rusage usage
+        cdef int64_t queued = _queued_ns(self.schedstat), window
         getrusage(RUSAGE_THREAD, &usage)
         self.sleeps, self.preemptions, self.blocks = usage.ru_nvcsw, usage.ru_nivcsw, usage.ru_inblock
-        self.sampled_ns, self.sampled_cpu_ns = now, _time_ns(CLOCK_THREAD_CPUTIME_ID) + _queued_ns(self.schedstat)
+        self.sampled_ns, self.sampled_cpu_ns = now, _time_ns(CLOCK_THREAD_CPUTIME_ID) + queued
+        window = self.sampled_cpu_ns - self.window_cpu_ns
+        if window >= LOAD_WINDOW_NS:
+            self.starved = queued - self.window_queued_ns > window // 100 * STARVED_PERCENT
+            self.window_cpu_ns, self.window_queued_ns = self.sampled_cpu_ns, queued
+
+    cdef int64_t slept_ns(self, int64_t begun, int64_t ended) noexcept:
+        """Take a sample, and return how long a call has slept; 0 if the previous sample is too old to tell."""
+        cdef long sleeps = self.sleeps
+        cdef int64_t since = self.sampled_ns, cpu = self.sampled_cpu_ns
+        self.sample(ended)
+        if begun - since > SAMPLE_NS or self.sleeps == sleeps:
+            return 0
+        return max(0, min(ended - begun, ended - since - (self.sampled_cpu_ns - cpu)))
 
     cdef void charge(self, int64_t begun, int64_t ended) noexcept:
         """Charge a slow lookup to the budgets if the thread has slept and was not preempted since the last sample."""
         cdef long sleeps = self.sleeps, preemptions = self.preemptions, blocks = self.blocks
-        cdef int64_t since = self.sampled_ns, cpu = self.sampled_cpu_ns, wait
-        self.sample(ended)
-        wait = min(ended - begun, ended - since - (self.sampled_cpu_ns - cpu))
-        slept = begun - since <= SAMPLE_NS and self.sleeps != sleeps and self.preemptions == preemptions and wait > 0
-        if slept and (self.blocks != blocks or self.recurs()):
+        cdef int64_t wait = self.slept_ns(begun, ended)
+        cdef bint queueing = self.sleeps == sleeps + 1      # the loop has not been idle since the last sample
+        cdef int factor = QUEUEING_FACTOR if queueing and not self.starved else SHORT_FACTOR
+        if wait and self.preemptions == preemptions and (self.blocks != blocks or self.recurs()):
             self.waited += 1
-            self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * SHORT_FACTOR
+            self.wait_ns += (wait - self.wait_ns) // 4
+            self.probe_at = ended + PROBE_NS
+            self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * factor
             if self.long_until < begun - LONG_BURST_NS:
                 wait = min(wait, FIRST_WAIT_NS)
             if wait > SHORT_NS:

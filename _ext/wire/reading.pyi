@@ -2,6 +2,7 @@ from collections.abc import Callable, Sequence
 from threading import Thread
 from typing import final
 
+from dynafast._ext.lookup import Lookup
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast.errors import StoreError
 
@@ -13,7 +14,9 @@ JOIN_S: float
 
 @final
 class Reader:
-    def __init__(self, get_many: Callable[[Sequence[bytes]], list[bytes | StoreError | None]]) -> None: ...
+    def __init__(
+        self, get_many: Callable[[Sequence[bytes]], list[bytes | StoreError | None]], lookup: Lookup | None = None
+    ) -> None: ...
     @property
     def done(self) -> int: ...
     @property

@@ -1,8 +1,11 @@
 """Threads that read the records for which `Store.glance` would have to wait for a slow disk.
 
-A thread reads its keys one after the other, so the busy threads are the depth of the disk's queue. A slow disk needs a
-deep one. But each handover makes a thread compete for the interpreter's lock, which costs more than a fast read. So
-keys gather while two threads are busy, and a further thread joins only when they would keep it busy for a while.
+A thread reads its keys one after the other, so the busy threads are the depth of the disk's queue. That depth follows
+the time that a read takes: there are as many threads as the event loop could serve requests in that time. A local SSD
+gets about 4, and a disk that takes 0.7 ms gets 28.
+
+Each handover makes a thread compete for the GIL, which costs more than a fast read. So keys gather while `THREADS` are
+busy, and a further thread joins only when they would keep it busy for `SHARE_S`.
 """
 
 import socket
@@ -16,9 +19,12 @@ from dynafast.storage.interface import READ_MAX
 
 from posix.unistd cimport read, write
 
-THREADS = 2                         # that take any keys, however few
-THREADS_MAX = 16                    # they start as they are needed
-SHARE_S = 0.02                      # a thread gets as many keys as it reads in this time
+THREADS = 4                         # that take any keys, however few
+THREADS_MAX = 64                    # they start as they are needed
+SHARE_S = 0.0015                    # a thread gets as many keys as it reads in this time
+REQUEST_S = 0.000025                # about what a request costs the event loop
+CACHED_S = 0.00005                  # if keys take less on average, most of them are in the page cache
+OVERLAP_KEYS = 4                    # with so many in flight, threads are faster than the event loop alone
 JOIN_S = 10.0
 
 __all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "Reader"]
@@ -26,6 +32,8 @@ __all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "Reader"]
 
 cdef class Reader:
     """Reads records for a node, with the method *get_many* of its store.
+
+    *lookup* is the store's `Lookup`, which decides when threads read. Without it, they go by their own timing.
 
     Attributes:
         done: a file descriptor that is readable when a thread has read keys, until `end` is called.
@@ -36,7 +44,7 @@ cdef class Reader:
     cdef readonly int done
     cdef readonly Py_ssize_t busy
     cdef readonly list threads
-    cdef object get_many
+    cdef object get_many, lookup
     cdef object near, far           # a pair of sockets, since all systems can wait for one
     cdef object wanted              # queue of lists of keys; None ends a thread
     cdef object found               # deque of (keys, results or an exception, seconds that it took)
@@ -45,14 +53,15 @@ cdef class Reader:
     cdef Py_ssize_t shares          # lists that threads have, or `end` has not returned yet
     cdef double key_s               # a moving average of the time for one key
 
-    def __init__(self, get_many):
+    def __init__(self, get_many, lookup=None):
         self.near, self.far = socket.socketpair()
         self.done = self.near.fileno()
         self.get_many = get_many
+        self.lookup = lookup
         self.wanted = SimpleQueue()
         self.found = deque()
         self.gathered = []
-        self.key_s = SHARE_S / READ_MAX
+        self.key_s = THREADS * REQUEST_S
         self.threads = []
 
     def begin(self, core):
@@ -62,6 +71,8 @@ cdef class Reader:
             keys = core.take_reads(READ_MAX)
             self.busy += len(keys)
             self.gathered += keys
+            if self.lookup is not None and self.busy >= OVERLAP_KEYS and self.key_s >= CACHED_S:
+                self.lookup.prolong()
         self.share_out()
 
     def end(self, core):
@@ -73,7 +84,7 @@ cdef class Reader:
             keys, found, took_s = self.found.popleft()
             self.shares -= 1
             self.busy -= len(keys)
-            self.key_s += (max(took_s / len(keys), SHARE_S / READ_MAX) - self.key_s) / 8
+            self.key_s += (took_s - len(keys) * self.key_s) / max(len(keys), READ_MAX)
             if isinstance(found, Exception):
                 raise found
             core.read(keys, found)
@@ -91,9 +102,24 @@ cdef class Reader:
         self.near.close()
         self.far.close()
 
+    cdef double read_s(self) except -1:
+        """Return how long the disk takes for a key.
+
+        The threads' own timing includes waits for a core and for the GIL, which more threads would only lengthen. So it
+        is capped by the event loop's timing, which includes neither.
+        """
+        cdef double seconds = self.key_s
+        if self.lookup is not None:
+            seconds = min(seconds, self.lookup.wait_ns / 1e9)
+        return max(seconds, REQUEST_S)
+
     cdef int share_out(self) except -1:
-        cdef Py_ssize_t size = max(1, min(READ_MAX, round(SHARE_S / self.key_s)))
-        while self.gathered and self.shares < (THREADS if len(self.gathered) < size else THREADS_MAX):
+        if not self.gathered:
+            return 0
+        cdef double read_s = self.read_s()
+        cdef Py_ssize_t size = max(1, min(READ_MAX, round(SHARE_S / read_s)))
+        cdef Py_ssize_t depth = max(THREADS, min(THREADS_MAX, round(read_s / REQUEST_S)))
+        while self.gathered and self.shares < (THREADS if len(self.gathered) < size else depth):
             self.wanted.put(self.gathered[:size])
             del self.gathered[:size]
             self.shares += 1

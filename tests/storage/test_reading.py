@@ -4,6 +4,7 @@ import select
 import threading
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -129,7 +130,7 @@ def test_threads_return_what_they_have_read() -> None:
     reader.close()
 
 
-@pytest.mark.parametrize(("key_s", "threads"), [(0.0001, THREADS), (0.005, THREADS_MAX)])
+@pytest.mark.parametrize(("key_s", "threads"), [(0.0001, THREADS), (0.0007, 28), (0.005, THREADS_MAX)])
 def test_only_a_slow_disk_gets_many_threads(monkeypatch, key_s, threads):
     clock = threading.local()
 
@@ -142,3 +143,42 @@ def test_only_a_slow_disk_gets_many_threads(monkeypatch, key_s, threads):
     read_all(reader, [b"%d" % i for i in range(2000)])
     assert (len(reader.threads), reader.busy) == (threads, 0)
     reader.close()
+
+
+def test_waits_for_a_core_or_the_gil_bring_no_more_threads():
+    lookup = Mock(wait_ns=100_000)
+    reader = Reader(lambda keys: time.sleep(0.001 * len(keys)) or keys, lookup)
+    read_all(reader, [b"alone"])
+    assert not lookup.prolong.called
+    read_all(reader, [b"%d" % i for i in range(300)])
+    assert (len(reader.threads), lookup.prolong.called) == (THREADS, True)
+    reader.close()
+
+
+@pytest.mark.parametrize("starved", [False, True])
+def test_threads_keep_overlapping_reads_only_with_a_free_core_and_only_for_a_while(starved):
+    def is_kept(lookup):
+        lookup.starved = starved
+        lookup.prolong()
+        return lookup.glance(b"key") is ON_DISK
+
+    def after_short_waits():
+        lookup = Disk().lookup
+        slow_down(lookup, 0.0001)
+        wait_until(lambda: lookup.glance(b"key") == b"key", "the loop reads again")
+        kept = is_kept(lookup)
+        wait_until(lambda: not is_kept(lookup), "the loop tries the page cache")
+        return kept
+
+    assert any(after_short_waits() for _ in range(10)) != starved  # a pause of the machine spoils one attempt
+
+
+def test_a_scan_that_sleeps_has_waited():
+    lookup = Disk().lookup
+
+    def waited_ns():
+        begun = lookup.start_timing()
+        time.sleep(0.005)
+        return lookup.waited_since(begun)
+
+    assert any(waited_ns() > 2_000_000 for _ in range(10))
