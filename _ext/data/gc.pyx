@@ -98,15 +98,17 @@ cdef class GarbageCollector:
         cdef Record record
         cdef Local local
         cdef uint64_t time, last
-        cdef Py_ssize_t cost = 0
+        cdef Py_ssize_t cost = 0, cost_max = COST_MAX
         cdef int i
         cdef list expired = [], later = [], candidates = [], left = [], hints = []
         batch = Batch(frees_space=True)
+        if timed:                           # the next sweep continues with this page, whereas a review moves on
+            cost_max = min(cost_max, self.disk.get_limit)
         for key, time in items:
             if timed and time > now:
                 later.append((key, time))
                 continue
-            if cost >= COST_MAX:
+            if cost >= cost_max:
                 left.append((key, time))
                 continue
             if timed and self._is_permanent(key):

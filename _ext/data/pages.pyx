@@ -60,6 +60,7 @@ cdef class PageReader:
 
     def read(self, int limit):
         """Add up to *limit* records. The store has verified their checksums. Raises StoreError."""
+        limit = min(limit, self.replica.disk.scan_limit)
         cdef list found = self.replica.stored(self.partition, self.start, self.end, limit)
         cdef bytes key
         cdef Py_ssize_t private

@@ -210,7 +210,8 @@ class _Server:
         self._node = self._make_node(start, address)
         use_huge_pages(self._store.budget.total)  # not earlier: the caches' empty tables would take memory at once
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
-        kind, flusher, reader = self._settings.node.sockets, self._store.flusher(), Reader(self._store.get_many)
+        kind, flusher = self._settings.node.sockets, self._store.flusher()
+        reader = Reader(self._store.get_many, self._store.lookup)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
         self._sleep = Sleep(self._node)
         self._ticks = Ticks(self._sleep)

@@ -15,6 +15,8 @@ from dynafast.errors import CorruptRecordError, InvariantViolation, StoreError
 from dynafast.limits import KEY_MAX
 
 SCAN_SIZE = 256 * 1024  # bytes of values after which a scan returns early, since all requests wait for it
+SCAN_COUNT_MAX = 1 << 20  # `Store.scan_limit` and `Store.get_limit` on a fast disk
+POSITION_SIZE = 8  # bytes at the start of an object key
 FORMAT_KEY = b"store.format"  # in the family META; see `dynafast.storage.opening`
 NEW_FORMAT = 4  # the core raises a store up to this format: see `dynafast.core.cluster.formats`
 READ_MAX = 64  # keys of one `get_many`; all their values are in memory at once
@@ -149,7 +151,11 @@ class Store(Protocol):
         """
 
     def glance(self, key: bytes) -> bytes | Place | None:
-        """Do as `get`, but return `ON_DISK` if that would take a read from a slow disk."""
+        """Do as `get`, but return `ON_DISK` if that would take a read from a slow disk.
+
+        *key* may be a bare position. No object has that key, but reading it loads the first blocks of that position's
+        objects, so that a `scan` of them need not wait.
+        """
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
         """Return what `get` would return or raise for each of at most `READ_MAX` keys. Staged writes are not seen.
@@ -191,6 +197,18 @@ class Store(Protocol):
             CorruptRecordError: a damaged file hides a part of the range, so it is unknown which keys are there.
             StoreError: the disk cannot be read.
         """
+
+    @property
+    def scan_limit(self) -> int:
+        """How many objects background work should `scan` at once, so that the disk delays requests only briefly."""
+
+    @property
+    def get_limit(self) -> int:
+        """The same for calls of `get` in a row."""
+
+    @property
+    def ranges_paused(self) -> bool:
+        """Whether scans within one position have waited so much for the disk that other requests must get a turn."""
 
     def sync(self) -> int:
         """Make everything durable that was accepted before the call. Return the sequence number up to which that holds.

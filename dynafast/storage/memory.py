@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from dynafast._ext.checksum import SEAL_SIZE, seal, try_unseal, unseal
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import SCAN_SIZE, Batch, CorruptFile, Family, Journal, Place, Until
+from dynafast.storage.interface import SCAN_COUNT_MAX, SCAN_SIZE, Batch, CorruptFile, Family, Journal, Place, Until
 from dynafast.storage.opening import begin, finish
 
 _Change = tuple[Family, bytes, bytes | None]  # family, key and sealed value; None: no entry
@@ -20,6 +20,8 @@ class MemoryStore:
 
     full = False  # a store in memory is never full
     throttled = False
+    ranges_paused = False
+    scan_limit = get_limit = SCAN_COUNT_MAX
     refusal: str | None = None
 
     def __init__(self) -> None:

@@ -13,9 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from rocksdict import ReadOptions, WriteBatch
+from rocksdict import WriteBatch
 
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
+from dynafast._ext.lookup import Lookup
 from dynafast._ext.submit import submit
 from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.blobs import BlobCollector
@@ -30,6 +31,7 @@ from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import RESERVE_MAX
+from dynafast.storage.scanning import PieceSize, ScanWaits, read_options, within_position
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
@@ -64,6 +66,8 @@ class RocksStore(Database):
         self.accepted_bytes = self._synced_bytes = 0
         self.journal: Journal | None = None
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
+        self._scans = ScanWaits()
+        self._gets = PieceSize()
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)
@@ -103,14 +107,21 @@ class RocksStore(Database):
         """How many keys `glance` has looked up in RocksDB."""
         return self._lookup.lookups
 
+    @property
+    def lookup(self) -> Lookup:
+        """Decides which reads `glance` leaves to threads, and tells them how slow the disk is."""
+        return self._lookup
+
     def get(self, key: bytes) -> bytes | None:
         """See `Store`."""
         if key in self.staged:
             return unseal(key, self.staged[key])
+        begun = self._lookup.start_timing()
         try:
             stored = self._objects.get(key)
         except Exception as error:
             raise self.failure(error) from error
+        self._gets.note(self._lookup.waited_since(begun), 1)
         return None if stored is None else unseal(key, stored)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
@@ -199,13 +210,12 @@ class RocksStore(Database):
         """See `Store`."""
         if self.staged:
             self._submit(None)
-        bounds = ReadOptions()
-        if end is not None:  # else RocksDB would step over all deleted keys behind the range
-            bounds.set_iterate_upper_bound(end)  # keeps only a pointer: *end* must outlive the iterator
-        # Do not use `set_iterate_lower_bound`: in rocksdict 0.3.29 it sets the upper bound.
+        is_range = family is Family.OBJECTS and within_position(start, end)
+        options = read_options(end, is_range=is_range, read_ahead=self._scans.slow and not reverse)
+        begun = self._lookup.start_timing()
         try:
             # Do not use `items()`: it stops at a damaged block as if the range ended there. Here `status` raises.
-            iterator = self._families[family].iter(bounds)
+            iterator = self._families[family].iter(options)
             try:
                 if reverse:
                     iterator.seek_to_last()  # below the upper bound
@@ -217,7 +227,24 @@ class RocksStore(Database):
                 del iterator  # else the traceback of an error would keep it alive, and so keep the folder locked
         except Exception as error:
             raise self.failure(error) from error
+        if family is Family.OBJECTS:
+            self._scans.note(self._lookup.waited_since(begun), len(result), is_range=is_range)
         return result
+
+    @property
+    def scan_limit(self) -> int:
+        """See `Store`."""
+        return self._scans.scan_limit
+
+    @property
+    def get_limit(self) -> int:
+        """See `Store`."""
+        return self._gets.limit
+
+    @property
+    def ranges_paused(self) -> bool:
+        """See `Store`."""
+        return self._scans.ranges_paused
 
     def sync(self) -> int:
         """See `Store`."""

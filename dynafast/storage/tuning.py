@@ -3,11 +3,11 @@
 Memory sizes come from the node's budget (`dynafast.storage.budget`).
 """
 
-from rocksdict import BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, WriteOptions
+from rocksdict import BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, SliceTransform, WriteOptions
 
 from dynafast.storage.budget import MEMTABLES, Budget
 from dynafast.storage.descriptors import for_store
-from dynafast.storage.interface import Family
+from dynafast.storage.interface import POSITION_SIZE, Family
 
 _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
@@ -21,7 +21,8 @@ PARTITIONED_INDEXES = {"block_based_table_factory": "{index_type=kTwoLevelIndexS
 
 def indexes_fit(budget: Budget, keys: int, size: int) -> bool:
     """Return whether the whole indexes and filters of *keys* in SST files of *size* bytes fit half the block cache."""
-    return keys * 3 // 2 + size // 100 < budget.block_cache // 2
+    filters = keys * 11 // 4  # with 10 bits for a key, and as many for its position
+    return filters + size // 100 < budget.block_cache // 2
 
 
 def database_options(budget: Budget) -> Options:
@@ -91,6 +92,9 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
         )  # the feed's log and hints can be large
         return options
     options.set_write_buffer_size(budget.memtable)
+    # Filters hold positions beside whole keys, so a range skips the files that lack its key. Iterators must therefore
+    # get their options from `dynafast.storage.scanning`.
+    options.set_prefix_extractor(SliceTransform.create_fixed_prefix(POSITION_SIZE))
     # Most keys that are looked for are not in the write buffer. A filter spares the search there, which is a tenth of
     # what the store takes for a put of a new key, or for a get from a table.
     options.set_memtable_whole_key_filtering(True)

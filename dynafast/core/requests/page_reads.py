@@ -150,8 +150,9 @@ class PageReads(BackgroundTask):
 
         Its seats are 0 afterwards if the node has none any more, or cannot read the range.
         """
-        listing, after, count = extent.listing, extent.after, max(1, self.runner.build_count)
+        listing, after = extent.listing, extent.after
         while True:
+            count = max(1, min(self.runner.build_count, self.cluster.store.scan_limit))
             if budget.cost >= budget.rested_at + count:
                 budget.rested_at = budget.cost
                 yield Rest()

@@ -130,11 +130,12 @@ class Scans(BackgroundTask):
     def _read_keys(self, partition: int, after: bytes, prefix: bytes, count: int) -> tuple[Listed, int]:
         """Do as `_read`, but list only live keys, and no atomic ones or items. That needs no digests, and is faster."""
         start, end = partition_range(partition, self.cluster.facts.partitions)
+        limit = min(2 * count, self.cluster.store.scan_limit)
         with suppress(CorruptRecordError):  # `_read` notes which record needs repair
-            page = self.cluster.replica.stored(partition, after + b"\0" if after else start, end, 2 * count)
+            page = self.cluster.replica.stored(partition, after + b"\0" if after else start, end, limit)
             requests = self.runner.requests
             keys, size = live_keys(page, prefix, requests.time, has_items=requests.new_format)
-            more = len(page) == 2 * count or size >= SCAN_SIZE
+            more = len(page) == limit or size >= SCAN_SIZE
             return Listed(page[-1][0] if more else None, len(page), {}, 0, {}, keys), size
         return self._read(partition, after, prefix, count)
 
@@ -155,7 +156,7 @@ class Scans(BackgroundTask):
         cluster, arrived_ns = self.cluster, self.runner.now_ns
         need = min(wanted.need, cluster.view.most)
         found: list[object] = []
-        examined = size = 0
+        examined = rested_at = size = 0
         agreed = False  # whether this node alone can answer for the rest of the partition
         partition, after = resume = wanted.start  # *resume* is what the cursor may reveal of this place
         end = partition + self.runner.scan_partitions
@@ -166,7 +167,8 @@ class Scans(BackgroundTask):
             resume == wanted.start
             or (partition < end and examined < most and size < SIZE_MAX and self.runner.now_ns < until_ns)
         ):
-            if agreed:
+            if agreed or examined - rested_at >= cluster.store.scan_limit:
+                rested_at = examined
                 yield Rest()
             asking = self._ask(partition, after, wanted.prefix, need, agreed=agreed, keys_only=keys_only)
             try:
