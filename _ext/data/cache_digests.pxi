@@ -5,6 +5,8 @@ cdef enum:
     TABLE_BYTES_MAX = 1024 * 1024   # of one table: doubling it is quick
     REPLACEABLE = 1                 # the low bits of a tag, which are not part of the key's hash
     TAKEN = 2
+    EXPIRING = 4
+    MARKS = REPLACEABLE | EXPIRING
     REGION_BITS = 12                # the first bits of a position, which choose its generation
 
 
@@ -46,7 +48,7 @@ cpdef uint64_t siphash13(bytes data, uint64_t secret) noexcept:
 
 
 cdef inline Known *_bucket(const Table *table, uint64_t tag) noexcept:
-    return &table.entries[(tag >> 2) * WAYS & (table.size - 1)]
+    return &table.entries[(tag >> 3) * WAYS & (table.size - 1)]
 
 
 cdef inline Known *_find(const Table *table, uint64_t tag) noexcept:
@@ -57,7 +59,7 @@ cdef inline Known *_find(const Table *table, uint64_t tag) noexcept:
         return NULL
     bucket = _bucket(table, tag)
     for i in range(WAYS):
-        if bucket[i].tag | REPLACEABLE == tag | REPLACEABLE:
+        if bucket[i].tag | MARKS == tag | MARKS:
             return &bucket[i]
     return NULL
 
@@ -107,7 +109,7 @@ cdef class Digests:
     cdef uint64_t _tag(self, bytes key) noexcept:
         cdef uint64_t region = load_be(_chars(key), 2) >> (16 - REGION_BITS) if PyBytes_GET_SIZE(key) >= 2 else 0
         if injected("digest-by-position"): key = key[:8]
-        return siphash13(key, self.secret + _generations(self)[region]) & ~<uint64_t>REPLACEABLE | TAKEN
+        return siphash13(key, self.secret + _generations(self)[region]) & ~<uint64_t>MARKS | TAKEN
 
     cdef Table *_table(self, uint64_t tag) noexcept:
         return &self.tables[(tag >> 32) * self.table_count >> 32]
@@ -142,6 +144,17 @@ cdef class Digests:
             entry = _place(table, tag)
             table.count += entry.tag == 0
         entry.tag, entry.digest = tag | (REPLACEABLE if replaceable else 0), digest
+
+    def mark_expiring(self, bytes key not None):
+        """Add to the entry of a key that its record expires. The next `note` of the key removes the mark."""
+        cdef Known *entry = self._entry(key)
+        if entry != NULL:
+            entry.tag |= EXPIRING
+
+    def is_expiring(self, bytes key not None):
+        """Whether a key has an entry with that mark. This counts as no lookup."""
+        cdef Known *entry = self._entry(key)
+        return entry != NULL and entry.tag & EXPIRING != 0
 
     cpdef void forget(self, bytes key) noexcept:
         """Drop the entry of a key, if there is one."""

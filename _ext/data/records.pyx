@@ -19,7 +19,7 @@ from libc.string cimport memset
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
 from dynafast._ext.codec cimport load_be, store_be
-from dynafast._ext.data.record cimport borrow_stored, gc_due, load_stored, put_stored, write_name
+from dynafast._ext.data.record cimport borrow_stored, gc_due, gone_at, last_of, load_stored, put_stored, write_name
 
 cdef enum:
     LENT_MAX = 16 * 1024            # a larger record is copied: the request may have to wait for memory for it
@@ -38,10 +38,27 @@ cdef bint is_lasting(Record record) noexcept:
     return record.entry_count and gc_due(record) == UINT64_MAX
 
 
+cdef bint _expires_with_its_values(Record record) noexcept:
+    """Whether a record has only values with a TTL, and is swept as soon as they have expired.
+
+    Its `last` then follows from its versions, which the digest covers. No record with that digest has a lower `last`,
+    so no write that descends from one can lower it. A record that once had a longer TTL is different: the coordinator
+    may not know of that TTL, and an older copy would outlive what it writes.
+    """
+    cdef uint64_t last = 0
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        if record.dots[i].size < 0 or record.dots[i].expiry == 0:
+            return False
+        last = max(last, last_of(&record.dots[i]))
+    if injected("replace-lowers-last"): return last > 0
+    return 0 < last == record.last and gc_due(record) == gone_at(last)
+
+
 cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) noexcept:
     """Whether a write that descends from a record needs nothing of it but its digest.
 
-    The digest leaves out the private part, expiry, and the names of replaced writes. Those names differ between nodes
+    The digest leaves out the private part, `last`, and the names of replaced writes. Those names differ between nodes
     only in the version of a retry, which several nodes may have made.
     """
     cdef Py_ssize_t i
@@ -50,7 +67,7 @@ cdef bint _digest_tells_all(Record record, const Local *local, uint64_t boot) no
     for i in range(record.dot_count):
         if record.dots[i].counter == 1 and record.dots[i].actor == write_name(record.dots[i].id):
             return False
-    return local.hint_count == 0 and local.boot != boot and is_lasting(record)
+    return local.hint_count == 0 and local.boot != boot and (is_lasting(record) or _expires_with_its_values(record))
 
 
 cdef class Records:
@@ -171,6 +188,9 @@ cdef class Records:
         )
         if self.keeps_digests() and self.mode_at(partition) != NONE:
             self.hot.digests.note(object_key, record.hash(), _digest_tells_all(record, local, self.boot))
+            if injected("replace-without-erasure"): return 0
+            if record.last != UINT64_MAX:
+                self.hot.digests.mark_expiring(object_key)
         elif self.hot.digests.size:
             self.hot.digests.forget(object_key)
         return 0
@@ -202,6 +222,13 @@ cdef class Records:
         store_be(out.data, checksum(object_key, out.data + SEAL_BYTES, out.size - SEAL_BYTES), SEAL_BYTES)
         return out.take()
 
+    def prefetch(self, bytes position not None):
+        """Load the blocks at which the records of a position begin. Return False if a thread must do that."""
+        try:
+            return self.disk.glance(position) is not _ON_DISK
+        except StoreError:                  # if it concerns these records, `between` raises it too
+            return True
+
     def between(self, bytes start not None, bytes end not None, Py_ssize_t limit, bint reverse):
         """Return what the store's `scan` finds between two object keys of one position, and whether more may follow."""
         cdef Py_ssize_t size = 0
@@ -227,11 +254,11 @@ cdef class Records:
         """Take the result of a background read: the stored bytes, None, or a StoreError. Return the error, if any.
 
         From now on until `depart`, `peek` finds the record. If the key was written since `expect`, or its partition
-        cleared, the result is ignored.
+        cleared, the result is ignored. So is that for a bare position, which is read only to load a range's blocks.
         """
         cdef Py_ssize_t partition = self.partition_of(object_key)
         cdef Local local
-        if not self.hot.expects(object_key, self.epochs[partition]):
+        if len(object_key) == POSITION_SIZE or not self.hot.expects(object_key, self.epochs[partition]):
             self.hot.depart(object_key)
             return None
         try:
@@ -293,10 +320,10 @@ cdef class Records:
         return page
 
     cdef list readable(self, Py_ssize_t partition, bytes start, bytes end, int limit):
-        """Do as `stored`, but decode the records, and note those that are corrupt."""
+        """Do as `stored`, but decode the records, and note those that are corrupt. A slow disk lowers *limit*."""
         cdef Local local
         cdef list found = []
-        for key, value in self.stored(partition, start, end, limit):
+        for key, value in self.stored(partition, start, end, min(limit, self.disk.scan_limit)):
             if not isinstance(value, CorruptRecordError):
                 try:
                     value = load_stored(value, &local)

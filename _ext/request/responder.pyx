@@ -12,8 +12,7 @@ from libc.string cimport memset
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
-from dynafast._ext.data.record cimport Local, Record, decode_record, floor_of, put_record
-from dynafast._ext.data.records cimport is_lasting
+from dynafast._ext.data.record cimport Local, Record, Version, decode_record, floor_of, put_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Request, RequestTable, object_key_of, position_in
@@ -114,9 +113,9 @@ cdef int on_store(
         if flags & REPAIR and table.replica.was_reaped(object_key, incoming):
             conn.fail(id, "reaped", "this record has been garbage collected")
             return 0
-        if replaced and not target and is_lasting(incoming):
+        if replaced and not target:
             memset(&local, 0, sizeof(Local))
-            held = table.recall(object_key, replaced, to_replace=True)
+            held = _stand_in(table, object_key, replaced, incoming)
         if held is None:
             held = table.peek_staged(object_key, &local)
         if held is None:
@@ -163,6 +162,23 @@ cdef int on_store(
     if injected("ack-before-flush"): answer.flush = False
     table.commits.stage(answer)
     return table.commits.bound_staged()
+
+
+cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Record incoming):
+    """Return a stand-in for the record with *digest*, which *incoming* replaces; None if that record must be read.
+
+    If the record expires, it does so by ``incoming.last``, and its item in the expiry index comes no later. So the
+    stand-in gets a value that expires then. `Replica.keep` counts it for erasure, and adds an item to the index only if
+    *incoming* needs an earlier one: renewing a TTL adds none.
+    """
+    cdef Record held = table.recall(object_key, digest, to_replace=True)
+    cdef Version value
+    if held is not None and table.replica.hot.digests.is_expiring(object_key):
+        memset(&value, 0, sizeof(Version))
+        held.last = value.expiry = incoming.last
+        held.allocate_dots(1)
+        held.keep(&value)
+    return held
 
 
 cdef class Acknowledgement(Request):

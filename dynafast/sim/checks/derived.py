@@ -14,6 +14,7 @@ from dynafast.sim.machines.disk import Disk, hinted_for, issued_in, record_of
 
 LEAVES = 256
 GROUP = 1 << 28  # expired records are deleted in groups of this many HLC units
+RETRY_EXPIRING = 5000 << 16  # a record outlasts its write by at least 5 s, in HLC units
 
 
 def check_derived(name: str, disk: Disk, replica: Replica) -> None:
@@ -53,7 +54,8 @@ def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> 
 
     Raises:
         ViolationError: ``digests-true``: an entry is not that of the stored record, or allows a write to replace it
-            unread although it has hints, a dot of this start, a value that expires, or no value.
+            unread although it has hints, a dot of this start, no value, or a `last` that its versions do not imply;
+            or it does not tell whether the replaced value expires.
     """
     digests = replica.hot.digests
     for key in sorted(keys - disk.staged.keys()) if digests.size and not disk.tampered else ():
@@ -67,8 +69,16 @@ def check_digests(name: str, disk: Disk, replica: Replica, keys: set[bytes]) -> 
         if data is None or (record := record_of(data)).digest() != digest:
             raise ViolationError("digests-true", f"{name} remembers a record of {key[8:]!r} that it does not have")
         private = hinted_for(data) or issued_in(data) == replica.boot
-        if replaceable and (private or any(record.expiries) or record.expiry() != NEVER):
+        if replaceable and (private or not _is_described(record, expiring=digests.is_expiring(key))):
             raise ViolationError("digests-true", f"{name} would replace its record of {key[8:]!r} without reading it")
+
+
+def _is_described(record: Record, *, expiring: bool) -> bool:
+    """Whether a record's digest, with the mark *expiring*, tells all that a write needs to know about its expiry."""
+    if not expiring:
+        return not any(record.expiries) and record.expiry() == NEVER
+    retries_end = [version[2] + RETRY_EXPIRING for version in record.versions]
+    return all(record.expiries) and record.last == max(*record.expiries, *retries_end)
 
 
 def _has_true_pieces(replica: Replica, partition: int, records: dict[bytes, Record]) -> bool:

@@ -3,7 +3,7 @@
 Every start checks these against the records (`dynafast.sim.checks.derived`), and `Stage.finish` starts what is down.
 """
 
-from itertools import count, islice, pairwise
+from itertools import count, islice, pairwise, product
 from typing import Any, ClassVar
 
 from xxhash import xxh3_64_intdigest
@@ -13,9 +13,11 @@ from dynafast.core.node import BUILD_COUNT
 from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.protocol import Op, partition_at
 from dynafast.sim.checks.derived import LEAVES
+from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import PIECE_KEYS, Host
 from dynafast.sim.scenarios.stage import KEY, SLOW, Stage
+from dynafast.storage.interface import Family
 
 LEAF_KEYS = 16
 
@@ -233,6 +235,43 @@ def replicas_do_not_read(stage: DigestStage) -> None:
         host.disk.unreadable = True
     stage.put(coordinator, KEY, b"second", shown, w=3, pw=3)
     stage.get(coordinator, KEY, r=3, pr=3)
+
+
+def session_renewed_unread(stage: DigestStage) -> None:
+    """Replicas that cannot read save and touch a value with a TTL. They index it once, and sweep it in the end."""
+    coordinator, *others = stage.holders(KEY)
+    shown = stage.put(coordinator, KEY, b"first", w=3, ttl=20_000)
+    for host in others:
+        host.disk.unreadable = True
+        host.node.cluster.replica.gc.index.store(host.node.coordinator.time, everything=True)
+    stage.put(coordinator, KEY, b"second", shown, w=3, pw=3, ttl=25_000)
+    stage.put(coordinator, KEY, b"third", overwrite=True, w=3, pw=3, ttl=30_000)
+    stage.touch(coordinator, KEY, 40_000, w=3, pw=3)
+    for host in others:
+        host.disk.unreadable = False
+        replica = host.node.cluster.replica
+        stage.expect(replica.outdated == 3, "each replaced value counts for erasure")
+        replica.gc.index.store(host.node.coordinator.time, everything=True)
+        pages = host.disk.scan(Family.META, b"index/t", b"index/u", limit=9)
+        stage.expect(len(pages) == 1, "renewing a TTL does not grow the index")
+    stage.wait(30)
+    stage.expect(all(stage.stores(host, KEY) for host in others), "the value outlives its first TTL")
+    stage.until(lambda: not any(host.disk.present(stage.stored(KEY)) for host in stage.hosts), "it is swept")
+
+
+def ttl_shortened_unread(stage: DigestStage) -> None:
+    """Replicas that cannot read replace values, with and without a TTL, by ones that expire sooner or by tombstones."""
+    for number, (first, value) in enumerate(product(({}, {"ttl": 3_600_000}), (b"brief", None))):
+        key = b"key-%d" % number
+        coordinator, *others = stage.holders(key)
+        shown = stage.put(coordinator, key, b"first", NOTHING, w=3, **first)
+        for host in others:
+            host.disk.unreadable = True
+        stage.put(coordinator, key, value, shown, w=3, pw=3, **({"ttl": 10_000} if value else {}))
+        for host in others:
+            host.disk.unreadable = False
+            due = host.node.cluster.replica.gc.index.items()[stage.stored(key)]
+            stage.expect(due < host.node.coordinator.time + (60_000 << 16), "the index has the earlier time")
 
 
 def sibling_behind_a_digest(stage: DigestStage) -> None:

@@ -1,0 +1,8 @@
+"""The injected bugs of writes that replace a value with a TTL unread. They are fault points in compiled code."""
+
+from dynafast.sim.bugs.patches import Bug
+
+BUGS = {
+    "replace-lowers-last": Bug("ttl-shortened-unread", ("digests-true",)),
+    "replace-without-erasure": Bug("session-renewed-unread", ("digests-true", "story: each replaced value")),
+}
