@@ -7,6 +7,7 @@ from importlib import import_module
 # before the modules whose asserts it rewrites.)
 BENCHMARKS = {
     "account": "bench.account",
+    "capacity": "bench.capacity",
     "client": "bench.client",
     "cold": "bench.cold",
     "copies": "bench.copies",

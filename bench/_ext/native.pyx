@@ -193,18 +193,20 @@ cdef int take_context(Cursor *cursor, Answer *answer) noexcept nogil:
 
 cdef int take_found(Cursor *cursor, Answer *answer) noexcept nogil:
     """Take the versions and the context; the answer's value is that of the latest version."""
-    cdef uint64_t versions = 0, fields = 0, actor = 0, counter = 0, time = 0, latest = 0
+    cdef uint64_t versions = 0, fields = 0, actor = 0, counter = 0, time = 0, latest = 0, expiry = 0
     cdef const uint8_t *data = NULL
     cdef size_t size = 0
     cdef uint64_t i
     if take(cursor, ARRAY, &versions):
         return -1
     for i in range(versions):
-        if take(cursor, ARRAY, &fields) or fields != 5 or take(cursor, UINT, &actor) or take(cursor, UINT, &counter):
+        if take(cursor, ARRAY, &fields) or fields not in (5, 6):
+            return -1
+        if take(cursor, UINT, &actor) or take(cursor, UINT, &counter):
             return -1
         if take(cursor, UINT, &time) or take_string(cursor, BYTES, &data, &size):
             return -1
-        if take_string(cursor, BYTES, &data, &size):
+        if take_string(cursor, BYTES, &data, &size) or (fields == 6 and take(cursor, UINT, &expiry)):
             return -1
         if answer.value is NULL or time >= latest:
             latest, answer.value, answer.size = time, data, size

@@ -3,12 +3,12 @@
 import argparse
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bench import load
+from bench import disks, load
 from bench.load import YCSB, Result, Target, Workload, fill, native, owners, resp
 from bench.load.crews import crews
 from bench.load.show import plots, tables
@@ -16,7 +16,7 @@ from bench.load.workload import DISTRIBUTIONS
 from bench.output import progress, save
 from dynafast.address import split_addresses
 from dynafast.config import DURABILITIES
-from dynafast.errors import DynafastError
+from dynafast.errors import ConfigError, DynafastError
 from dynafast.testing import Cluster
 
 FRACTIONS = (0.1, 0.25, 0.5, 0.65, 0.8, 0.9, 0.95)  # the loads of --curve, as parts of the saturation rate
@@ -35,6 +35,7 @@ def parser() -> argparse.ArgumentParser:
     where.add_argument("--replicas", type=int, help="N; default 3, or the number of nodes if that is smaller")
     where.add_argument("--durability", choices=DURABILITIES, default="group")
     where.add_argument("--partitions", type=int, default=1024, help="Q; default 1024")
+    disks.add_options(parser)
     what = parser.add_argument_group("the requests")
     what.add_argument("--workload", choices=sorted(YCSB), help="a workload of YCSB: kinds of requests, keys and sizes")
     what.add_argument("--reads", type=float, metavar="PERCENT", help="share of gets, the others are puts; default 50")
@@ -77,10 +78,11 @@ def workload_of(options: argparse.Namespace) -> Workload:
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """The target of the load, and the ids of the processes that serve it."""
+    """The target of the load, the ids of the processes that serve it, and the disks of a new cluster."""
 
     target: Target
     pids: list[int]
+    disk: disks.Disks | None = None
 
 
 @contextmanager
@@ -94,6 +96,8 @@ def serving(options: argparse.Namespace, workload: Workload) -> Iterator[Served]
         table = owners(addresses, workload) if options.route == "owner" else b""
         return native(addresses, owners=table, **quorums)
 
+    if (options.at or options.workers) and (options.memory or options.evict or options.read_delay):
+        raise ConfigError("--memory, --evict and --read-delay need a new cluster of nodes: omit --at and --workers")
     if options.at:
         yield Served(target([address for text in options.at for address in split_addresses(text)]), options.pid)
         return
@@ -105,21 +109,22 @@ def serving(options: argparse.Namespace, workload: Workload) -> Iterator[Served]
         with crews(options.nodes, workers=options.workers, founding=founding, options=common) as found:
             yield Served(target(found.resp or found.addresses), list(found.pids))
         return
-    with Cluster(
+    cluster = Cluster(
         options.nodes,
         replicas=replicas,
         durability=options.durability,
         partitions=options.partitions,
-        options=front,
-    ) as cluster:
+        options=[*front, "--memory", str(options.memory)] if options.memory else front,
+    )
+    with disks.running(cluster, evict=options.evict, delay_ms=options.read_delay) as disk:
         addresses = [node.resp for node in cluster.nodes if node.resp] or cluster.addresses
-        yield Served(target(addresses), [node.pid for node in cluster.nodes if node.pid])
+        yield Served(target(addresses), [node.pid for node in cluster.nodes if node.pid], disk)
 
 
 def measure(options: argparse.Namespace, served: Served, workload: Workload, rate: float | None, what: str) -> Result:
     """Run one load as the options say: an open loop if there is a *rate*, else a closed loop."""
     seconds = options.seconds or (1.0 if options.quick else 10.0)
-    with progress(what, seconds) as on_tick:
+    with progress(what, seconds) as on_tick, served.disk.cold() if served.disk else nullcontext():
         return load.run(
             served.target,
             workload,

@@ -63,8 +63,8 @@ class Workload:
             raise ConfigError(f"a size must be BYTES or MIN-MAX, got {size!r}") from None
 
 
-# The core workloads of the Yahoo! Cloud Serving Benchmark (2010), with records of 1 kB. Workload E is missing: it
-# reads ranges of neighbouring keys, and hashing leaves no neighbours.
+# The core workloads of the Yahoo! Cloud Serving Benchmark (2010), with records of 1 kB. Workload E reads ranges,
+# which need items: it is in `bench.applications`.
 _YCSB = Workload(keys="zipfian", size_min=1000, size_max=1000)
 YCSB = {
     "a": _YCSB,
