@@ -1,4 +1,4 @@
-from typing import NamedTuple, final
+from typing import final
 
 from dynafast._ext.clock import Clock
 from dynafast._ext.wire.connection import Origin
@@ -8,16 +8,26 @@ __all__ = ["SLOW_LOG_SIZE", "SLOW_US", "Sampler", "SlowLog", "SlowRequest", "use
 SLOW_US: int
 SLOW_LOG_SIZE: int
 
-class SlowRequest(NamedTuple):
-    id: int
-    time_ms: int
-    took_us: int
-    op: str
-    kind: str
-    key: bytes
-    origin: Origin | None
-    error: str | None
-    waits: list[tuple[str, tuple[str, ...], int]]
+@final
+class SlowRequest:
+    @property
+    def id(self) -> int: ...
+    @property
+    def time_ms(self) -> int: ...
+    @property
+    def took_us(self) -> int: ...
+    @property
+    def op(self) -> str: ...
+    @property
+    def kind(self) -> str: ...
+    @property
+    def key(self) -> bytes: ...
+    @property
+    def origin(self) -> Origin | None: ...
+    @property
+    def error(self) -> str | None: ...
+    @property
+    def waits(self) -> list[tuple[str, tuple[str, ...], int]]: ...
 
 @final
 class Sampler:

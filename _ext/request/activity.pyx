@@ -5,11 +5,10 @@ Both have a fixed size. A request that is neither sampled nor slow costs one dec
 May not: give a key to a log or a metric, since its name can be a secret; influence any request.
 """
 
-from collections import namedtuple
-
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, ITEM_PREFIX
 
-from libc.stdint cimport int64_t
+cimport cython
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.clock cimport Clock, time_to_ms
 from dynafast._ext.keys cimport item_start
@@ -30,10 +29,6 @@ cdef tuple _CAUSES = ("disk", "fsync", "replica", "coordinator", "contention", "
 SLOW_US = SLOW_NS // 1000
 SLOW_LOG_SIZE = ENTRIES_MAX
 
-# `kind` and `key` are those of `user_key`. `origin` is None if another node has relayed the request. `waits` has
-# (cause, names of nodes, microseconds), the longest first.
-SlowRequest = namedtuple("SlowRequest", "id time_ms took_us op kind key origin error waits")
-
 __all__ = ["SLOW_LOG_SIZE", "SLOW_US", "Sampler", "SlowLog", "SlowRequest", "user_key"]
 
 
@@ -53,6 +48,8 @@ cpdef tuple user_key(bytes stored):
     return "atomic" if atomic else "ordinary", key
 
 
+@cython.final
+@cython.no_gc
 cdef class Sample:
     cdef bytes key
     cdef Origin origin
@@ -140,8 +137,53 @@ cdef tuple waited(Cause cause, int64_t until_ns, tuple nodes=()):
     return _CAUSES[<int>cause], nodes, until_ns
 
 
+@cython.final
+@cython.no_gc
+cdef class SlowRequest:
+    """An entry of the slow log. Most are never read, so the work is left to the properties."""
+
+    cdef readonly uint64_t id
+    cdef readonly uint64_t time_ms
+    cdef readonly int64_t took_us
+    cdef readonly str op
+    cdef readonly Origin origin     # None: another node has relayed the request, or it is not known
+    cdef readonly str error
+    cdef bytes stored_key           # empty if it is not known
+    cdef list timeline
+    cdef int64_t arrived_ns
+    cdef int64_t stall_begin_ns     # of the last long turn before the response
+    cdef int64_t stall_end_ns
+
+    @property
+    def kind(self):
+        """The kind of the key: see `user_key`."""
+        return user_key(self.stored_key)[0] if self.stored_key else ""
+
+    @property
+    def key(self):
+        """The name of the key."""
+        return user_key(self.stored_key)[1]
+
+    @property
+    def waits(self):
+        """A list of (cause, names of nodes, microseconds), the longest first.
+
+        During a long turn this node could not take any response, so that time goes to its event loop.
+        """
+        cdef int64_t since_ns = self.arrived_ns, until_ns, stalled_ns
+        cdef tuple stall = (_CAUSES[<int>EVENT_LOOP], ())
+        cdef dict spent = {stall: 0}
+        for cause, nodes, until_ns in self.timeline:
+            if until_ns > since_ns:
+                stalled_ns = max(0, min(until_ns, self.stall_end_ns) - max(since_ns, self.stall_begin_ns))
+                spent[stall] += stalled_ns
+                spent[cause, nodes] = spent.get((cause, nodes), 0) + until_ns - since_ns - stalled_ns
+                since_ns = until_ns
+        return [(*what, spent[what] // 1000) for what in sorted(spent, key=spent.get, reverse=True) if spent[what]]
+
+
 cdef class SlowLog:
-    """The last slow requests, as `SlowRequest` tuples. Callers compare with `threshold_ns` before they call `add`.
+    """The last slow requests. Callers compare with `threshold_ns` before they call `add`.
 
     When everything is slow, the threshold rises for the rest of each second. That bounds the cost, and keeps a flood of
     slightly slow requests from pushing out the very slow ones.
@@ -156,18 +198,14 @@ cdef class SlowLog:
         self, str op, bytes key, Connection client, str error, int64_t arrived_ns, int64_t now_ns, list waits
     ) except -1:
         """Log a request for a stored *key*, with its *waits* in order. *client* is None if it is not known."""
-        kind, name = user_key(key) if key else ("", b"")
-        self.entries.append(SlowRequest(
-            id=self.next_id,
-            time_ms=time_to_ms(self.clock.now()),
-            took_us=(now_ns - arrived_ns) // 1000,
-            op=op,
-            kind=kind,
-            key=name,
-            origin=client.origin if client is not None and client.role_code == CLIENT else None,
-            error=error,
-            waits=_durations(self, arrived_ns, waits),
-        ))
+        cdef SlowRequest entry = SlowRequest.__new__(SlowRequest)
+        entry.id, entry.op, entry.stored_key, entry.error = self.next_id, op, key, error
+        entry.time_ms, entry.took_us = time_to_ms(self.clock.now()), (now_ns - arrived_ns) // 1000
+        entry.arrived_ns, entry.timeline = arrived_ns, waits
+        entry.stall_begin_ns, entry.stall_end_ns = self.stall_begin_ns, self.stall_end_ns
+        if client is not None and client.role_code == CLIENT:
+            entry.origin = client.origin
+        self.entries.append(entry)
         if len(self.entries) > ENTRIES_MAX:
             del self.entries[0]
         self.next_id += 1
@@ -179,17 +217,3 @@ cdef class SlowLog:
     cdef void tick(self, int64_t now_ns) noexcept:
         if now_ns // SECOND_NS != self.second:
             self.second, self.logged, self.threshold_ns = now_ns // SECOND_NS, 0, SLOW_NS
-
-
-cdef list _durations(SlowLog log, int64_t since_ns, list waits):
-    """Add up *waits* by cause. During a long turn this node could not take a response, so that time is its own."""
-    cdef int64_t until_ns, stalled_ns
-    cdef tuple stall = (_CAUSES[<int>EVENT_LOOP], ())
-    cdef dict spent = {stall: 0}
-    for cause, nodes, until_ns in waits:
-        if until_ns > since_ns:
-            stalled_ns = max(0, min(until_ns, log.stall_end_ns) - max(since_ns, log.stall_begin_ns))
-            spent[stall] += stalled_ns
-            spent[cause, nodes] = spent.get((cause, nodes), 0) + until_ns - since_ns - stalled_ns
-            since_ns = until_ns
-    return [(*what, spent[what] // 1000) for what in sorted(spent, key=spent.get, reverse=True) if spent[what]]
