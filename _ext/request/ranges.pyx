@@ -21,7 +21,7 @@ from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
-from dynafast._ext.request.slices cimport Slice, Span, decode_slice, read_slice
+from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice
 from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable, timeout_of
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
@@ -42,8 +42,13 @@ cdef class Query:
         cdef Py_ssize_t partition = table.view.locate(self.span.position)
         cdef RangeRelay relay
         cdef Range read
+        cdef DeferredRange later
         self.sloppy = self.fields[0] == _SLOPPY_RANGE
         if table.view.mine(partition):
+            if must_wait(table, self.span):
+                later = _deferred(self)
+                later.bind(table, conn, id, self.span.key, self.span.head)
+                return later.await_disk(timeout_of(self.deadline_ns, table.now_ns))
             read = Range.__new__(Range)
             read.query = self
             try:
@@ -63,8 +68,8 @@ cdef class Query:
         return 0
 
 
-cdef class DeferredRange(Deferred):
-    """A range read that waits for memory."""
+cdef class DeferredRange(DeferredSpan):
+    """A range read that waits."""
 
     cdef Query query
 
@@ -77,7 +82,7 @@ cdef class DeferredRange(Deferred):
 
 cdef DeferredRange _deferred(Query query):
     cdef DeferredRange later = DeferredRange.__new__(DeferredRange)
-    later.query = query
+    later.query, later.span = query, query.span
     return later
 
 

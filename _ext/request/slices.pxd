@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint64_t
 
-from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.table cimport Deferred, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
 
@@ -16,6 +16,7 @@ cdef class Span:
     cdef uint64_t position
     cdef bytes head                 # what the object keys of the items begin with
     cdef bint atomic
+    cdef bint prefetched            # the first blocks of its key have been loaded, or a thread has been asked to
     cdef bint precedes(self, bytes one, bytes other) except -1
     cdef list request(self, bytes last, object digest)
 
@@ -29,6 +30,12 @@ cdef class Slice:
     cdef bint unsynced              # a record of an atomic item is not durable yet, so it must not be shown
 
 
+cdef class DeferredSpan(Deferred):
+    cdef Span span
+    cdef int await_disk(self, int timeout_ms) except -1
+
+
+cdef bint must_wait(RequestTable table, Span span) except -1
 cdef Slice read_slice(RequestTable table, Span span)
 cdef Slice decode_slice(Span span, object rows, bint complete)
 cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, object digest) except -1

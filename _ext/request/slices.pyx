@@ -1,9 +1,13 @@
 """The replica's side of range reads: reads the records of some items of a key, and responds to SLICE.
 
 A slice is read in one turn of the event loop. It is bounded by the limits of its `Span`, and by ROWS_MAX.
+
+The store's iterators hold the GIL, so a thread cannot read the slice. But it can look up the bare position of the key,
+which loads the blocks at which the items begin. For a small key, such as a cart, that is usually all of them. Whatever
+else a slice needs is read in the event loop, and slices pause when they have used up their share of it.
 """
 
-from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 
 from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
@@ -11,6 +15,7 @@ from libc.stdint cimport uint64_t
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
+from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of
 from dynafast._ext.wire.connection cimport LARGE, Connection
@@ -62,6 +67,42 @@ cdef class Slice:
     def __cinit__(self):
         self.keys = []
         self.records = []
+
+
+cdef bint must_wait(RequestTable table, Span span) except -1:
+    """Whether a slice must not be read yet, because the disk is slow. Call `DeferredSpan.await_disk` then."""
+    if not span.prefetched:
+        span.prefetched = table.replica.prefetch(span.head[:POSITION_SIZE])
+    return not span.prefetched or table.replica.disk.ranges_paused
+
+
+cdef class DeferredSpan(Deferred):
+    """A request that has yet to read its slice, and waits for the disk or for memory."""
+
+    cdef int await_disk(self, int timeout_ms) except -1:
+        """Start once a thread has loaded the first blocks; if they are loaded, once slices no longer pause."""
+        try:
+            self.table.backlog.check_deferred(0)
+        except StoreBusyError as error:
+            return self.table.fail_store(self.conn, self.id, error)
+        if not self.span.prefetched:
+            self.span.prefetched = True
+            self.object_key = self.span.head[:POSITION_SIZE]
+            return self.await_record(0, timeout_ms)
+        self.memory = self.table.memory
+        self.table.enlist(self, timeout_ms)
+        self.table.backlog.deferred += 1
+        self.table.after_gap(self._resume)
+        return 0
+
+    def _resume(self):
+        cdef bint pending = self.table.pending.has(self)    # else its deadline has passed
+        if pending and self.table.replica.disk.ranges_paused:
+            self.table.after_gap(self._resume)
+            return
+        self.table.backlog.deferred -= 1
+        if pending:
+            self.arrived(None)
 
 
 cdef Slice read_slice(RequestTable table, Span span):
@@ -127,11 +168,12 @@ cdef Slice decode_slice(Span span, object rows, bint complete):
 cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, object digest) except -1:
     """Respond to SLICE. *digest*: of the coordinator's slice; None: it has none."""
     cdef SliceAnswer answer = SliceAnswer.__new__(SliceAnswer)
-    cdef DeferredSlice later
     cdef Slice found
     cdef int seats = table.view.mine(table.view.locate(span.position))
     if table.refuses_early(conn, id):
         return 0
+    if must_wait(table, span):
+        return _deferred(table, conn, id, span, digest).await_disk(DEFERRED_MS)
     try:
         # A node without a seat may be a fallback, whose hints add to a range of ordinary items.
         found = read_slice(table, span) if seats or not span.atomic else Slice.__new__(Slice)
@@ -141,10 +183,7 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     if found.last is None and digest == found.digest:
         rows = True
     elif found.size >= LARGE and table.memory is None and not conn.can_hold(id, found.size):
-        later = DeferredSlice.__new__(DeferredSlice)
-        later.span, later.digest = span, digest
-        later.bind(table, conn, id, span.key, span.head)
-        return later.await_memory(found.size, DEFERRED_MS)
+        return _deferred(table, conn, id, span, digest).await_memory(found.size, DEFERRED_MS)
     else:
         answer.memory = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]
@@ -165,11 +204,17 @@ cdef class SliceAnswer(Operation):
         return 0
 
 
-cdef class DeferredSlice(Deferred):
-    """A SLICE whose response waits for memory."""
+cdef class DeferredSlice(DeferredSpan):
+    """A SLICE that waits."""
 
-    cdef Span span
     cdef object digest
 
     cdef int begin(self) except -1:
         return on_slice(self.table, self.conn, self.id, self.span, self.digest)
+
+
+cdef DeferredSlice _deferred(RequestTable table, Connection conn, uint64_t id, Span span, object digest):
+    cdef DeferredSlice later = DeferredSlice.__new__(DeferredSlice)
+    later.span, later.digest = span, digest
+    later.bind(table, conn, id, span.key, span.head)
+    return later
