@@ -13,6 +13,8 @@ from dynafast.protocol import is_uint
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.messages cimport PUT, Request
 
+__all__ = ["Degradation"]
+
 
 cdef class Degradation:
     """Collects the refusals of one request. It changes the request's options, which nothing else may share."""
