@@ -1,4 +1,24 @@
-"""The proposer's side of atomic keys: the agreements that this node leads."""
+"""The proposer's side of atomic keys: the agreements that this node leads.
+
+An agreement asks the seats for a promise (PREPARE), applies all waiting changes to the newest state that they have
+returned, and has a majority accept the result (ACCEPT). The promise outlasts it, so later changes skip PREPARE until
+another node leads or a GC epoch begins. `Agreement.advance` chooses where each attempt starts:
+
+    phase        waits for                            on success                           if outbid
+    RESTING      a request                            PREPARING; with a promise, ACCEPTING
+    PREPARING    the promises of a majority           ACCEPTING                            PAUSING
+    ACCEPTING    the votes of a majority              ANSWERING                            PAUSING
+    ANSWERING    nothing, but new requests queue up   the next attempt, or RESTING
+    PAUSING      a timer; the first retry has none    PREPARING
+
+If no majority can respond, ANSWERING gives every request an error. There are two shortcuts:
+
+- If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So it
+  proposes at once, with one write and one sync.
+- Reads for update go from PREPARING to ANSWERING if the responses show a state that a read in one trip may return.
+
+An agreement has three parts, in ``agreement_parts.pxi``: its `Promise`, its `Queue` and its `Contention`.
+"""
 
 from contextlib import suppress
 
@@ -6,6 +26,8 @@ from dynafast.errors import RequestError, StoreError
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint64_t
+
+cimport cython
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
@@ -46,6 +68,9 @@ cdef enum Phase:                    # of an `Agreement`
     ACCEPTING = 2
     ANSWERING = 3
     PAUSING = 4
+
+
+include "agreement_parts.pxi"
 
 
 cdef Register readable(Record record, uint64_t now):
@@ -107,23 +132,21 @@ cdef class Proposer:
                 self._forget_agreements()
             agreement = self.agreements[object_key] = Agreement.__new__(Agreement)
             agreement.address(self.table, object_key)
-            agreement.line, agreement.batch = [], []
-        agreement.line.append(request)
+        agreement.queue.waiting.append(request)
         request.ballot = agreement
         return agreement.advance() if agreement.phase == RESTING else 0
 
     cdef bint leads(self, bytes object_key, Record own) except -1:
         """Whether this node's record *own* is from its last agreement, whose promise will serve the next change."""
         cdef Agreement agreement = self.agreements.get(object_key)
-        return (
-            agreement is not None and agreement.phase == RESTING and (agreement.shed or agreement.register is not None)
-            and accepted(own) == agreement.ballot and agreement.may_step() and agreement.is_current(own)
-        )
+        if agreement is None or agreement.phase != RESTING or agreement.promise.status == ABSENT:
+            return False
+        return accepted(own) == agreement.promise.ballot and agreement.may_step() and agreement.promise.matches(own)
 
     cdef bint is_contested(self, bytes object_key) except -1:
         """Whether this node and a distant one have lately led agreements about a key at the same time."""
         cdef Agreement agreement = self.agreements.get(object_key)
-        return agreement is not None and self.table.now_ns < agreement.contested_ns
+        return agreement is not None and self.table.now_ns < agreement.contention.contested_ns
 
     cdef int _forget_agreements(self) except -1:
         """Forget the promises for atomic keys that nobody changes at the moment. It costs the next change one trip."""
@@ -141,38 +164,19 @@ cdef class Proposer:
 
 
 cdef class Agreement(Ballot):
-    """The agreements about one key that this node leads, one after the other.
+    """The agreements about one key that this node leads, one after the other."""
 
-    Each asks the seats for a promise (PREPARE), applies all waiting changes to the newest state that they have told,
-    and has a majority accept the result (ACCEPT). After that the promise still holds, so the next changes need only the
-    second step, until another node leads or a round begins. Between two changes, a large state is not kept here: the
-    record of this node has it.
-
-    Of several leaders, a distant one would lose every race. So on a slow network a node that has just promised to
-    another one lets it finish, and relays new requests to the key's first replica for a while.
-
-    If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So
-    it proposes at once, with one write and one sync.
-
-    Reads for update need only the first step, if the responses to it show a state that a read in one trip may return.
-    """
-
-    cdef int phase
-    cdef list line                  # `ChangeRequest`s that wait
-    cdef list batch                 # those whose changes are in `register`
-    cdef uint64_t ballot
-    cdef uint64_t high              # the highest ballot heard of
-    cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
-    cdef Register register          # the state that is being accepted, or the last one; None: there is no promise
-    cdef uint64_t state_ballot      # the ballot of `register`: `ballot`, or an earlier one after a read for update
-    cdef bint shed                  # `register` was the last state agreed on, and is in the record of this node alone
-    cdef list unsent                # if the promise is only implied: the changes of `batch` that no other node has seen
-    cdef Py_ssize_t early           # how many requests of `line` had arrived when PREPARE was sent
-    cdef int tries
-    cdef int64_t contested_ns       # until when new requests go to the first replica
-    cdef int64_t waiting_ns         # since when it waits for the ACCEPT of another node; 0: it does not
-    cdef int64_t stale_ns           # since when other nodes have a higher round number; 0: they have not
+    cdef Phase phase
+    cdef Promise promise
+    cdef Queue queue
+    cdef Contention contention
+    cdef Record proposal            # while ACCEPTING: the record that the seats are to accept
     cdef list preparation           # the timeline of this attempt's PREPARE; None: it was short, or not needed
+
+    def __cinit__(self):
+        self.promise = Promise.__new__(Promise)
+        self.queue = Queue.__new__(Queue)
+        self.contention = Contention.__new__(Contention)
 
     cdef list timeline(self, bint failed):
         """Until this attempt began, a request has waited for other changes of its key, here or at a rival leader."""
@@ -182,25 +186,22 @@ cdef class Agreement(Ballot):
 
     cdef int advance(self) except -1:
         """Begin the next agreement, if anybody waits for one."""
-        self.unsent = self.preparation = None
+        self.preparation = None
         self.started_ns = self.table.now_ns
-        if self.batch:                      # the last agreement has failed
-            self.line = self.batch + self.line
-            self.batch = []
-        while self.line and (<ChangeRequest>self.line[0]).over:
-            del self.line[0]
+        self.queue.rewind()
+        self.promise.is_implied = False
         self.finish()
-        if not self.line:
+        if not self.queue.waiting:
             return self.rest()
-        if self.shed:
-            self.recall()
-        if self.register is not None and self.may_step() and self.expects_majority():
-            return self.propose(self.register, self.ballot + 1)
+        if self.promise.status == SHED:
+            self.promise.recall(self.table, self.object_key)
+        if self.promise.status == HELD and self.may_step() and self.expects_majority():
+            return self.propose(self.promise.register, self.promise.ballot + 1)
         return self.prepare()
 
     cdef bint may_step(self) noexcept:
         """Whether the promise allows another proposal: no GC has begun since, and its ballots are not used up."""
-        return self.round == self.table.replica.round and (self.ballot + 1) % STEPS != 0
+        return self.round == self.table.replica.round and (self.promise.ballot + 1) % STEPS != 0
 
     cdef bint expects_majority(self) except -1:
         """Whether a majority of the replicas is up and takes writes, as far as this node knows.
@@ -217,30 +218,13 @@ cdef class Agreement(Ballot):
                 self.slots[i].state = FAILED
         return self.majority(pending=True, same=False, digest=0)
 
-    cdef bint is_current(self, Record own) noexcept:
-        """Whether a record has the last state, and no promise to another node."""
-        return accepted(own) == self.state_ballot and promised(own) == promise_of(self.ballot)
-
     cdef int rest(self) except -1:
         """Wait for the next change, without large values in memory."""
         self.phase = RESTING
-        self.tries = self.waiting_ns = 0
+        self.contention.tries = self.contention.yielding_ns = 0
         self.proposal = None
         self.records = None
-        if self.register is not None and self.register.value is not None and len(self.register.value) >= LARGE:
-            self.register, self.shed = None, True
-        return 0
-
-    cdef int recall(self) except -1:
-        """Take the state back that `rest` has shed, unless the record has changed since, or is on the disk."""
-        cdef Local local
-        cdef Record own = None
-        self.shed = False
-        with suppress(StoreError):
-            own = self.table.peek(self.object_key, &local)
-            if own is not None and self.is_current(own):
-                self.register = register_of(own)
-        return 0
+        return self.promise.shed()
 
     cdef int prepare(self) except -1:
         """Ask for a promise that is above all ballots heard of."""
@@ -249,7 +233,7 @@ cdef class Agreement(Ballot):
         cdef Record own = None
         cdef int64_t rival_ns
         cdef bint alone
-        self.register = None
+        self.promise.drop()
         self.phase = PREPARING
         try:
             self.open(AGREE_MS)
@@ -257,33 +241,30 @@ cdef class Agreement(Ballot):
             if own is None:
                 table.backlog.check_deferred(0)
                 return table.backlog.await_read(self)
-            self.high = max(self.high, promised(own), accepted(own))
+            self.contention.hear(max(promised(own), accepted(own)))
         except RequestError as error:
             return self.abandon(error.code, str(error))
         except StoreError:
             pass                            # a record that cannot be read has no vote; the other seats may be enough
         rival_ns = 0 if own is None else self.rival_ns(own)
         if injected("leaders-race"): rival_ns = 0
-        if rival_ns:
-            self.contested_ns = table.now_ns + CONTESTED_MS * <int64_t>1_000_000
-            self.waiting_ns = self.waiting_ns or table.now_ns
-            if not is_decided(own) and table.now_ns < self.waiting_ns + rival_ns:
-                return self.pause(BUCKET_NS)        # its ACCEPT may be on its way
-        self.waiting_ns = 0
+        if self.contention.yields(own, rival_ns, table.now_ns):
+            return self.pause(BUCKET_NS)
         self.round = table.replica.round
         try:
-            self.ballot = promise_of(max(table.clock.tick(), self.high, self.round)) + STEPS
+            self.promise.ballot = promise_of(max(table.clock.tick(), self.contention.highest, self.round)) + STEPS
         except StoreError as error:
             return self.refuse_all(error)
         # `need` does not tell: it is also 1 if several workers on one host serve the seats.
         alone = self.count == 1 and self.majority(pending=True, same=False, digest=0)
         if injected("alone-by-need"): alone = self.need == 1
         if alone and own is not None:
-            self.unsent = [request for request in self.line if not (<ChangeRequest>request).tried]
+            self.promise.is_implied = True
+            self.queue.note_unsent()
             return self.propose_over(own)
         if not self.expects_majority():
             return self.abandon("unavailable", no_majority(self.holders))
-        self.early = len(self.line)
+        self.queue.early = len(self.queue.waiting)
         return self.ask_all(None)
 
     cdef Register read_for_update(self, Record newest, uint64_t digest, uint64_t now):
@@ -291,14 +272,14 @@ cdef class Agreement(Ballot):
 
         The responses have the records from before the promise. *newest* is the newest one, and has *digest*.
         """
-        cdef bint late = len(self.line) > self.early    # a change may have ended between a response and that request
+        cdef bint late = len(self.queue.waiting) > self.queue.early    # a change may have ended since a response
         cdef bint same = self.majority(pending=False, same=True, digest=digest)
         cdef ChangeRequest request
         if injected("for-update-joins-late"): late = False
         if injected("for-update-of-a-minority"): same = True
         if late or not same:
             return None
-        for request in self.line:
+        for request in self.queue.waiting:
             if not request.change.for_update:
                 return None
         if injected("for-update-below-promise") and newest is not None: return register_of(newest)
@@ -311,7 +292,6 @@ cdef class Agreement(Ballot):
         cdef ChangeRequest request
         cdef Register register
         cdef uint64_t digest = 0, now
-        cdef list readers
         cdef int i
         for i in range(self.count):
             record = self.records[i]
@@ -323,10 +303,9 @@ cdef class Agreement(Ballot):
             if self.table.now_ns - self.started_ns >= NOTABLE_NS:
                 self.preparation = Ballot.timeline(self, False)
             return self.propose_over(newest)
-        self.register, self.state_ballot = register, 0 if newest is None else accepted(newest)
-        readers, self.line = self.line, []
+        self.promise.hold(register, 0 if newest is None else accepted(newest))
         self.phase = ANSWERING
-        for request in readers:
+        for request in self.queue.take_all():
             request.outcome = register.apply(request.change, now, floor=0, tried=False)
             request.answer(register)
         return self.advance()
@@ -334,13 +313,13 @@ cdef class Agreement(Ballot):
     cdef int propose_over(self, Record newest) except -1:
         """Propose the first state under a new promise. *newest* is the newest record of a majority, or None."""
         try:
-            return self.propose(Register() if newest is None else register_of(newest), self.ballot + 1)
+            return self.propose(Register() if newest is None else register_of(newest), self.promise.ballot + 1)
         except StoreError as error:
             return self.abandon("corrupt", str(error))
 
     cdef int arrived(self, object error) except -1:
         self.read_ns = self.table.now_ns
-        if self.phase == ACCEPTING and self.register is not None:
+        if self.phase == ACCEPTING and self.promise.status == HELD:
             return self.ask_all(self.proposal)
         return self.prepare() if self.phase == PREPARING else self.again()
 
@@ -359,14 +338,11 @@ cdef class Agreement(Ballot):
         if injected("expire-unverified"): unsure = False
         if unsure:
             return self.abandon("unavailable", f"{table.me.name} cannot tell whether the value has expired")
-        self.batch, self.line = [request for request in self.line if not request.over], []
-        if len(self.batch) > BATCH_MAX:
-            self.batch, self.line = self.batch[:BATCH_MAX], self.batch[BATCH_MAX:]
         register = register.ended(now, max(now, self.round + 1))
-        for request in self.batch:
+        for request in self.queue.next_batch():
             register = apply_change(request, register, now, self.round)
-        self.register = register
-        self.ballot = self.state_ballot = ballot
+        self.promise.ballot = ballot
+        self.promise.hold(register, ballot)
         self.phase = ACCEPTING
         try:
             self.open(AGREE_MS)
@@ -380,11 +356,11 @@ cdef class Agreement(Ballot):
         cdef OwnVote vote = self.own_vote()
         self.proposal = proposal
         try:
-            if cast_vote(table, vote, self.partition, self.ballot, self.round, proposal):
+            if cast_vote(table, vote, self.partition, self.promise.ballot, self.round, proposal):
                 return table.commits.bound_staged()
             if self.count <= self.need:     # the record has left the cache, and there is no majority without this vote
-                if self.unsent is not None:     # without a promise, the record may change meanwhile: start again
-                    self.register = None
+                if self.promise.is_implied:     # without a promise, the record may change meanwhile: start again
+                    self.promise.drop()
                 table.backlog.check_deferred(0)
                 return table.backlog.await_read(self)
         except (RequestError, StoreError) as error:
@@ -392,8 +368,8 @@ cdef class Agreement(Ballot):
                 self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))
                 if injected("drop-own-epoch"): error.details.pop("round", None)
                 self.told_round = max(self.told_round, error.details.get("round", 0))
-        if proposal is not None and self.told_ballot and self.count > 1:
-            self.high = max(self.high, self.told_ballot)
+        if self.phase == ACCEPTING and self.told_ballot and self.count > 1:
+            self.contention.hear(self.told_ballot)
             return self.again()             # another node leads: the other seats would refuse too, a round trip later
         self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
         return self.fail(self.place(table.me))
@@ -407,12 +383,12 @@ cdef class Agreement(Ballot):
             return 0
         out.size = 0
         put_head(out, ARRAY, 5)
-        put_uint(out, PREPARE if self.proposal is None else ACCEPT)
+        put_uint(out, PREPARE if self.phase == PREPARING else ACCEPT)
         put_uint(out, self.rid)
         put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
         put_uint(out, self.round)
-        if self.proposal is None:
-            put_uint(out, self.ballot)
+        if self.phase == PREPARING:
+            put_uint(out, self.promise.ballot)
         else:
             put_record(out, self.proposal)
         for i in range(self.count):
@@ -424,14 +400,11 @@ cdef class Agreement(Ballot):
 
     cdef int check_quorum(self) except -1:
         cdef ChangeRequest request
-        cdef list batch
         if self.majority(pending=False, same=False, digest=0):
-            self.tries = 0
-            self.stale_ns = 0
+            self.contention.tries = self.contention.stale_ns = 0
             if self.phase == ACCEPTING:
-                batch, self.batch = self.batch, []
                 self.phase = ANSWERING
-                for request in batch:
+                for request in self.queue.take_batch():
                     request.answer(request.outcome.register)
                 return self.advance()
             outdated = self.round != self.table.replica.round
@@ -441,26 +414,18 @@ cdef class Agreement(Ballot):
             return self.prepared()
         if self.majority(pending=True, same=False, digest=0):
             return 0
-        for request in self.unsent or ():   # the store has refused the only vote, so the outcome is known
-            request.tried = False
-        self.high = max(self.high, self.told_ballot)
+        if self.promise.is_implied:         # the store has refused the only vote, so the outcome is known
+            for request in self.queue.unsent:
+                request.tried = False
+        self.contention.hear(self.told_ballot)
         if self.told_ballot or self.told_round:
             return self.again()
         return self.abandon("unavailable", no_majority(self.holders))
 
     cdef int again(self) except -1:
         """Start again, after a pause that grows, since another node leads too or a round has begun."""
-        cdef RequestTable table = self.table
-        cdef int64_t pause_ns = (table.random64() % (BUCKET_NS << min(self.tries, 4))) if self.tries else 0
-        cdef uint64_t round = self.told_round
-        if round > table.replica.round:     # this node may yet be asked to agree to that round
-            self.stale_ns = self.stale_ns or table.now_ns
-            if table.now_ns - self.stale_ns >= STALE_WAIT_NS:
-                table.node.follow_round(round)
-            else:
-                pause_ns = max(pause_ns, BUCKET_NS)
-        self.tries += 1
-        self.register = None
+        cdef int64_t pause_ns = self.contention.back_off(self.table, self.told_round)
+        self.promise.drop()
         return self.advance() if pause_ns < BUCKET_NS else self.pause(pause_ns)
 
     cdef int pause(self, int64_t pause_ns) except -1:
@@ -476,7 +441,7 @@ cdef class Agreement(Ballot):
         cdef int64_t trip_ns = 0
         cdef Peer peer
         cdef int i
-        if promised(own) == promise_of(self.ballot):
+        if promised(own) == promise_of(self.promise.ballot):
             return 0
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
@@ -493,12 +458,10 @@ cdef class Agreement(Ballot):
     cdef int abandon(self, str code, str message) except -1:
         """Answer all who wait that there is no agreement."""
         cdef ChangeRequest request
-        cdef list waiting = self.batch + self.line
         self.finish()
-        self.batch, self.line = [], []
-        self.register = None
+        self.promise.drop()
         self.phase = ANSWERING
-        for request in waiting:
+        for request in self.queue.take_all():
             request.give_up(code, message)
         return self.advance()
 
