@@ -17,7 +17,7 @@ PURE = ["access", "address", "advice", "backoff", "errors", "limits", "protocol"
 REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "replica", "pages", "feed", "listing"]
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["bugs", "xxh3", "codec", "checksum", "clock", "keys", "states"],
+    "": ["bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states"],
     "client": [
         "arguments",
         "messages",

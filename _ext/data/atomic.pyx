@@ -368,6 +368,7 @@ cdef Record _record(uint64_t promise, uint64_t ballot, uint64_t time, const Vers
         record.entries[1].counter = ballot
         record.entries[1].time = time
         record.entry_count = 2
+    if version != NULL:
         record.keep(version)
     record.last = UINT64_MAX                # it goes by an agreed round alone
     return record
@@ -376,7 +377,8 @@ cdef Record _record(uint64_t promise, uint64_t ballot, uint64_t time, const Vers
 cdef Record with_promise(Record record, uint64_t ballot):
     """Return *record* with a higher promise. The accepted state stays."""
     cdef uint64_t before = accepted(record)
-    return _record(ballot, before, record.dots[0].time if before else 0, &record.dots[0] if before else NULL)
+    cdef const Version *state = record.find(ACCEPTED, before)   # a malformed record of a peer may lack it
+    return _record(ballot, before, 0 if state == NULL else state.time, state)
 
 
 cdef Record with_register(Register register, uint64_t ballot, uint64_t now):

@@ -14,10 +14,11 @@ from libc.string cimport memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES
-from dynafast._ext.data.atomic cimport is_atomic
+from dynafast._ext.data.atomic cimport accepted, is_atomic, promised
 from dynafast._ext.data.cache cimport HotRecords
 from dynafast._ext.data.hints cimport find_hint
-from dynafast._ext.data.record cimport HINTS_MAX, gone_at, stored_bytes
+from dynafast._ext.data.record cimport HINTS_MAX, covers_context, gone_at, stored_bytes
+from dynafast._ext.invariants cimport violated
 
 DEFAULT_HINT_BYTES_MAX = 1 << 30
 DEFAULT_CACHE_BYTES = 64 << 20
@@ -31,6 +32,16 @@ _ROUND = b"round"
 
 cdef object _OBJECTS = Family.OBJECTS
 cdef object _META = Family.META
+
+
+cdef inline int _check_successor(Record held, Record record, bint atomic) except -1:
+    """Stop the node unless *record* knows all that *held* does. Only garbage collection may forget anything."""
+    if atomic:
+        if promised(record) < promised(held) or accepted(record) < accepted(held):
+            violated("a write would take back a promise or a vote")
+    elif not covers_context(record, held):
+        violated("a write would replace a record that it has not seen")
+    return 0
 
 
 cdef class Replica(Records):
@@ -104,7 +115,9 @@ cdef class Replica(Records):
         cdef Py_ssize_t mark = self.journal.pending.size
         cdef bytes data = None
         cdef bint hinted = target != 0 and find_hint(local, target) < 0
+        cdef bint atomic = is_atomic(object_key)
         cdef int i
+        _check_successor(held, record, atomic)
         for i in range(held.dot_count if held is not record else 0):
             self.outdated += held.dots[i].expiry != 0
         try:
@@ -123,7 +136,7 @@ cdef class Replica(Records):
             self.damaged.discard(object_key)
         if hinted:
             return False
-        if is_atomic(object_key):
+        if atomic:
             self.unsynced[object_key] = self.disk.sequence + stage
         self.remember(object_key, record, local, data, SEAL_BYTES if stage else 0)
         return stage

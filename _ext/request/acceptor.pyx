@@ -1,4 +1,7 @@
-"""The acceptor's side of agreements about atomic keys: promises ballots and accepts proposals."""
+"""The acceptor's side of agreements about atomic keys: promises ballots and accepts proposals.
+
+`may_promise` and `may_accept` are the two rules of Paxos. Bulk writes and the shortcut of a single node use them too.
+"""
 
 from dynafast.errors import RefusedError, RequestError, StoreError
 
@@ -6,11 +9,31 @@ from cpython.bytes cimport PyBytes_GET_SIZE
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.data.atomic cimport accepted, is_atomic, promise_of, promised, with_promise
+from dynafast._ext.data.atomic cimport accepted, is_atomic, is_decided, promise_of, promised, with_promise
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
 from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of, position_in
 from dynafast._ext.wire.connection cimport Connection
+
+
+cdef bint may_promise(Record held, uint64_t ballot) noexcept:
+    """Whether a node with the record *held* may promise *ballot*. It does so once, so two leaders never share one."""
+    if injected("promise-twice") and ballot == promised(held): return ballot > accepted(held)
+    return ballot > promised(held) and ballot > accepted(held)
+
+
+cdef bint may_accept(Record held, uint64_t ballot) noexcept:
+    """Whether it may accept a state under *ballot*: it has neither promised nor accepted a higher one.
+
+    There is no exception for a state that the node has already. That may have come by repair, which is not a vote.
+    """
+    if injected("accept-known") and ballot == accepted(held): return True
+    return promise_of(ballot) >= promised(held) and ballot >= accepted(held)
+
+
+cdef bint is_proposal(Record record) noexcept:
+    """Whether a peer's record has a state, and the promise of that state's ballot. It will replace this node's."""
+    return accepted(record) != 0 and is_decided(record)
 
 
 cdef bint cast_vote(
@@ -38,13 +61,7 @@ cdef bint cast_vote(
     if held is None:
         return False
     promise, state = promised(held), accepted(held)
-    if proposal is None:
-        refused = ballot <= promise or ballot <= state
-        if injected("promise-twice"): refused = ballot < promise or ballot <= state
-    else:
-        refused = promise_of(ballot) < promise or ballot < state
-        if injected("accept-known") and ballot == state: refused = False
-    if refused:
+    if not (may_promise(held, ballot) if proposal is None else may_accept(held, ballot)):
         raise RefusedError("a higher ballot was promised", {"ballot": max(promise, state)}, code="outbid")
     voter.held = held
     if proposal is None:
@@ -73,7 +90,7 @@ cdef int on_ballot(
             answer = show_record(table, conn, id, partition)
         else:
             state = decode_record(proposal)
-            ballot = accepted(state)
+            ballot = accepted(state) if is_proposal(state) else 0
             answer = acceptance = Acknowledgement.__new__(Acknowledgement)
             acceptance.table = table
             acceptance.peer = conn

@@ -21,10 +21,11 @@ from dynafast._ext.data.atomic cimport Register
 from dynafast._ext.data.change cimport READ, RUN
 from dynafast._ext.data.record cimport Record, decode_record
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
+from dynafast._ext.request.counting cimport count_votes, hosts_needed, majority as majority_of, reaches, seats_to_agree
 from dynafast._ext.request.messages cimport DIRECT_MAX
-from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot, count_bits
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot
 from dynafast._ext.request.table cimport ATOMIC_CHANGING, ATOMIC_READING, Request, RequestTable, log_if_slow
-from dynafast._ext.request.view cimport Peer, count_seats
+from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED
 
 
@@ -46,13 +47,13 @@ cdef class Ballot(Quorum):
     cdef int open(self, int64_t patience_ms) except -1:
         """Begin to ask: fill in the seats. Raises RefusedError if this node serves none of them itself."""
         cdef RequestTable table = self.table
-        cdef int replicas = table.view.replicas, majority = replicas // 2 + 1
+        cdef int replicas = table.view.replicas, quorum = majority_of(replicas)
         self.finish()
         if table.view.mine(self.partition) == 0:
             raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
         self.enter_holders()
-        self.wanted = majority if self.hosts >= majority else replicas
-        self.need = min(majority, self.hosts)
+        self.wanted = seats_to_agree(quorum, self.hosts, replicas)
+        self.need = hosts_needed(quorum, self.hosts)
         self.records = [None] * self.count
         self.told_ballot = self.told_round = 0
         return table.enlist(self, patience_ms)
@@ -67,18 +68,19 @@ cdef class Ballot(Quorum):
         cdef uint8_t[SLOTS_MAX] masks
         cdef int[SLOTS_MAX] hosts
         cdef Slot *slot
-        cdef uint8_t every = 0
-        cdef int i
+        cdef uint8_t mask
+        cdef int i, votes = 0
         for i in range(self.count):
             slot = &self.slots[i]
-            hosts[i] = slot.host
-            masks[i] = 0
+            mask = 0
             if slot.state == DONE and (not same or slot.digest == digest):
-                masks[i] = slot.stated
+                mask = slot.stated
             elif slot.state == ASKED and pending:
-                masks[i] = slot.expected
-            every |= masks[i]
-        return count_bits(every) >= self.wanted and count_seats(masks, hosts, self.count) >= self.need
+                mask = slot.expected
+            if mask:
+                masks[votes], hosts[votes] = mask, slot.host
+                votes += 1
+        return reaches(count_votes(masks, hosts, votes), self.wanted, self.need)
 
     cdef int heard(self, int place, uint8_t seats, Record record) except -1:
         """Count an answer: *record* is what the node had; None: nothing, or it does not matter."""

@@ -245,6 +245,8 @@ cdef class Coordinator(RequestTable):
         cdef Peer peer = conn.peer
         peer.heard_ns = self.now_ns
         try:
+            if op == ERROR:
+                _check_error(body)
             if id == 0 and op == ERROR:
                 self.dismissed(peer, body, rest)
             elif request is not None:       # else the request has ended
@@ -515,6 +517,13 @@ cdef inline int _sample(RequestTable table, Connection conn, bytes key, bint ato
     """Offer a request to the sampler. *atomic*: its key is stored with `ATOMIC_PREFIX`, which it does not have yet."""
     table.sampler.countdown -= 1
     return 0 if table.sampler.countdown else table.sampler.take(conn, key, atomic, writes, table.now_ns)
+
+
+cdef int _check_error(const Cursor *body) except -1:
+    message = decode_item(body.at, body.end - body.at)
+    if len(message) != 5 or not isinstance(message[2], str):
+        raise ValueError("an ERROR must have a code, a message and details")
+    return 0
 
 
 cdef int _refuse_reserved(Connection conn, uint64_t id, bytes prefix) except -1:

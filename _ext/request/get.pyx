@@ -17,6 +17,7 @@ from dynafast._ext.codec cimport Buffer, Cursor, put_uint, read_bool, read_null,
 from dynafast._ext.data.record cimport Local, Record, close_context, decode_record
 from dynafast._ext.keys cimport name_offset
 from dynafast._ext.request.activity cimport DISK, Cause
+from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport DIRECT_MAX, put_context, put_live, put_store, send_fetch
 from dynafast._ext.request.quorum cimport (
     ASKED,
@@ -28,7 +29,6 @@ from dynafast._ext.request.quorum cimport (
     SPARE,
     Quorum,
     Slot,
-    count_bits,
     put_receipt,
 )
 from dynafast._ext.request.table cimport (

@@ -30,7 +30,6 @@ from dynafast._ext.data.atomic cimport (
     accepted,
     is_atomic,
     promise_of,
-    promised,
     register_of,
     with_promise,
     with_register,
@@ -39,6 +38,7 @@ from dynafast._ext.data.record cimport Local, Record, Version, decode_record, lo
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport item_start
+from dynafast._ext.request.acceptor cimport is_proposal, may_accept, may_promise
 from dynafast._ext.request.coordinator cimport Coordinator
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.states cimport IS_COLLECTION, KEEPS_VALUE, State, StatePage, Value, is_live, read_value
@@ -425,7 +425,7 @@ def prepare(Coordinator coordinator not None, uint64_t ballot, list keys not Non
         for i in range(len(keys)):
             if (held := seat.load(i, &local)) is None:
                 continue
-            is_outbid = is_atomic(keys[i]) and ballot <= max(promised(held), accepted(held))
+            is_outbid = is_atomic(keys[i]) and not may_promise(held, ballot)
             if injected("page-promised-below"): is_outbid = False
             if is_outbid or held.value_bytes() > HELD_MAX:
                 seat.seats[i] = 0
@@ -457,9 +457,9 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
             if (held := seat.load(i, &local)) is None:
                 continue
             if is_atomic(key):
-                is_outbid = promise_of(accepted(record)) < promised(held) or accepted(record) < accepted(held)
+                is_outbid = not may_accept(held, accepted(record))
                 if injected("page-accepted-below"): is_outbid = False
-                if is_outbid or not accepted(record):
+                if is_outbid or not is_proposal(record):
                     seat.seats[i] = 0
                 else:
                     seat.keep(key, held, record, &local)

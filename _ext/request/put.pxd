@@ -41,7 +41,6 @@ cdef class Put(Quorum):
     cdef int fate(self) except -1
     cdef int vote(self, bint synced) except -1
     cdef bint synced_enough(self, bint pending) noexcept
-    cdef int most(self, int wanted) noexcept
     cdef bint can_replace(self) noexcept
     cdef int replicate(self) except -1
     cdef int send(self, int place, Record record) except -1

@@ -28,6 +28,8 @@ from dynafast._ext.data.record cimport (
     supersedes,
     write_name,
 )
+from dynafast._ext.invariants cimport violated
+from dynafast._ext.request.counting cimport hosts_needed, reaches
 from dynafast._ext.request.dots cimport DotIssuer, written_since
 from dynafast._ext.request.messages cimport (
     DIRECT_MAX,
@@ -48,6 +50,7 @@ from dynafast._ext.request.table cimport (
     Deferred,
     Operation,
     RequestTable,
+    check_synced,
     deadline_of,
     log_if_slow,
     position_in,
@@ -280,8 +283,8 @@ cdef class Put(Quorum):
     cdef bint synced_enough(self, bint pending) noexcept:
         """Whether enough nodes have synced the write (option dw). *pending*: count the responses that may come."""
         cdef int wanted = self.options.durable
-        return wanted == 0 or (
-            self.seats(primaries=False, pending=pending, synced=True) >= self.most(wanted) and self.united >= wanted
+        return wanted == 0 or reaches(
+            self.tally(primaries=False, pending=pending, synced=True), wanted, hosts_needed(wanted, self.hosts)
         )
 
     cdef bint hopeless(self) noexcept:
@@ -291,12 +294,8 @@ cdef class Put(Quorum):
         """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
         cdef int wanted = self.options.durable
         return Quorum.lacking(self, pending) or self.short_of(
-            "synced replicas", self.most(wanted), wanted, pending, primaries=False, synced=True
+            "synced replicas", hosts_needed(wanted, self.hosts), wanted, pending, primaries=False, synced=True
         )
-
-    cdef int most(self, int wanted) noexcept:
-        """Return *wanted*, or the number of hosts that serve the partition if that is less."""
-        return min(wanted, self.hosts)
 
     cdef int vote(self, bint synced) except -1:
         """Count this node's own record as its answer."""
@@ -304,6 +303,8 @@ cdef class Put(Quorum):
         cdef Slot *slot
         if place < 0 or self.slots[place].state != ASKED:
             return 0
+        if synced:
+            check_synced(self)
         slot = &self.slots[place]
         slot.state = DONE
         slot.done_ns = self.table.now_ns
@@ -442,6 +443,8 @@ cdef class Put(Quorum):
         return REMOVING if self.value is None else WRITING, self.key
 
     cdef int reply(self) except -1:
+        if self.count_in(DONE) < self.need:
+            violated("a write would be acknowledged with fewer responses than its quorum")
         self.table.stats.note(self.client, REMOVING if self.value is None else WRITING, self.arrived_ns)
         cdef bint large = self.options.returns and self.record.value_bytes() >= DIRECT_MAX
         return self.client.written(self.client_id, self, large)

@@ -1,10 +1,11 @@
 """See ``_ext/request/quorum.pyx``."""
 
 from cpython.object cimport PyObject
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int8_t, int64_t, uint8_t, uint64_t
 
 from dynafast._ext.codec cimport Buffer
 from dynafast._ext.request.activity cimport Cause
+from dynafast._ext.request.counting cimport Tally
 from dynafast._ext.request.table cimport Request, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection
@@ -30,15 +31,16 @@ cdef enum State:
     SPARE = 4                       # not asked, as long as the others are enough
 
 
+# Keep this small: Python's fast allocator serves a `Get` only up to 512 bytes.
 cdef struct Slot:                   # one node that a request asks
     PyObject *peer                  # borrowed from `holders` or `others` of the request
-    int state
     int host
-    int target                      # of a fallback: index of the slot that it stands in for; else -1
     bint extra                      # a target without a seat: it gets the write, but the quorum does not need it
     bint kept                       # DONE: the fallback stored the write as a hint, or has answered a read
     bint synced                     # DONE: the node has fsynced the write
     bint covered                    # not DONE, but a fallback or a hint makes up for it
+    int8_t state
+    int8_t target                   # of a fallback: index of the slot that it stands in for; else -1
     uint8_t expected                # the node's seats, as this node's view has them; of a fallback, those of its target
     uint8_t stated                  # the node's seats, as its answer states them
     uint64_t digest                 # of the record that the node answered to a get; 0: none
@@ -59,8 +61,6 @@ cdef class Quorum(Request):
     cdef int wanted_primaries       # how many of `wanted` must answer themselves, not through fallbacks
     cdef int primaries              # how many of `need`, likewise
     cdef int hosts                  # that serve the partition, as this node's view has it
-    cdef int united                 # distinct seats, on whatever hosts, in the last count of `seats`
-    cdef int voters                 # nodes that have these seats, in the last count of `seats`
     cdef int64_t started_ns
     cdef int64_t arrived_ns         # before `started_ns` if the request was deferred
     cdef bint awaited_record        # it was deferred until its record was read
@@ -82,6 +82,7 @@ cdef class Quorum(Request):
     cdef int enter_holders(self) except -1
     cdef int stand_in(self, int place) except -2
     cdef int count_in(self, State state) noexcept
+    cdef Tally tally(self, bint primaries, bint pending, bint synced) noexcept
     cdef int seats(self, bint primaries, bint pending, bint synced) noexcept
     cdef bint enough(self, bint primaries, bint pending) noexcept
     cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced)
@@ -108,5 +109,4 @@ cdef class Quorum(Request):
 
 
 cdef int put_receipt(Buffer out, int need, int primaries, int fallbacks, int synced, int flags) except -1
-cdef int count_bits(uint8_t mask) noexcept
 cdef object too_many(int asked, int replicas)

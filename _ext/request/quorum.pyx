@@ -1,7 +1,6 @@
 """Quorums: which nodes a request asks, which have answered, with which seats, and whether that is enough.
 
-Quorums count distinct seats on distinct hosts, as the answering nodes state them. At most one fallback counts for the
-seat of the node that it stands in for.
+`counting` has the rules. At most one fallback counts for the seat of the node that it stands in for.
 """
 
 from dynafast.errors import BadRequestError, UnavailableError
@@ -14,17 +13,10 @@ from libc.string cimport memcpy, memset
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
+from dynafast._ext.request.counting cimport Tally, count_votes, hosts_needed, missing, reaches
 from dynafast._ext.request.table cimport Request, RequestTable, log_if_slow, object_key_of
-from dynafast._ext.request.view cimport Peer, View, count_seats
+from dynafast._ext.request.view cimport SEATS_MAX, Peer, View
 from dynafast._ext.wire.connection cimport PEER, Connection
-
-
-cdef int count_bits(uint8_t mask) noexcept:
-    cdef int count = 0
-    while mask:
-        mask &= mask - 1
-        count += 1
-    return count
 
 
 cdef object too_many(int asked, int replicas):
@@ -62,9 +54,9 @@ cdef class Quorum(Request):
         self.partition = partition
         self.enter_holders()
         self.wanted = need
-        self.need = need if need < self.hosts else self.hosts
+        self.need = hosts_needed(need, self.hosts)
         self.wanted_primaries = primaries
-        self.primaries = primaries if primaries < self.hosts else self.hosts
+        self.primaries = hosts_needed(primaries, self.hosts)
         if self.started_ns == 0:
             self.started_ns = table.now_ns
             self.arrived_ns = table.arrival()
@@ -209,7 +201,11 @@ cdef class Quorum(Request):
         return True
 
     cdef int seats(self, bint primaries, bint pending, bint synced) noexcept:
-        """Count distinct seats on distinct hosts.
+        """Return the distinct seats on distinct hosts of `tally`."""
+        return self.tally(primaries, pending, synced).replicas
+
+    cdef Tally tally(self, bint primaries, bint pending, bint synced) noexcept:
+        """Count the responses.
 
         Args:
             primaries: leave out fallbacks.
@@ -219,13 +215,11 @@ cdef class Quorum(Request):
         cdef uint8_t[SLOTS_MAX] masks
         cdef int[SLOTS_MAX] hosts
         cdef Slot *slot
-        cdef int i, j, some = 0
-        cdef uint8_t mask, every = 0
-        cdef bint plain = True              # the usual case: one seat per node, and all seats and hosts are distinct
+        cdef int i, votes = 0
+        cdef uint8_t mask
         for i in range(self.count):
             slot = &self.slots[i]
-            hosts[i] = slot.host
-            masks[i] = mask = 0
+            mask = 0
             if slot.target < 0:
                 if slot.state == DONE:
                     mask = slot.stated if slot.synced or not synced else 0
@@ -235,20 +229,11 @@ cdef class Quorum(Request):
                 (pending and slot.state == ASKED) or (self.counted(i) and (slot.synced or not synced))
             ):
                 mask = slot.expected
-            if mask == 0:
-                continue
-            if mask & (mask - 1) or mask & every:
-                plain = False
-            for j in range(i):
-                if masks[j] and hosts[j] == slot.host:
-                    plain = False
-            masks[i] = mask
-            every |= mask
-            some += 1
-        self.united = some if plain else count_bits(every)
-        self.voters = some
-        if injected("count-nodes"): return self.count_in(DONE) + (self.count_in(ASKED) if pending else 0)
-        return some if plain else count_seats(masks, hosts, self.count)
+            if mask:
+                masks[votes], hosts[votes] = mask, slot.host
+                votes += 1
+        if injected("count-nodes"): return Tally(votes, SEATS_MAX, self.count_in(DONE) + pending * self.count_in(ASKED))
+        return count_votes(masks, hosts, votes)
 
     cdef int count_in(self, State state) noexcept:
         """Return how many of the nodes are in *state*."""
@@ -265,17 +250,10 @@ cdef class Quorum(Request):
         """Whether the answers make the quorum; with *primaries*, the part of it that may not come from fallbacks.
 
         *pending*: include the answers that may still come.
-
-        If fewer hosts serve the partition than the client asked for, those are enough. But the answers must state as
-        many seats as the client asked for. Otherwise a write by an old view and a read by a new one might not meet.
         """
         cdef int least = self.primaries if primaries else self.need
-        if least == 0:
-            return True
-        if self.seats(primaries, pending, synced=False) < least:
-            return False
-        if injected("count-nodes"): return True
-        return self.united >= (self.wanted_primaries if primaries else self.wanted)
+        cdef int wanted = self.wanted_primaries if primaries else self.wanted
+        return least == 0 or reaches(self.tally(primaries, pending, synced=False), wanted, least)
 
     cdef bint met(self) noexcept:
         return self.enough(primaries=False, pending=False) and self.enough(primaries=True, pending=False)
@@ -295,12 +273,11 @@ cdef class Quorum(Request):
 
     cdef object short_of(self, str what, int least, int wanted, bint pending, bint primaries, bint synced):
         """Return the result of `lacking` if `seats` counts fewer than *least* hosts or *wanted* seats; else None."""
-        cdef int have = self.seats(primaries, pending, synced)
-        if have < least:
-            return "distinct hosts" if min(self.united, self.voters) >= least else what, least, have
-        if self.united < wanted:            # a seat is moving from one node to another
-            return what, wanted, self.united
-        return None
+        cdef Tally tally = self.tally(primaries, pending, synced)
+        cdef tuple numbers = missing(tally, wanted, least)
+        if tally.replicas < least <= min(tally.seats, tally.nodes):
+            what = "distinct hosts"
+        return None if numbers is None else (what, *numbers)
 
     cdef int check_quorum(self) except -1:
         """Answer the client as soon as the outcome is certain. End the request when no node can answer any more."""

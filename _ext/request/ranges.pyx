@@ -17,6 +17,7 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Cursor, decode_item, read_expect
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.activity cimport FSYNC, Cause
+from dynafast._ext.request.counting cimport seats_to_agree
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
@@ -93,8 +94,8 @@ cdef class Range(Get):
         """Read this node's slice, and ask the other replicas unless it is enough."""
         cdef RequestTable table = self.table
         cdef int mine = self.place(table.me)
-        if self.query.span.atomic and self.hosts < self.wanted:     # as in a `Ballot`: then all seats must respond
-            self.wanted = table.view.replicas
+        if self.query.span.atomic:
+            self.wanted = seats_to_agree(self.wanted, self.hosts, table.view.replicas)
         self.slices = {}
         self.found = table.replica.nothing
         self.round = table.replica.round

@@ -15,8 +15,9 @@ from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.activity cimport NOTABLE_NS
 from dynafast._ext.request.agreement cimport Proposer, readable
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
+from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport send_fetch
-from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot, count_bits
+from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
@@ -24,6 +25,7 @@ from dynafast._ext.request.table cimport (
     ATOMIC_READING,
     Deferred,
     RequestTable,
+    check_synced,
     deadline_of,
     object_key_of,
     position_in,

@@ -4,6 +4,7 @@
 # wait for the disk, for memory or for other requests on the key is left to those.
 
 from dynafast._ext.data.atomic cimport STEPS, accepted, promise_of, promised, register_of, with_register
+from dynafast._ext.request.acceptor cimport may_accept
 from dynafast._ext.request.agreement cimport apply_change, release
 
 
@@ -63,9 +64,11 @@ cdef bint _change_alone(Proposer proposer, LoneChange request, bytes object_key)
         return False
     if register.is_over(now) and not table.clock.verified:
         return False
+    ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
+    if not may_accept(held, ballot):        # the ballots have overflowed
+        return False
     register = apply_change(request, register.ended(now, max(now, epoch + 1)), now, epoch)
     request.change.replies = None           # they are kept for a second try, and there is none
-    ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
     written = with_register(register, ballot, now)
     try:
         table.commits.keep(object_key, held, written, &local, target=0)
@@ -88,4 +91,5 @@ cdef class LoneChange(ChangeRequest):
         return self.refuse("unavailable", f"the only replica cannot write: {error}")
 
     cdef int covered(self) except -1:
+        check_synced(self)
         return self.answer(self.outcome.register)

@@ -15,7 +15,15 @@ from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, Version, decode_record, floor_of, put_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
-from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Request, RequestTable, object_key_of, position_in
+from dynafast._ext.request.table cimport (
+    DEFERRED_MS,
+    Deferred,
+    Request,
+    RequestTable,
+    check_synced,
+    object_key_of,
+    position_in,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport DURABLE, FETCHED, LARGE, REPAIR, REPORT, STORED, Connection
 
@@ -199,6 +207,8 @@ cdef class Acknowledgement(Request):
         cdef RequestTable table = self.table
         cdef Connection conn = self.peer
         cdef Buffer out = table.scratch
+        if synced:
+            check_synced(self)
         out.size = 0
         put_head(out, ARRAY, 6)
         put_uint(out, STORED)
@@ -228,6 +238,7 @@ cdef class RecordAnswer(Request):
         return self.table.fail_store(self.peer, self.peer_id, error)
 
     cdef int covered(self) except -1:
+        check_synced(self)
         return _send_fetched(self.table, self.peer, self.peer_id, self.seats, self.round, self.held, self.same)
 
 

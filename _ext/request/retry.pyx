@@ -7,6 +7,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
 from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.counting cimport overlapping
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.relay cimport relays_writes
@@ -143,7 +144,8 @@ cdef int inquire(
     inquiry.round = table.replica.round
     try:
         inquiry.start(
-            table, conn, id, key, position, table.view.replicas - table.write_quorum + 1, primaries=0, strict=True,
+            table, conn, id, key, position, overlapping(table.write_quorum, table.view.replicas), primaries=0,
+            strict=True,
         )
         inquiry.begin(options.timeout_ms, None)
     except RequestError as error:

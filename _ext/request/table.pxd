@@ -7,6 +7,7 @@ from dynafast._ext.codec cimport Buffer, Cursor
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, RETRY_MS, Local, Record
 from dynafast._ext.data.replica cimport Replica
+from dynafast._ext.invariants cimport violated
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.activity cimport Sampler, SlowLog
 from dynafast._ext.request.view cimport Peer, View
@@ -25,6 +26,7 @@ cdef enum:
 cdef class Operation(Outcome):      # `Quorum` must be an Outcome as well, and a Cython class has only one base
     cdef uint64_t rid
     cdef uint64_t sequence          # of the store: this waits for a flush that covers it
+    cdef bint is_synced             # such a flush has ended; only `GroupCommit` sets this
     cdef int64_t deadline_ns
     cdef bytes object_key
     cdef Record held                # of a vote or a response: the record that this node had
@@ -225,6 +227,11 @@ cdef inline int log_if_slow(Request request, Connection client, int64_t arrived_
     if request.table.now_ns - arrived_ns >= request.table.slow_log.threshold_ns:
         return request.log_slow(client, arrived_ns, error)
     return 0
+
+
+cdef inline int check_synced(Operation operation) except -1:
+    """Call this before telling anybody that the write of *operation* is durable."""
+    return 0 if operation.is_synced else violated("a write would be reported as durable before its fsync")
 
 
 cdef inline uint64_t max_age(uint64_t ttl_ms) noexcept:

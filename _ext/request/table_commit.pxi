@@ -79,5 +79,6 @@ cdef class GroupCommit:
             covered = self.waiting[:count]
             del self.waiting[:count]
             for request in covered:
+                (<Operation>request).is_synced = True
                 (<Operation>request).covered()
         return 0

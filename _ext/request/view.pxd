@@ -39,6 +39,3 @@ cdef class View:
     cdef Py_ssize_t locate(self, uint64_t position) noexcept
     cdef uint8_t mine(self, Py_ssize_t partition) noexcept
     cdef const uint8_t *row(self, Py_ssize_t partition) noexcept
-
-
-cdef int count_seats(const uint8_t *masks, const int *hosts, int count) noexcept

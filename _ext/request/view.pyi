@@ -1,9 +1,7 @@
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import final
 
 from dynafast._ext.wire.connection import Connection
-
-def distinct_seats(answers: Iterable[tuple[int, int]]) -> int: ...
 
 @final
 class Peer:

@@ -1,7 +1,6 @@
-"""Which nodes serve each partition, and which are its fallbacks, as one node sees it; and how seats are counted.
+"""Which nodes serve each partition, and which are its fallbacks, as one node sees it.
 
-R and W count distinct seats on distinct hosts (docs/internals/architecture.md, "Seats"); `distinct_seats` computes that
-number. The node writes the rows of a `View` when members or seats change, and the request path reads them.
+The node writes the rows of a `View` when members or seats change, and the request path reads them.
 
 May not: send anything, or decide which nodes should serve a partition.
 """
@@ -13,68 +12,9 @@ from dynafast._ext.codec cimport load_be
 
 cdef enum:
     LINK_BACKLOG_MAX = 64 * 1024 * 1024   # a peer counts as unreachable while more bytes for it are unsent
-    COUNTED_MAX = 64                # most answers that `count_seats` takes
     NODE_ID_SIZE = 8
 
 cdef double LATENCY_SHARE = 0.1     # of the newest answer in a peer's smoothed latency
-
-
-cdef bint _seat_host(const uint8_t *masks, int host, int *holder, int *visited) noexcept:
-    """Kuhn's augmenting step: find a seat for *host*; if necessary, move earlier hosts to other seats of theirs."""
-    cdef int seat
-    for seat in range(SEATS_MAX):
-        if masks[host] >> seat & 1 and not visited[0] >> seat & 1:
-            visited[0] |= 1 << seat
-            if holder[seat] < 0 or _seat_host(masks, holder[seat], holder, visited):
-                holder[seat] = host
-                return True
-    return False
-
-
-cdef int count_seats(const uint8_t *masks, const int *hosts, int count) noexcept:
-    """Return the largest number of distinct seats on distinct hosts: a matching of hosts with seats.
-
-    *count* is at most COUNTED_MAX.
-    """
-    cdef uint8_t[COUNTED_MAX] merged
-    cdef int[COUNTED_MAX] names
-    cdef int[SEATS_MAX] holder
-    cdef int i, j, distinct = 0, total = 0, visited
-    for i in range(count):
-        if masks[i] == 0:
-            continue
-        for j in range(distinct):
-            if names[j] == hosts[i]:
-                merged[j] |= masks[i]
-                break
-        else:
-            names[distinct] = hosts[i]
-            merged[distinct] = masks[i]
-            distinct += 1
-    for i in range(SEATS_MAX):
-        holder[i] = -1
-    for i in range(distinct):
-        visited = 0
-        if _seat_host(merged, i, holder, &visited):
-            total += 1
-    return total
-
-
-def distinct_seats(answers):
-    """Return the largest number of distinct seats on distinct hosts among *answers* ``(host, seats as bits)``.
-
-    R and W count this number. There may be 64 answers at most.
-    """
-    cdef uint8_t[COUNTED_MAX] masks
-    cdef int[COUNTED_MAX] hosts
-    cdef int count = 0
-    for host, mask in answers:
-        if count == COUNTED_MAX:
-            raise ValueError(f"at most {COUNTED_MAX} answers")
-        hosts[count] = host
-        masks[count] = mask
-        count += 1
-    return count_seats(masks, hosts, count)
 
 
 cdef class Peer:

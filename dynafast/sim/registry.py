@@ -16,6 +16,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from dynafast._ext.bugs import inject
+from dynafast._ext.invariants import enforce
 from dynafast.sim.bugs import wrong
 from dynafast.sim.bugs.patches import ACTIVE, Bug, applied
 from dynafast.sim.checks.history import ViolationError
@@ -76,6 +77,7 @@ def injected(names: Iterable[str]) -> Iterator[None]:
             for one in bugs()[name].patches:
                 stack.enter_context(applied(one))
         inject(frozenset(ACTIVE), wrong)
+        stack.callback(enforce, enforce(not ACTIVE))
         yield
 
 

@@ -8,7 +8,7 @@ import pytest
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
-from dynafast._ext.request.view import distinct_seats
+from dynafast._ext.request.counting import distinct_seats
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key

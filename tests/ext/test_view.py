@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynafast._ext.request.view import Peer, View, distinct_seats
+from dynafast._ext.request.counting import distinct_seats
+from dynafast._ext.request.view import Peer, View
 
 ANSWERS = st.lists(st.tuples(st.integers(0, 4), st.integers(0, 255)), max_size=7)
 

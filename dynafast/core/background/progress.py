@@ -15,6 +15,7 @@ responding.
 from collections import defaultdict
 from dataclasses import dataclass
 
+from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster.state import ClusterState
@@ -113,7 +114,7 @@ class Progress:
     def can_spare(self, peer: Peer) -> bool:
         """Whether every key has its usual quorums without the host of *peer*."""
         view, facts = self._cluster.view, self._cluster.facts
-        if view.most <= max(facts.read_quorum, facts.write_quorum, facts.replicas // 2 + 1):
+        if view.most <= max(facts.read_quorum, facts.write_quorum, majority(facts.replicas)):
             return False
         return all(other.usable for other in view.peers if other.host != peer.host)
 

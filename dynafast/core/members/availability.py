@@ -1,13 +1,13 @@
 """Counts the partitions that can be read and written with the cluster's quorums, as one node sees its peers.
 
-Keys are spread evenly, so their share is that of the keys. The rules are those of ``_ext/request/quorum.pyx`` and
-``ballot.pyx``.
+Keys are spread evenly, so their share is that of the keys.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
-from dynafast._ext.request.view import Peer, distinct_seats
+from dynafast._ext.request.counting import has_seats, majority, shortfall
+from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.members.alarms import Alarms
 
@@ -22,31 +22,20 @@ class _Voters:
         self._peers = set(peers)
         self._hosts = {peer.host for peer in peers}
 
-    def replicas(self, seats: Seats) -> int:
-        """Return how many of a partition's own replicas count for a quorum."""
-        return distinct_seats([(peer.host, bits) for peer, bits in seats if peer in self._peers])
+    def votes(self, seats: Seats) -> list[tuple[int, int]]:
+        """Return the votes that a partition's own replicas can cast."""
+        return [(peer.host, bits) for peer, bits in seats if peer in self._peers]
 
     def have_quorum(self, seats: Seats, quorum: int) -> bool:
-        """Whether replicas and fallbacks make a quorum. It shrinks to the number of hosts that have a replica."""
+        """Whether the replicas make a quorum, with another host as the fallback for each missing one."""
         hosts = {peer.host for peer, _ in seats}
-        fallbacks = len(self._hosts) - len(self._hosts & hosts)
-        covered = _count(bits for peer, bits in seats if fallbacks or peer in self._peers)
-        return covered >= quorum and self.replicas(seats) + fallbacks >= min(quorum, len(hosts))
+        missing = [bits for peer, bits in seats if peer not in self._peers]
+        fallbacks = zip(self._hosts - hosts, missing, strict=False)
+        return shortfall([*self.votes(seats), *fallbacks], quorum, len(hosts)) is None
 
     def have_majority(self, seats: Seats, replicas: int) -> bool:
-        """Whether the replicas can agree. On fewer hosts than a majority, that takes all seats."""
-        majority, hosts = replicas // 2 + 1, len({peer.host for peer, _ in seats})
-        if hosts < majority:
-            return _count(bits for peer, bits in seats if peer in self._peers) == replicas
-        return self.replicas(seats) >= majority
-
-
-def _count(seats: Iterable[int]) -> int:
-    """Return the number of distinct seats in several sets of bits."""
-    union = 0
-    for bits in seats:
-        union |= bits
-    return union.bit_count()
+        """Whether the replicas can agree."""
+        return has_seats(self.votes(seats), majority(replicas), len({peer.host for peer, _ in seats}), replicas)
 
 
 class Availability(BackgroundTask):
@@ -73,7 +62,7 @@ class Availability(BackgroundTask):
         layouts = Counter(tuple(self.cluster.view.seats(partition)) for partition in range(facts.partitions))
         ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}
         for seats, count in layouts.items():
-            if readers.replicas(seats) and readers.have_quorum(seats, facts.read_quorum):
+            if readers.votes(seats) and readers.have_quorum(seats, facts.read_quorum):
                 ordinary["read"] += count
             if writers.have_quorum(seats, facts.write_quorum):
                 ordinary["write"] += count

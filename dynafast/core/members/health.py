@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import Any, NamedTuple
 
+from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.membership import Entry, is_node_id
@@ -137,8 +138,7 @@ class Health(BackgroundTask):
         if self.cluster.clock.ahead:
             return Fault.CLOCK_AHEAD
         # The hosts that this node cannot reach may all be dead. But it has no majority for any key then either.
-        majority = self.cluster.view.most // 2 + 1
-        if self.reached_hosts < majority <= hosts - self.reached_hosts:
+        if self.reached_hosts < majority(self.cluster.view.most) <= hosts - self.reached_hosts:
             return Fault.CUT_OFF
         most_hosts = max((report.hosts for id, report in self._reports.items() if self._is_usable(id)), default=0)
         if most_hosts >= self.reached_hosts + MISSED_HOSTS:

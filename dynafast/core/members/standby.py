@@ -9,12 +9,13 @@ May not: decide which role comes next. Clients do that (`dynafast.copies.mirror`
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any
 
 from dynafast._ext.clock import to_ms, to_seconds
 from dynafast._ext.codec import dumps, loads
-from dynafast._ext.request.view import Peer, distinct_seats
+from dynafast._ext.request.counting import has_seats, majority
+from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
@@ -28,16 +29,6 @@ TELL_NS = 500_000_000  # between two attempts to tell a peer of a new role
 _KEY = b"standby.role"
 
 Votes = tuple[tuple[int, int], ...]  # a host, and seats of one of its nodes, as bits
-
-
-@lru_cache(maxsize=4096)
-def has_seats(votes: Votes, wanted: int, hosts: int, replicas: int) -> bool:
-    """Whether *votes* are *wanted* seats on distinct hosts. If the partition has fewer *hosts*, it takes all seats."""
-    seats = 0
-    for _, stated in votes:
-        seats |= stated
-    enough = seats.bit_count() >= (wanted if hosts >= wanted else replicas)
-    return enough and distinct_seats(votes) >= min(wanted, hosts)
 
 
 class Standby(BackgroundTask):
@@ -245,4 +236,6 @@ class Standby(BackgroundTask):
         cluster, replicas = self.cluster, self.cluster.facts.replicas
         owners = cluster.seats.owners[partition].items()
         votes = tuple((cluster.peers[owner.node].host, 1 << seat) for seat, owner in owners if owner.node in nodes)
-        return has_seats(votes, replicas // 2 + 1, len({one.host for one in cluster.view.holders[partition]}), replicas)
+        return has_seats(
+            votes, majority(replicas), len({one.host for one in cluster.view.holders[partition]}), replicas
+        )

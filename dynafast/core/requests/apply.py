@@ -21,6 +21,7 @@ from typing import Any, Protocol
 
 from dynafast._ext.data.atomic import Register, register_of
 from dynafast._ext.keys import split_item
+from dynafast._ext.request.counting import has_seats, majority, overlapping
 from dynafast._ext.request.loading import PageBatch, accept, next_register, prepare
 from dynafast._ext.request.settle import merge_records, settle
 from dynafast._ext.request.view import Peer
@@ -29,7 +30,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.access import Level
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.standby import Standby, Votes, has_seats
+from dynafast.core.members.standby import Standby, Votes
 from dynafast.core.repair.answers import follow_refusal
 from dynafast.core.requests import loaded
 from dynafast.core.requests.apply_rows import Load, RowBatch
@@ -284,9 +285,11 @@ class _Request:
         self._collected = 0  # the highest GC epoch of a seat that was read
         self._problem: DynafastError | None = None
         facts = self._cluster.facts
-        majority = facts.replicas // 2 + 1
-        meeting = 0 if writer.mirror else facts.replicas - facts.write_quorum + 1  # a standby has no other writes
-        self._wanted = {"read": max(majority, meeting), "recheck": majority, "write": max(majority, facts.write_quorum)}
+        least = majority(facts.replicas)
+        meeting = (
+            0 if writer.mirror else overlapping(facts.write_quorum, facts.replicas)
+        )  # a standby has no other writes
+        self._wanted = {"read": max(least, meeting), "recheck": least, "write": max(least, facts.write_quorum)}
 
     def begin(self) -> None:
         """Read the keys."""

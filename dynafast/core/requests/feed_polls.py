@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from dynafast._ext.request.counting import majority
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.feed_log import FeedLog
@@ -28,7 +29,7 @@ RETRY = {"retry_after_ms": 100}
 
 def smallest_quorum(facts: ClusterFacts) -> int:
     """Return how many replicas suffice for some write: W for an ordinary key, and a majority for an atomic one."""
-    return min(facts.write_quorum, facts.replicas // 2 + 1)
+    return min(facts.write_quorum, majority(facts.replicas))
 
 
 @dataclass(slots=True)

@@ -20,12 +20,12 @@ from typing import Any
 from dynafast._ext.data.atomic import Register, is_atomic_key, is_decided, register_of
 from dynafast._ext.data.feed import recalls, register_tag, tag_of
 from dynafast._ext.data.record import Record, seal_context
+from dynafast._ext.request.counting import has_seats, majority
 from dynafast._ext.request.settle import settle
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.standby import has_seats
 from dynafast.core.repair.answers import ABSENT, follow_refusal
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.requests.feed_polls import RETRY, FeedPolls
@@ -228,7 +228,7 @@ class _Read:
     def __init__(self, task: FeedReads, quorum: int, done: Callable[[list[State | None]], None]) -> None:
         self._task, self._cluster, self._done = task, task.cluster, done
         self._replicas = self._cluster.facts.replicas
-        self._quorum = max(quorum, self._replicas // 2 + 1)  # of the seats that must be heard
+        self._quorum = max(quorum, majority(self._replicas))  # of the seats that must be heard
         self._epoch = self._cluster.replica.round  # the lowest in which one of the records was read
         self._keys: list[_Key] = []
         self._open: list[_Key] = []  # those for which this phase waits
@@ -339,10 +339,10 @@ class _Read:
         return one.state is not None
 
     def _is_majority(self, one: _Key, votes: Votes) -> bool:
-        return has_seats(tuple(votes.items()), self._replicas // 2 + 1, one.hosts, self._replicas)
+        return has_seats(votes.items(), majority(self._replicas), one.hosts, self._replicas)
 
     def _is_heard(self, one: _Key) -> bool:
-        return has_seats(tuple(one.heard.items()), self._quorum, one.hosts, self._replicas)
+        return has_seats(one.heard.items(), self._quorum, one.hosts, self._replicas)
 
 
 def state_of(key: bytes, record: Record, cluster: bytes) -> State:

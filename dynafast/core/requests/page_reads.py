@@ -17,12 +17,13 @@ from typing import Any
 
 from dynafast._ext.data.listing import Listing, pack_states
 from dynafast._ext.data.record import Record
+from dynafast._ext.request.counting import has_seats, majority, overlapping
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.standby import Votes, has_seats
+from dynafast.core.members.standby import Votes
 from dynafast.core.requests.feed_polls import RETRY, FeedPolls
 from dynafast.core.requests.feed_reads import ANSWER_MS, SIZE_MAX, FeedReads, State, state_of
 from dynafast.core.requests.rights import stored_prefixes
@@ -107,6 +108,8 @@ class PageReads(BackgroundTask):
         if not (end is None or is_uint(end)) or not isinstance(packed, bool) or (relay is not None and not is_relayed):
             raise BadRequestError("PAGE must have a prefix, a cursor or null, a position or null, a boolean and null")
         token_prefix = relay[0] if is_relayed else connection.prefix
+        if not isinstance(token_prefix, bytes | None):
+            raise BadRequestError("a relayed PAGE must have the prefix of its token, or null")
         wanted = self._select(prefix, cursor, token_prefix)
         if not all(Op.MATCH in cluster.peer_ops.get(one.id, (Op.MATCH,)) for one in cluster.membership.members()):
             raise RefusedError("some nodes run an earlier release: use SCAN and STATES", code="unknown-op")
@@ -319,7 +322,7 @@ class _Page:
     def _quorum(self) -> int:
         """Return how many seats must be heard: a majority, and enough to meet every acknowledged write."""
         facts = self.task.cluster.facts
-        return max(facts.replicas // 2 + 1, facts.read_quorum, facts.replicas - facts.write_quorum + 1)
+        return max(majority(facts.replicas), facts.read_quorum, overlapping(facts.write_quorum, facts.replicas))
 
     def _end_at(self, until: bytes) -> None:
         """Shorten the page. The last extent's digest may then cover too much, which makes the next seat list it."""

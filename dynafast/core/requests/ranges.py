@@ -4,6 +4,7 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.keys import item_key, item_start
+from dynafast._ext.request.counting import majority
 from dynafast._ext.request.page import cursor_name
 from dynafast._ext.request.slices import Span
 from dynafast._ext.wire.connection import Connection
@@ -54,9 +55,9 @@ class Ranges(BackgroundTask):
         if options.get("atomic"):
             if "r" in options or "pr" in options:
                 raise BadRequestError("options r and pr do not apply to atomic items, which are read from a majority")
-            stored, need = ATOMIC_PREFIX + stored, facts.replicas // 2 + 1
+            stored, need = ATOMIC_PREFIX + stored, majority(facts.replicas)
         elif options.get("majority"):
-            need = max(need, facts.replicas // 2 + 1)
+            need = max(need, majority(facts.replicas))
         self.cluster.clock.observe(options.get("time", 0))
         span, timeout_ms = self._span(stored, options), options.get("timeout", TIMEOUT_MS)
         self.runner.requests.read_range(connection, id, span, need, timeout_ms, [op.value, key, options])

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from dynafast._ext.data.atomic import is_atomic_key
 from dynafast._ext.data.listing import compare_rows, live_keys, read_rows
 from dynafast._ext.data.record import Record, seal_context
+from dynafast._ext.request.counting import shortfall
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
@@ -154,7 +155,6 @@ class Scans(BackgroundTask):
     def _page(self, connection: Connection, wanted: Selection) -> Generator[Step, Any, dict[str, object]]:
         """Return the response with the next keys."""
         cluster, arrived_ns = self.cluster, self.runner.now_ns
-        need = min(wanted.need, cluster.view.most)
         found: list[object] = []
         examined = rested_at = size = 0
         agreed = False  # whether this node alone can answer for the rest of the partition
@@ -170,7 +170,7 @@ class Scans(BackgroundTask):
             if agreed or examined - rested_at >= cluster.store.scan_limit:
                 rested_at = examined
                 yield Rest()
-            asking = self._ask(partition, after, wanted.prefix, need, agreed=agreed, keys_only=keys_only)
+            asking = self._ask(partition, after, wanted.prefix, wanted.need, agreed=agreed, keys_only=keys_only)
             try:
                 answers = yield from asking
             except UnavailableError:
@@ -192,7 +192,7 @@ class Scans(BackgroundTask):
                 resume = partition, after
         cursor = None if partition == cluster.facts.partitions else cursor_at(cluster.facts.cluster, *resume)
         self.runner.requests.scanned(connection, arrived_ns)
-        return {"keys": found, "cursor": cursor, "replicas": need}
+        return {"keys": found, "cursor": cursor, "replicas": min(wanted.need, cluster.view.most)}
 
     def _add(self, found: list[object], rows: dict[bytes, Record | None], wanted: Selection) -> int:
         """Append *rows* to the keys of a response; return the bytes of their values."""
@@ -212,18 +212,18 @@ class Scans(BackgroundTask):
     def _ask(
         self, partition: int, after: bytes, prefix: bytes, need: int, *, agreed: bool, keys_only: bool
     ) -> Generator[Step, Any, list[tuple[Peer, Listed]]]:
-        """Return what *need* replicas on distinct hosts have next, without those that have the same as this node.
+        """Return what a quorum of *need* replicas has next, without those that have the same as this node.
 
         This node reads its own records last. So they include whatever another replica had when it compared the roots.
         *agreed*: enough of them have done so for this request.
         """
         me = self.cluster.me
         answers: list[tuple[Peer, Listed]] = []
-        if self.cluster.view.own[partition]:
+        if seats := self.cluster.view.own[partition]:
             if not agreed:
                 root = self.cluster.replica.trees.root(partition)
-                answers = yield from self._ask_others(partition, after, prefix, need - 1, root, me.host)
-            if self.cluster.view.own[partition]:  # else this node has given its seat away meanwhile
+                answers = yield from self._ask_others(partition, after, prefix, need, root)
+            if self.cluster.view.own[partition] & seats:  # else this node has given its seat away meanwhile
                 count = ALONE_COUNT if self.runner.admission.alone and not answers else READ_COUNT
                 read = self._read_keys if keys_only and not answers else self._read
                 try:
@@ -237,46 +237,45 @@ class Scans(BackgroundTask):
         return (yield from self._ask_others(partition, after, prefix, need, None))
 
     def _ask_others(
-        self, partition: int, after: bytes, prefix: bytes, need: int, root: int | None, host: int | None = None
+        self, partition: int, after: bytes, prefix: bytes, need: int, root: int | None
     ) -> Generator[Step, Any, list[tuple[Peer, Listed]]]:
-        """Return what *need* other replicas have next, on distinct hosts but *host*, without those with this *root*."""
+        """Ask other replicas until there is a quorum, and return what they have next.
+
+        With the *root* of its tree, this node counts too, and replicas with the same root are left out of the result.
+        """
+        view = self.cluster.view
+        hosts = len({peer.host for peer in view.holders[partition]})
+        votes = [] if root is None else [(self.cluster.me.host, view.own[partition])]
+        others = (peer for peer in view.holders[partition] if not peer.me and peer.usable)
         answers: list[tuple[Peer, Listed]] = []
-        hosts: set[int] = set()
         failure = ""
-        for peer, _ in self.cluster.view.seats(partition):
-            if len(hosts) == need:
-                break
-            if peer.host in hosts or peer.host == host or peer.me or not peer.usable:
-                continue
+        while (missing := shortfall(votes, need, hosts)) is not None:
+            if (peer := next(others, None)) is None:
+                needed, reachable = missing
+                raise UnavailableError(
+                    f"needed {needed} replicas of partition {partition}, reachable {reachable}{failure}",
+                    {"needed": needed, "reachable": reachable, "partition": partition},
+                )
             try:
-                same = root is not None and (yield from self._is_same(peer, partition, root))
-                if not same:
-                    fields = [partition, after or None, prefix]
-                    seats, listed = _listed((yield Ask(peer, Op.LIST, fields)))
-                    if not seats:
-                        continue  # the node has given its seat away meanwhile
-                    answers.append((peer, listed))
+                seats = 0 if root is None else (yield from self._seats_if_same(peer, partition, root))
+                if not seats:
+                    seats, listed = _listed((yield Ask(peer, Op.LIST, [partition, after or None, prefix])))
+                    if seats:  # else the node has given its seat away meanwhile
+                        answers.append((peer, listed))
+                votes.append((peer.host, seats))
             except DynafastError as error:
                 failure = f": {error}"
-                continue
-            hosts.add(peer.host)
-        if len(hosts) == need:
-            return answers
-        own = host is not None
-        raise UnavailableError(
-            f"needed {need + own} replicas of partition {partition}, reachable {len(hosts) + own}{failure}",
-            {"needed": need + own, "reachable": len(hosts) + own, "partition": partition},
-        )
+        return answers
 
-    def _is_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, bool]:
-        """Return whether *peer* serves a seat of the partition, and its tree has the same *root*."""
+    def _seats_if_same(self, peer: Peer, partition: int, root: int) -> Generator[Step, Any, int]:
+        """Return the seats of *peer* if its tree of the partition has the same *root*, and otherwise 0."""
         try:
             answer = yield Ask(peer, Op.SAME, [partition, root])
         except RefusedError:  # a node of release 0.1 does not know the operation
-            return False
+            return 0
         match answer:
             case [bool(same), seats] if is_uint(seats):
-                return same and seats != 0
+                return seats if same else 0
         raise PeerProtocolError("a response to SAME must be [same, seats]")
 
     def _merged(

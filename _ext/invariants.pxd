@@ -1,0 +1,3 @@
+"""See ``_ext/invariants.pyx``."""
+
+cdef int violated(str what) except -1

@@ -1,0 +1,137 @@
+"""The rules of quorums. Gets, puts, agreements, range reads, scans, bulk writes and the feed all count here.
+
+A *vote* is a node's host, and the seats that its response has stated, as bits. A quorum of Q needs two things:
+
+- Q distinct seats. Nodes or hosts would not do: while a seat moves, its old and its new owner may both respond, and a
+  write under one view might then miss a read under another.
+- These seats are on Q distinct hosts, so that one machine does not hold every copy. If fewer hosts serve the partition,
+  all of them are enough.
+
+For example, take N = 3 and Q = 2. A single node with all three seats is a quorum. Once it has given one seat to a
+second host, both must respond.
+
+Agreements and copies are stricter: if fewer than Q hosts serve the partition, they need all N seats.
+
+May not: decide whose response counts, such as that of a fallback.
+"""
+
+from dynafast._ext.request.view cimport SEATS_MAX
+
+cdef enum:
+    COUNTED_MAX = 64                # votes in one count
+
+
+cpdef int majority(int replicas) noexcept:
+    """Return the smallest quorum of which any two share a seat."""
+    return replicas // 2 + 1
+
+
+cpdef int overlapping(int quorum, int replicas) noexcept:
+    """Return the smallest quorum that shares a seat with every one of size *quorum*."""
+    return replicas - quorum + 1
+
+
+cdef int seats_to_agree(int wanted, int hosts, int replicas) noexcept:
+    """Return how many seats the stricter rule needs, if *hosts* serve the partition."""
+    return wanted if hosts >= wanted else replicas
+
+
+cdef int count_bits(uint8_t mask) noexcept:
+    cdef int count = 0
+    while mask:
+        mask &= mask - 1
+        count += 1
+    return count
+
+
+cdef Tally count_votes(const uint8_t *masks, const int *hosts, int count) noexcept:
+    """Count up to COUNTED_MAX votes, each of which has a seat."""
+    cdef bint plain = True              # the usual case: one seat per node, and all seats and hosts are distinct
+    cdef uint8_t every = 0
+    cdef int i, j
+    for i in range(count):
+        if masks[i] & (masks[i] - 1) or masks[i] & every:
+            plain = False
+        for j in range(i):
+            if hosts[j] == hosts[i]:
+                plain = False
+        every |= masks[i]
+    if plain:
+        return Tally(count, count, count)
+    return Tally(count, count_bits(every), _match(masks, hosts, count))
+
+
+cdef tuple missing(Tally tally, int wanted, int needed):
+    """Return ``(needed, counted)`` for the condition of `reaches` that fails, or None."""
+    if reaches(tally, wanted, needed):
+        return None
+    return (needed, tally.replicas) if tally.replicas < needed else (wanted, tally.seats)
+
+
+cdef bint _seat_host(const uint8_t *masks, int host, int *holder, int *visited) noexcept:
+    """Kuhn's augmenting step: find a seat for *host*; if necessary, move earlier hosts to other seats of theirs."""
+    cdef int seat
+    for seat in range(SEATS_MAX):
+        if masks[host] >> seat & 1 and not visited[0] >> seat & 1:
+            visited[0] |= 1 << seat
+            if holder[seat] < 0 or _seat_host(masks, holder[seat], holder, visited):
+                holder[seat] = host
+                return True
+    return False
+
+
+cdef int _match(const uint8_t *masks, const int *hosts, int count) noexcept:
+    """Return the largest number of distinct seats on distinct hosts: a matching of hosts with seats.
+
+    *count* is at most COUNTED_MAX.
+    """
+    cdef uint8_t[COUNTED_MAX] merged
+    cdef int[COUNTED_MAX] names
+    cdef int[SEATS_MAX] holder
+    cdef int i, j, distinct = 0, total = 0, visited
+    for i in range(count):
+        for j in range(distinct):
+            if names[j] == hosts[i]:
+                merged[j] |= masks[i]
+                break
+        else:
+            names[distinct] = hosts[i]
+            merged[distinct] = masks[i]
+            distinct += 1
+    for i in range(SEATS_MAX):
+        holder[i] = -1
+    for i in range(distinct):
+        visited = 0
+        if _seat_host(merged, i, holder, &visited):
+            total += 1
+    return total
+
+
+# ---- for Python, where votes are pairs of a host and its seats
+
+cdef Tally _count_pairs(votes) except *:
+    cdef uint8_t[COUNTED_MAX] masks
+    cdef int[COUNTED_MAX] hosts
+    cdef int count = 0
+    for host, mask in votes:
+        if count == COUNTED_MAX:
+            raise ValueError(f"at most {COUNTED_MAX} answers")
+        hosts[count], masks[count] = host, mask & 0xFF      # a peer may state any number
+        if masks[count]:
+            count += 1
+    return count_votes(masks, hosts, count)
+
+
+def distinct_seats(votes):
+    """Return the largest number of distinct seats on distinct hosts."""
+    return _count_pairs(votes).replicas
+
+
+def shortfall(votes, int wanted, int hosts):
+    """Return None if *votes* are a quorum for a partition on *hosts*, and otherwise ``(needed, counted)``."""
+    return missing(_count_pairs(votes), wanted, hosts_needed(wanted, hosts))
+
+
+def has_seats(votes, int wanted, int hosts, int replicas):
+    """Whether *votes* are a quorum by the stricter rule."""
+    return reaches(_count_pairs(votes), seats_to_agree(wanted, hosts, replicas), hosts_needed(wanted, hosts))
