@@ -18,10 +18,13 @@ from redis.retry import Retry
 from redis.sentinel import Sentinel
 
 RETRY_S, PAUSE_S = 5.0, 0.1
+WAIT_MS = 800
 ATTEMPT: dict[str, Any] = {"socket_timeout": 1.0, "socket_connect_timeout": 0.5, "retry": Retry(NoBackoff(), 0)}
 
-sentinels = [(host, 26379) for host in os.environ["SHOP_SENTINELS"].split(",")]
-primary = Sentinel(sentinels, sentinel_kwargs=ATTEMPT).master_for("mymaster", decode_responses=True, **ATTEMPT)
+addresses = [(host, 26379) for host in os.environ["SHOP_SENTINELS"].split(",")]
+manager = Sentinel(addresses, sentinel_kwargs=ATTEMPT)
+sentinels = tuple(manager.sentinels)
+primary = manager.master_for("mymaster", decode_responses=True, **ATTEMPT)
 
 
 def retried(command: Callable[[], Any]) -> Any:
@@ -31,10 +34,23 @@ def retried(command: Callable[[], Any]) -> Any:
         try:
             return command()
         except redis.RedisError:
+            manager.sentinels = list(sentinels)  # redis-py would stay with one that is cut off with the old primary
             primary.connection_pool.disconnect(inuse_connections=False)
             if time.monotonic() > deadline:
                 raise
         time.sleep(PAUSE_S)
+
+
+def written(queue: Callable[[Any], Any]) -> Any:
+    """Run the commands that *queue* adds to a pipeline, until a replica has them too. Return the first result."""
+
+    def write() -> Any:
+        first, *_, replicas = queue(primary.pipeline(transaction=False)).wait(1, WAIT_MS).execute()
+        if not replicas:
+            raise redis.TimeoutError("no replica has confirmed the write")
+        return first
+
+    return retried(write)
 
 
 class SessionStore(SessionBase):
@@ -60,11 +76,12 @@ class SessionStore(SessionBase):
             self.create()
             return
         key, data = f"session/{self.session_key}", self.encode(self._get_session(no_load=must_create))
-        if not retried(lambda: primary.set(key, data, ex=self.get_expiry_age(), xx=not must_create)):
+        if not written(lambda pipe: pipe.set(key, data, ex=self.get_expiry_age(), xx=not must_create)):
             raise UpdateError
 
     def delete(self, session_key: str | None = None) -> None:
-        retried(lambda: primary.delete(f"session/{session_key or self.session_key}"))
+        key = f"session/{session_key or self.session_key}"
+        written(lambda pipe: pipe.set(key, "", ex=1).delete(key))  # a retried DEL alone would leave nothing to wait for
 
 
 class Cart:
@@ -78,7 +95,7 @@ class Cart:
         return {product: int(quantity) for product, quantity in found.items() if int(quantity)}
 
     def set(self, product: str, quantity: int) -> None:
-        retried(lambda: primary.pipeline().hset(self._key, product, quantity).expire(self._key, carts.TTL).execute())
+        written(lambda pipe: pipe.hset(self._key, product, quantity).expire(self._key, carts.TTL))
 
     def renew(self) -> None:
         retried(lambda: primary.expire(self._key, carts.TTL))

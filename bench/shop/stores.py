@@ -19,7 +19,8 @@ REDIS_SETTINGS = (
     "min-replicas-max-lag 2",  # replicas report once a second
     "repl-diskless-sync-delay 0",
 )
-SENTINEL_SETTINGS = {"down-after-milliseconds": 1000, "failover-timeout": 3000}
+# Sentinels ping once a second. With 1000 ms, they can take a primary for dead that they have only just promoted.
+SENTINEL_SETTINGS = {"down-after-milliseconds": 2000, "failover-timeout": 5000}
 
 
 class Store:
