@@ -276,6 +276,7 @@ ROOMS = {
     "sim": ["base", "native", "native.sim", "client", "core", "dynamodb", "shell", "storage", "storage.interface"],
     "security": ["base", "native"],
     "client": ["base", "native", "security"],
+    "sessions": ["base", "native", "client"],
     "testing": ["base", "client", "security"],
     "http": ["base", "client", "security"],
     "web": ["base", "client", "security", "http"],
@@ -285,7 +286,7 @@ ROOMS = {
     "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http", "copies.redis"],
     "demo": ["base", "client", "testing", "cli"],
 }
-ROOMS["sim"].append("copies")
+ROOMS["sim"] += ["copies", "sessions"]
 ROOMS["cli"].append("copies")
 
 
