@@ -11,13 +11,14 @@ from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
 from dynafast._ext.clock import to_seconds
+from dynafast.client import feed
 from dynafast.client.atomic.aio import AsyncAtomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
 from dynafast.client.calls.bulk import Pairs, each_pair, key_batches, pair_batches
 from dynafast.client.calls.scan import Segment
 from dynafast.client.entropy import Entropy
-from dynafast.client.feed import Change, ChangePage, Consumer
+from dynafast.client.feed import Change, ChangePage
 from dynafast.client.maps.aio import AsyncSortedMap
 from dynafast.client.maps.options import ChangeOptions, Quorums, check_names
 from dynafast.client.paging import AsyncRuns, async_entries
@@ -481,7 +482,7 @@ class AsyncClient(AsyncLifecycle):
 
         While nothing changes, an empty page comes every second. Save its cursor too: an old one ages into a gap.
         """
-        consumer = Consumer(prefix, cursor, existing=existing, follow=follow, timeout=timeout)
+        consumer = feed.Consumer(prefix, cursor, existing=existing, follow=follow, timeout=timeout)
         while True:
             page = await self._run(consumer.page)
             yield page
@@ -495,7 +496,7 @@ class AsyncClient(AsyncLifecycle):
 
         This needs no ``--feed``. A page's cursor resumes this method only, and later writes may or may not be seen.
         """
-        consumer = Consumer(prefix, cursor, existing=True, timeout=timeout, logs=False)
+        consumer = feed.Consumer(prefix, cursor, existing=True, timeout=timeout, logs=False)
         while True:
             page = await self._run(consumer.page)
             yield page
@@ -504,7 +505,7 @@ class AsyncClient(AsyncLifecycle):
 
     async def change_cursor(self) -> bytes:
         """Return a cursor from which `changes` yields what is written from now on, under any prefix."""
-        return (await self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
+        return (await self._run(feed.Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
 
     def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> AsyncSortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.
