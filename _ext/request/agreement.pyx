@@ -25,7 +25,7 @@ from contextlib import suppress
 from dynafast.errors import RequestError, StoreError
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 cimport cython
 
@@ -47,7 +47,8 @@ from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
-from dynafast._ext.request.quorum cimport ASKED, FAILED
+from dynafast._ext.request.counting cimport count_votes, reaches
+from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
 from dynafast._ext.request.relay cimport no_majority
 from dynafast._ext.request.table cimport BUCKET_NS, STALE_WAIT_NS, RequestTable, max_age
 from dynafast._ext.request.view cimport Peer
@@ -358,7 +359,7 @@ cdef class Agreement(Ballot):
         try:
             if cast_vote(table, vote, self.partition, self.promise.ballot, self.round, proposal):
                 return table.commits.bound_staged()
-            if self.count <= self.need:     # the record has left the cache, and there is no majority without this vote
+            if self.needs_own_vote():       # the record has left the cache
                 if self.promise.is_implied:     # without a promise, the record may change meanwhile: start again
                     self.promise.drop()
                 table.backlog.check_deferred(0)
@@ -373,6 +374,19 @@ cdef class Agreement(Ballot):
             return self.again()             # another node leads: the other seats would refuse too, a round trip later
         self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
         return self.fail(self.place(table.me))
+
+    cdef bint needs_own_vote(self) except -1:
+        """Whether the other replicas that are up, can write and are not slow make no majority."""
+        cdef uint8_t[SLOTS_MAX] masks
+        cdef int[SLOTS_MAX] hosts
+        cdef Peer peer
+        cdef int i, votes = 0
+        for i in range(self.count):
+            peer = <Peer>self.slots[i].peer
+            if self.slots[i].state == ASKED and not (peer.me or peer.full or peer.slow):
+                masks[votes], hosts[votes] = self.slots[i].expected, peer.host
+                votes += 1
+        return votes == 0 or not reaches(count_votes(masks, hosts, votes), self.wanted, self.need)
 
     cdef int ask_others(self) except -1:
         cdef RequestTable table = self.table

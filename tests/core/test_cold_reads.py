@@ -277,3 +277,13 @@ def test_a_single_node_changes_an_atomic_key_whose_record_leaves_the_cache() -> 
     for number in (1, 2, 3):
         answer = client.ask(Op.CHANGE, b"count", "add", 1, number.to_bytes(16, "big"), {})
         assert (answer[0], answer[2][0]) == (Op.OK, number)
+
+
+def test_a_leader_reads_its_record_if_there_is_no_majority_without_its_vote() -> None:
+    cluster = cold_cluster(3)
+    client = cluster.client(0)
+    cluster.kill(cluster.members[2])
+    turn_cold(cluster, reading=True)
+    for count in (1, 2, 3):
+        response = client.ask(Op.CHANGE, b"counter", "add", 1, count.to_bytes(16, "big"), {})
+        assert (response[0], response[2][0]) == (Op.OK, count), response
