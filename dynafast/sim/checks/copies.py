@@ -92,7 +92,11 @@ class Period:
         for choice in choices + (expiring if value is None else []):
             get = Operation("get", self._began_ns, choice, ended_ns=self._ended_ns, outcome="ok")
             try:
-                return replace(history, operations=[*history.operations, get]).check(self._ended_ns)
+                is_checked = replace(history, operations=[*history.operations, get]).check(self._ended_ns)
             except ViolationError as error:
                 errors.append(error)
+            else:
+                if not is_checked:
+                    self._source.unchecked.append(f"the copy of atomic key {history.key!r}")
+                return
         raise errors[0]
