@@ -374,7 +374,8 @@ cdef class Put(Quorum):
             if not read_null(rest):
                 self.compare(decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at)))
         else:
-            self.take_owners(decode_item(body.at, body.end - body.at)[4])
+            message = decode_item(body.at, body.end - body.at)
+            self.take_owners(message[4] if len(message) > 4 else None)
             slot = &self.slots[place]       # `take_owners` may have moved the slots
         slot.state = DONE
         slot.done_ns = self.table.now_ns

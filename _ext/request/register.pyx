@@ -353,16 +353,18 @@ cdef class ChangeRelay(Forward):
         if asks_another(code):
             return self.next()
         read_expect(body, ARRAY, &fields)
-        self.table.pending.remove(self)
         size = rest.end - rest.at
         if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
+            self.table.pending.remove(self)
             _await_memory(
                 self.table, self.client, self.client_id,
                 object_key_of(position_in(self.table, _ATOMIC + self.key), _ATOMIC + self.key),
                 self.change, size, self.deadline_ns,
             )
             return 0
-        return self.pass_back(ATOMIC_CHANGING if self.change.name else ATOMIC_READING, op, code, fields, rest)
+        self.pass_back(ATOMIC_CHANGING if self.change.name else ATOMIC_READING, op, code, fields, rest)
+        self.table.pending.remove(self)     # not before: after a malformed response, the client must get an error
+        return 0
 
     cdef int gone(self, Peer who) except -1:
         if who is not self.asked:

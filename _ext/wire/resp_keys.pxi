@@ -5,6 +5,7 @@
 
 from dynafast.advice import lacks_own_replica
 from dynafast.limits import TTL_MAX_MS
+from dynafast.protocol import is_uint
 
 from libc.string cimport memset
 
@@ -237,6 +238,8 @@ cdef int _on_relayed(RespConnection conn, uint64_t id, int op, uint64_t fields, 
         put_raw(item, rest.at, rest.end - rest.at)
         response = decode_item(item.data, item.size)
         if op == OK:                        # of a change
+            if len(response) != 1 or not _is_result_of_run(response[0]):
+                raise ValueError("the result of a change must be [replies, version, end, time]")
             conn.reply(id, response[0])
             return 0
         code, message, details = response
@@ -250,6 +253,12 @@ cdef int _on_relayed(RespConnection conn, uint64_t id, int op, uint64_t fields, 
         raise ValueError("a dot must be three integers")
     conn.time = max(conn.time, time)
     return _on_written(conn, id)
+
+
+cdef bint _is_result_of_run(object result) except -1:
+    if type(result) is not list or len(result) != 4:
+        return False
+    return type(result[0]) is list and is_uint(result[1]) and is_uint(result[3])
 
 
 cdef int _on_relayed_value(RespConnection conn, uint64_t id, Cursor *c) except -1:

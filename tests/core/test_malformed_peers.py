@@ -1,13 +1,16 @@
 """Messages that no correct peer sends must not stop a node."""
 
+from unittest.mock import patch
+
 import pytest
 
-from dynafast._ext.codec import frame, loads
+from dynafast._ext.codec import FrameReader, frame, loads
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import Cluster, Pipe
-from tests.core.stories import okey
+from tests.core.redis import RedisPipe
+from tests.core.stories import okey, partition_of
 
 KEY = ATOMIC_PREFIX + b"key"
 
@@ -55,3 +58,17 @@ def test_a_malformed_error_closes_the_link(fields):
     link.feed(frame([Op.ERROR.value, 1, *fields]))
     cluster.pump(cluster.members[0])
     assert peer.link is not link
+
+
+@pytest.mark.parametrize("fields", [[], [None], [[1, 1, 0, 1]], [[[1], 1, 0, -1]]])
+def test_a_redis_client_gets_a_reply_after_a_malformed_result_of_a_relayed_change(fields):
+    cluster = Cluster(2, replicas=1, r=1, w=1)
+    relay = next(one for one in cluster.members if not one.node.cluster.view.own[partition_of(cluster, KEY)])
+    [peer] = relay.node.cluster.linked_peers()
+    sent, client = [], RedisPipe(relay, all_atomic=True)
+    with patch.dict(relay.ends, {peer.link: sent.append}):
+        client.send(b"INCR", b"key")
+    [(_, id, *_)] = FrameReader().feed(b"".join(sent))
+    peer.link.feed(frame([Op.OK.value, id, *fields]))
+    cluster.pump(relay)
+    assert client.wait(1)
