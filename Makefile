@@ -56,7 +56,7 @@ demo: $(VENV)/built
 PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 
 # The suites that start many processes, simulate, compile, measure, or need system packages. `make test` runs all others.
-SLOW := $(addprefix tests/,bench cli cluster docs dynamodb libraries net packaging redis sim storage upgrade web)
+SLOW := $(addprefix tests/,bench cli cluster docs dynamodb fuzz libraries net packaging redis sim storage upgrade web)
 SLOW += tests/client/test_cluster.py tests/core/test_storm.py
 
 test: $(VENV)/built $(VENV)/test
