@@ -12,7 +12,6 @@ from dynafast._ext.client.arguments import as_bytes, as_seconds, check_value
 from dynafast._ext.client.boottime import monotonic_s
 from dynafast._ext.client.core import Core
 from dynafast._ext.clock import to_seconds
-from dynafast.client import feed
 from dynafast.client.atomic.blocking import Atomic
 from dynafast.client.calls import Call, Defaults, batches
 from dynafast.client.calls.apply import HasState
@@ -478,7 +477,9 @@ class Client(Lifecycle):
 
         While nothing changes, an empty page comes every second. Save its cursor too: an old one ages into a gap.
         """
-        consumer = feed.Consumer(prefix, cursor, existing=existing, follow=follow, timeout=timeout)
+        from dynafast.client.feed.consumer import Consumer
+
+        consumer = Consumer(prefix, cursor, existing=existing, follow=follow, timeout=timeout)
         while True:
             page = self._run(consumer.page)
             yield page
@@ -492,7 +493,9 @@ class Client(Lifecycle):
 
         This needs no ``--feed``. A page's cursor resumes this method only, and later writes may or may not be seen.
         """
-        consumer = feed.Consumer(prefix, cursor, existing=True, timeout=timeout, logs=False)
+        from dynafast.client.feed.consumer import Consumer
+
+        consumer = Consumer(prefix, cursor, existing=True, timeout=timeout, logs=False)
         while True:
             page = self._run(consumer.page)
             yield page
@@ -501,7 +504,9 @@ class Client(Lifecycle):
 
     def change_cursor(self) -> bytes:
         """Return a cursor from which `changes` yields what is written from now on, under any prefix."""
-        return (self._run(feed.Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
+        from dynafast.client.feed.consumer import Consumer
+
+        return (self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
 
     def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> SortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.

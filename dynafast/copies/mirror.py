@@ -17,7 +17,8 @@ from dynafast._ext.states import StatePage, merge_runs
 from dynafast.backoff import Backoff
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.apply import REQUEST_SIZE, Writer, is_final
-from dynafast.client.feed import Consumer, PackedPage
+from dynafast.client.feed import PackedPage
+from dynafast.client.feed.consumer import Consumer
 from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Begin, Job, now, of_source, of_target, sleep, target_core
 from dynafast.copies.listing import Listing, part_before, sweep

@@ -12,7 +12,8 @@ from typing import Any, TypeVar
 from dynafast._ext.client.exchange import Batch, Exchange
 from dynafast._ext.clock import to_seconds
 from dynafast.client.calls import Call, CallSteps
-from dynafast.client.feed import ChangePage, Consumer
+from dynafast.client.feed import ChangePage
+from dynafast.client.feed.consumer import Consumer
 from dynafast.copies.jobs import Begin, Job, of_target, sleep, target_core
 from dynafast.dynamodb.scheduler import Done, Run, Scheduler
 from dynafast.dynamodb.steps import Context, Follow, Operation

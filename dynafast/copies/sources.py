@@ -11,7 +11,8 @@ from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call, Step
 from dynafast.client.calls.items import Items
 from dynafast.client.calls.scan import listed_results
-from dynafast.client.feed import Change, Consumer, change_of
+from dynafast.client.feed import Change, change_of
+from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.scan import RING_SIZE, states_in, unread_error
 from dynafast.copies.archive import AFTER_A_GAP, Row
 from dynafast.copies.formats.rows import ITEMS_FORMAT

@@ -8,7 +8,7 @@ import pytest
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
-from dynafast.client.feed import Consumer
+from dynafast.client.feed.consumer import Consumer
 from dynafast.core.requests import page_reads
 from dynafast.core.requests.page_reads import PageReads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts

@@ -9,7 +9,8 @@ from unittest.mock import patch
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.feed import LOG_PREFIX
-from dynafast.client.feed import Change, ChangePage, Consumer
+from dynafast.client.feed import Change, ChangePage
+from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.cursor import Place
 from dynafast.client.results import Version
 from dynafast.core.requests.feed_polls import FeedPolls
