@@ -199,7 +199,7 @@ cdef class Get(Quorum):
                     if not self.takes(size):
                         return 1
                 self.count_own(record)
-                if self.met():
+                if self.need <= 1 and self.met():
                     self.conclude_alone()
                     return 0
         self.check_reachable()
@@ -274,7 +274,7 @@ cdef class Get(Quorum):
         # can answer, versions from fallbacks are enough, but "not found" is not.
         if not Quorum.met(self):
             return False
-        if self.seats(primaries=True, pending=False, synced=False):
+        if self.others is None or self.seats(primaries=True, pending=False, synced=False):  # None: it has no fallbacks
             return True
         return self.found.entry_count > 0 and self.seats(primaries=True, pending=True, synced=False) == 0
 
