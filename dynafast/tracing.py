@@ -13,7 +13,7 @@ from typing import Any, get_origin
 try:
     from opentelemetry import trace
 except ImportError as missing:
-    raise ImportError("dynafast.tracing needs OpenTelemetry: install dynafast with the extra 'tracing'") from missing
+    raise ImportError("dynafast.tracing needs OpenTelemetry: in a checkout, run pip install '.[tracing]'") from missing
 
 from dynafast import __version__
 from dynafast.client import aio, blocking

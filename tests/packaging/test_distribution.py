@@ -32,6 +32,7 @@ extras |= {name for name in names if name.startswith(("dynafast.copies.redis.", 
 extras |= {"dynafast.scripts.results", "dynafast.cli.gateway"}  # need lupa or orjson
 extras |= {name for name in names if name.startswith("dynafast.copies.") and ".table" in name}  # most need orjson
 extras |= {"dynafast.copies.backups.bucket", "dynafast.testing.fixtures"}  # need botocore and pytest
+extras |= {"dynafast.copies.backups.s3_client"}  # needs botocore
 extras |= {f"dynafast.sessions.{name}" for name in ("django", "flask", "starlette")}
 extras |= {f"dynafast.web.{name}" for name in "access answers app changes keys metrics search view".split()}
 extras |= {"dynafast.tracing"}  # needs OpenTelemetry
