@@ -166,7 +166,10 @@ def _failures(found: Found) -> str:
         ]
         for row in found["rows"]
     ]
-    return table(head, rows)
+    return (
+        f"{table(head, rows)}\n\nIn this table, every store has its default settings. "
+        "dynafast is reached with its own Python client, unless a row names another."
+    )
 
 
 def _shop(found: Found) -> str:
