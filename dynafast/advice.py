@@ -27,14 +27,12 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     needed, reachable = error.details.get("needed"), error.details.get("reachable")
     if not (isinstance(needed, int) and isinstance(reachable, int) and reachable < needed):
         return first
-    # Only the node's message says which part of the quorum is lacking.
-    reason = str(error.args[0])
-    if lacks_own_replica(reason) and not options.get(names[1]):
+    if lacks_own_replica(str(error)) and not options.get(names[1]):
         return f"{first}: none of the key's own replicas can be reached"
-    if reason.startswith(f"needed {needed} primaries") and op != Op.RANGE:
+    if error._lacks("primaries") and op != Op.RANGE:
         remedy = f"pass {names[1]}={reachable}" if reachable else f"do without {names[1]}"
         return f"{first}, or {remedy}: {cost}"
-    if reason.startswith(f"needed {needed} synced"):
+    if error._lacks("synced"):
         remedy = f"pass dw={reachable}" if reachable else "do without dw"
         return f"{first}, or {remedy}: a power cut may then lose the write"
     remedies = []
