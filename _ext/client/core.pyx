@@ -469,7 +469,7 @@ cdef class Core:
             retry_after_ms = error.details.get("retry_after_ms")
             pause_s = retry_after_ms / 1000 if isinstance(retry_after_ms, int) else 0.0
             self.health(address).avoid_until = self.now() + min(max(pause_s, AVOID_S.first), AVOID_S.longest)
-        if error.code == "unavailable":
+        if error.code in ("unavailable", "store-error"):
             self.doubt(address, self.now())
         if said.stale_ring:
             self.ring_stale = True

@@ -7,6 +7,7 @@ from dynafast.protocol import HASH_NAME, NO_NODE, PARTITIONS_MAX_COUNT
 from cpython.bytes cimport PyBytes_AS_STRING
 from libc.stdint cimport uint8_t
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.keys cimport position_of
 
@@ -26,7 +27,7 @@ cdef class RingMap:
         version: another number whenever the table or an address is another.
         addresses: the addresses of all nodes, dead ones too.
         dead: the addresses of nodes that the answering node cannot reach.
-        slow: the addresses of nodes that it finds much slower than the others. They come last among a key's replicas.
+        slow: the addresses of nodes that it finds slow or unable to write. They come last among a key's replicas.
         named: name of a node, or its id in hex → its address.
 
     Raises:
@@ -38,7 +39,8 @@ cdef class RingMap:
         self.version, partitions, replicas, table, nodes = _checked(result)
         self.addresses = tuple([str(node["address"]) for node in nodes])
         self.dead = frozenset([str(node["address"]) for node in nodes if node.get("alive") is False])
-        self.slow = frozenset([str(node["address"]) for node in nodes if node.get("slow") is True])
+        self.slow = frozenset([str(node["address"]) for node in nodes if node.get("slow") or node.get("full")])
+        if injected("update-at-full-disk"): self.slow = frozenset()
         self.named = {str(node.get("name")): str(node["address"]) for node in nodes}
         self.named.update({node["id"].hex(): str(node["address"]) for node in nodes if isinstance(node.get("id"), bytes)})
         self.shift = 65 - partitions.bit_length()

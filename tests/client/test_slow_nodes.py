@@ -64,9 +64,10 @@ def test_one_short_stall_is_hedged_and_makes_no_outlier(world):
     assert asked(world, PUT, world.put) == [0]
 
 
-def test_writes_leave_a_node_that_its_peers_call_slow(world):
+@pytest.mark.parametrize("mark", ["slow", "full"])
+def test_writes_leave_a_node_that_its_peers_call_sick(world, mark):
     ring = world[1].ring()
-    ring["nodes"][0]["slow"] = True
+    ring["nodes"][0][mark] = True
     world[1].ring = world[2].ring = lambda: ring
     slow_first(world)
     for _ in range(2):

@@ -85,6 +85,7 @@ def test_a_node_that_cannot_write_relays_a_pipeline_in_order(fault, all_atomic):
         pipe.send_raw(b"".join(resp.command(*line.format(key).encode().split()) for line in lines))
         assert pipe.wait(len(lines)) == ["OK", "OK", b"2", 1, 1, None, "OK", b"3"]
     assert master(sick) == 0
+    assert [node["name"] for node in cluster.client(0).ask(Op.RING, None)[2]["nodes"] if node.get("full")] == ["n0"]
     sick.store.__class__ = ColdStore
     cluster.run_until(lambda: not sick.node.cluster.me.full, limit_ms=6_000)
 

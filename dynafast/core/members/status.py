@@ -101,6 +101,7 @@ class StatusAnswers(BackgroundTask):
                 "status": entry.status.value,
                 "alive": self.cluster.peers[entry.id].usable,
                 **({"slow": True} if self.cluster.peers[entry.id].slow else {}),
+                **({"full": True} if self.cluster.peers[entry.id].full else {}),
             }
             for entry in self.cluster.members()
         ]
