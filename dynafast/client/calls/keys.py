@@ -32,7 +32,8 @@ class KeyCalls(MissCalls):
         degrade: bool | None = None,
     ) -> CallSteps[GetResult]:
         """Read a key."""
-        self._limit(timeout)
+        if timeout is not None:
+            self._limit(timeout)
         options = self._read_options(r, pr, sloppy, degrade, newest=self._resolver is lww)
         return self._reading(GetResult, key, options)
 
@@ -54,7 +55,8 @@ class KeyCalls(MissCalls):
         """Write a key. The write takes effect once, however often it must be sent."""
         value = as_value(value)
         options = self._write_options(w, pw, dw, sloppy, overwrite, ttl, degrade)
-        self._limit(timeout)
+        if timeout is not None:
+            self._limit(timeout)
         return self._writing(PutResult, key, value, context, options, None)
 
     def delete(
