@@ -11,8 +11,9 @@ Waits draw on two budgets. While either is exhausted, `glance` consults only Roc
 * Long waits may take 0.5 % of the time, 5 ms in a row.
 
 Even a local SSD serves more reads if it gets several at once. That pays only if requests are queueing and a core is
-free for the threads. Then short waits may take only a quarter of the time, and the threads keep the reads for as long
-as these overlap (`Lookup.prolong`).
+free. So when the loop has waited several times in a row without being idle, threads take over, and keep the reads for
+as long as these overlap (`Lookup.prolong`). On a fast disk they then get every key at once. A look into RocksDB's
+memory would seldom find it, and would take a third of the loop's time.
 """
 
 from dynafast._ext.checksum import unseal
@@ -43,21 +44,22 @@ cdef extern from "<sys/resource.h>" nogil:
 
 
 cdef enum:
-    CACHED_NS = 60_000              # a lookup that is faster has not waited for a disk
+    CACHED_NS = 40_000              # a lookup that is faster has not waited for a disk
     SAMPLE_NS = 1_000_000           # the age at which a sample of the resource usage is replaced
     WATCH_NS = 1_000_000_000        # samples are taken for this long after a slow lookup
     SHORT_NS = 250_000              # the longest short wait
     SHORT_FACTOR = 2                # short waits may take the inverse of this as their share of the time
-    QUEUEING_FACTOR = 4             # the same while requests are queueing and a core is free
     SHORT_BURST_NS = 2_000_000
     LONG_FACTOR = 200
     LONG_BURST_NS = 1_000_000_000
     FIRST_WAIT_NS = 10_000_000      # an isolated wait counts as no more than this: a good disk has outliers too
     RECUR_LOOKUPS = 100             # see `Lookup.recurs`
+    STREAK_WAITS = 4                # so many waits in a row show that requests are queueing for the disk
+    STREAK_GAP = 4                  # waits are in a row if they are at most this many lookups apart
     PROLONG_NS = 5_000_000          # how long threads keep the reads after these have last overlapped
     PROBE_NS = 200_000_000          # after this, the loop tries again: the data may be in the page cache by now
     LOAD_WINDOW_NS = 50_000_000     # of running or waiting for a core, over which the two are compared
-    STARVED_PERCENT = 33            # no core is free if the loop waits for one for more than this part of a window
+    STARVED_PERCENT = 45            # no core is free if the loop waits for one for more than this part of a window
 
 __all__ = ["Lookup"]
 
@@ -104,7 +106,11 @@ cdef class Lookup:
     cdef object on_disk, failed
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
-    cdef int64_t probe_at
+    cdef int64_t overlap_until, probe_at    # see `prolong`
+    cdef int streak                         # waits in a row
+    cdef long streak_sleeps                 # `sleeps` after the last of them
+    cdef uint64_t streak_lookups            # `lookups` likewise
+    cdef bytes last_deferred                # the key that was last left to a thread
     cdef int64_t window_cpu_ns, window_queued_ns    # at the start of the load window
     cdef int64_t sampled_ns, sampled_cpu_ns     # the latter includes the time spent waiting for a core
     cdef int schedstat
@@ -130,13 +136,13 @@ cdef class Lookup:
             stored = self.staged.get(key)
             if stored is not None:
                 return _unseal(key, stored)
-        self.lookups += 1
         begun = _time_ns(CLOCK_MONOTONIC)
         if begun < self.watch_until:
-            if begun < self.short_until or begun < self.long_until:
-                return self.from_memory(key)
+            if begun < max(self.short_until, self.long_until, self.overlap_until):
+                return self.without_waiting(key, begun)
             if begun - self.sampled_ns > SAMPLE_NS:
                 self.sample(begun)
+        self.lookups += 1
         try:
             stored = self.get(key)
         except Exception as error:
@@ -146,10 +152,10 @@ cdef class Lookup:
             self.charge(begun, ended)
         return None if stored is None else _unseal(key, stored)
 
-    def prolong(self):
+    cpdef void prolong(self) noexcept:
         """Leave the next reads to threads too, if a core is free. Call this while several reads wait for the disk."""
         if not self.starved:
-            self.short_until = max(self.short_until, min(_time_ns(CLOCK_MONOTONIC) + PROLONG_NS, self.probe_at))
+            self.overlap_until = min(_time_ns(CLOCK_MONOTONIC) + PROLONG_NS, self.probe_at)
 
     def start_timing(self):
         """Start to time a read that no thread can take over. Pass the result to `waited_since`."""
@@ -166,6 +172,18 @@ cdef class Lookup:
         self.watch_until = max(self.watch_until, ended + WATCH_NS)
         return self.slept_ns(begun, ended)
 
+    cdef object without_waiting(self, bytes key, int64_t now):
+        """Do as `glance`, while threads have the reads."""
+        if key is self.last_deferred:       # a request asks again when it falls back from a shortcut
+            self.last_deferred = None
+            return self.on_disk
+        self.lookups += 1
+        found = self.on_disk if now < self.overlap_until and self.wait_ns <= SHORT_NS else self.from_memory(key)
+        if found is self.on_disk:
+            self.deferred += 1
+            self.last_deferred = key
+        return found
+
     cdef object from_memory(self, bytes key):
         """Look into the memtables, the filters and the block cache. Values in blob files are never found there."""
         try:
@@ -177,10 +195,7 @@ cdef class Lookup:
             raise self.failed(error) from error
         if stored:                          # no object is empty; RocksDB returns b"" if an index block is not cached
             return _unseal(key, stored)
-        if not perhaps:
-            return None
-        self.deferred += 1
-        return self.on_disk
+        return self.on_disk if perhaps else None
 
     cdef void sample(self, int64_t now) noexcept:
         cdef rusage usage
@@ -204,20 +219,27 @@ cdef class Lookup:
 
     cdef void charge(self, int64_t begun, int64_t ended) noexcept:
         """Charge a slow lookup to the budgets if the thread has slept and was not preempted since the last sample."""
-        cdef long sleeps = self.sleeps, preemptions = self.preemptions, blocks = self.blocks
+        cdef long preemptions = self.preemptions, blocks = self.blocks
         cdef int64_t wait = self.slept_ns(begun, ended)
-        cdef bint queueing = self.sleeps == sleeps + 1      # the loop has not been idle since the last sample
-        cdef int factor = QUEUEING_FACTOR if queueing and not self.starved else SHORT_FACTOR
         if wait and self.preemptions == preemptions and (self.blocks != blocks or self.recurs()):
             self.waited += 1
             self.wait_ns += (wait - self.wait_ns) // 4
             self.probe_at = ended + PROBE_NS
-            self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * factor
+            if self.is_queueing():
+                self.prolong()
+            self.short_until = max(self.short_until, begun - SHORT_BURST_NS) + min(wait, SHORT_NS) * SHORT_FACTOR
             if self.long_until < begun - LONG_BURST_NS:
                 wait = min(wait, FIRST_WAIT_NS)
             if wait > SHORT_NS:
                 self.long_until = max(self.long_until, begun - LONG_BURST_NS) + (wait - SHORT_NS) * LONG_FACTOR
         self.watch_until = max(ended, self.long_until) + WATCH_NS
+
+    cdef bint is_queueing(self) noexcept:
+        """Note a wait, and return whether it ends a streak of waits between which the loop was never idle."""
+        cdef bint in_a_row = self.sleeps == self.streak_sleeps + 1 and self.lookups <= self.streak_lookups + STREAK_GAP
+        self.streak = min(self.streak + 1, STREAK_WAITS) if in_a_row else 1
+        self.streak_sleeps, self.streak_lookups = self.sleeps, self.lookups
+        return self.streak == STREAK_WAITS
 
     cdef bint recurs(self) noexcept:
         """Note a sleep without block input, and return whether it closely follows another one.

@@ -111,14 +111,14 @@ cdef class Reader:
         cdef double seconds = self.key_s
         if self.lookup is not None:
             seconds = min(seconds, self.lookup.wait_ns / 1e9)
-        return max(seconds, REQUEST_S)
+        return max(seconds, THREADS * REQUEST_S)    # larger shares would leave some of the first threads idle
 
     cdef int share_out(self) except -1:
         if not self.gathered:
             return 0
         cdef double read_s = self.read_s()
         cdef Py_ssize_t size = max(1, min(READ_MAX, round(SHARE_S / read_s)))
-        cdef Py_ssize_t depth = max(THREADS, min(THREADS_MAX, round(read_s / REQUEST_S)))
+        cdef Py_ssize_t depth = min(THREADS_MAX, round(read_s / REQUEST_S))
         while self.gathered and self.shares < (THREADS if len(self.gathered) < size else depth):
             self.wanted.put(self.gathered[:size])
             del self.gathered[:size]
