@@ -8,10 +8,12 @@ Each handover makes a thread compete for the GIL, which costs more than a fast r
 busy, and a further thread joins only when they would keep it busy for `SHARE_S`.
 """
 
+import os
 import socket
 import threading
 import time
 from collections import deque
+from contextlib import suppress
 from queue import SimpleQueue
 
 from dynafast.errors import StoreError
@@ -130,6 +132,9 @@ cdef class Reader:
         return 0
 
     def _run(self):
+        # A batch thread does not preempt others when its read ends. It would often preempt the one that has the GIL.
+        with suppress(AttributeError, OSError):     # only Linux has this policy
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         while (keys := self.wanted.get()) is not None:
             begun = time.perf_counter()
             try:
