@@ -15,8 +15,8 @@ READAHEAD_NS = 1_000_000_000  # scans read ahead for this long after one has wai
 PIECE_NS = 3_000_000  # how long one piece of background work should wait
 SCAN_COUNT_MIN = 4
 DECAY = 7 / 8  # of the weight of earlier calls, with each new one
-RANGE_FACTOR = 2  # the waits of ranges may take the inverse of this as their share of the time
-RANGE_BURST_NS = 2_000_000
+RANGE_SHARE = 2 / 3  # of the time, that the waits of ranges may take
+RANGE_BURST_NS = 300_000  # the unused time that they may save up: on a cloud disk, other requests follow each wait
 PAUSE_MAX_NS = 100_000_000  # a disk that has hung for seconds must not stop ranges for as long again
 
 
@@ -96,4 +96,4 @@ class ScanWaits:
         self._slow_until_ns = now_ns + READAHEAD_NS
         if is_range:
             since_ns = max(self._paused_until_ns, now_ns - waited_ns - RANGE_BURST_NS)
-            self._paused_until_ns = min(since_ns + waited_ns * RANGE_FACTOR, now_ns + PAUSE_MAX_NS)
+            self._paused_until_ns = min(since_ns + round(waited_ns / RANGE_SHARE), now_ns + PAUSE_MAX_NS)

@@ -154,17 +154,17 @@ def test_background_scans_shrink_with_the_disk_and_grow_again():
     assert waits.scan_limit == SCAN_COUNT_MAX
 
 
-def test_ranges_wait_for_half_of_the_time_and_briefly_in_a_row(monkeypatch):
+def test_ranges_wait_for_two_thirds_of_the_time_and_briefly_in_a_row(monkeypatch):
     waits, now_ns, turns = ScanWaits(), 1000 * MS, ""
     monkeypatch.setattr(time, "monotonic_ns", lambda: now_ns)
-    for _ in range(100):
+    while now_ns < 1100 * MS:
         paused = waits.ranges_paused
-        now_ns += MS
+        now_ns += MS // 10 if paused else MS
         turns += "." if paused else "r"
         if not paused:
             waits.note(MS, 5, is_range=True)
-    assert turns.count("r") == 51
-    assert "rrrr" not in turns
+    assert 60 <= turns.count("r") <= 67
+    assert "rr" not in turns
     waits.note(60_000 * MS, 5, is_range=True)
     now_ns += scanning.PAUSE_MAX_NS
     assert not waits.ranges_paused
