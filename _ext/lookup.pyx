@@ -47,6 +47,7 @@ cdef enum:
     CACHED_NS = 40_000              # a lookup that is faster has not waited for a disk
     SAMPLE_NS = 1_000_000           # the age at which a sample of the resource usage is replaced
     WATCH_NS = 1_000_000_000        # samples are taken for this long after a slow lookup
+    SLOW_MS = 60_000                # the disk counts as slow for this long after a wait
     SHORT_NS = 250_000              # the longest short wait
     SHORT_FACTOR = 2                # short waits may take the inverse of this as their share of the time
     SHORT_BURST_NS = 2_000_000
@@ -106,6 +107,7 @@ cdef class Lookup:
     cdef object on_disk, failed
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
+    cdef int64_t waited_at                  # when a read has last waited; 0: never
     cdef int64_t overlap_until, probe_at    # see `prolong`
     cdef int streak                         # waits in a row
     cdef long streak_sleeps                 # `sleeps` after the last of them
@@ -152,6 +154,11 @@ cdef class Lookup:
             self.charge(begun, ended)
         return None if stored is None else _unseal(key, stored)
 
+    @property
+    def is_slow(self):
+        """See `Store`."""
+        return self.waited_at != 0 and (_time_ns(CLOCK_MONOTONIC) - self.waited_at) // 1_000_000 < SLOW_MS
+
     cpdef void prolong(self) noexcept:
         """Leave the next reads to threads too, if a core is free. Call this while several reads wait for the disk."""
         if not self.starved:
@@ -170,7 +177,10 @@ cdef class Lookup:
         if ended - begun <= SHORT_NS:
             return 0
         self.watch_until = max(self.watch_until, ended + WATCH_NS)
-        return self.slept_ns(begun, ended)
+        cdef int64_t wait = self.slept_ns(begun, ended)
+        if wait > SHORT_NS:
+            self.waited_at = ended
+        return wait
 
     cdef object without_waiting(self, bytes key, int64_t now):
         """Do as `glance`, while threads have the reads."""
@@ -223,6 +233,7 @@ cdef class Lookup:
         cdef int64_t wait = self.slept_ns(begun, ended)
         if wait and self.preemptions == preemptions and (self.blocks != blocks or self.recurs()):
             self.waited += 1
+            self.waited_at = ended
             self.wait_ns += (wait - self.wait_ns) // 4
             self.probe_at = ended + PROBE_NS
             if self.is_queueing():

@@ -148,6 +148,7 @@ class Op(IntEnum):
     TREE = 25, "partition depth first count", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     ROUND = 26, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REAP = 27, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    PREFETCH = 75, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GIVE = 28, "partitions removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     HINT = 29, "round hints", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS

@@ -7,11 +7,12 @@ from dynafast.errors import CorruptRecordError
 from dynafast.storage.interface import Batch, Family
 
 cimport cython
-from cpython.bytes cimport PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
+from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.hints cimport node_id
 from dynafast._ext.data.record cimport SOON_MS, Local, gc_due, gone_at, load_stored, stored_bytes
 from dynafast._ext.data.records cimport COST_SIZE, NONE
@@ -23,6 +24,15 @@ cdef enum:
 HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = 0, 1, 2, 3
 
 cdef object _OBJECTS = Family.OBJECTS
+
+
+cdef bytes _stored(Records records, bytes object_key, bint is_slow):
+    """Return what the store has under a key. On a slow disk, take it from the cache, where a `Prefetch` has put it."""
+    cdef Cursor cached
+    if is_slow and records.hot.find(object_key, records.epochs[records.partition_of(object_key)], &cached):
+        if cached.at != cached.end:
+            return PyBytes_FromStringAndSize(<const char *>cached.at, cached.end - cached.at)
+    return records.disk.get(object_key)
 
 
 @cython.final
@@ -93,29 +103,40 @@ cdef class GarbageCollector:
         self._examine(page[0], page[1], now, offer, False)
         return page[0]
 
+    def keys_to_sweep(self, uint64_t now):
+        """Return the object keys that the next `sweep` may read."""
+        self.over = max(self.over, now)
+        self.index.store(now, is_permanent=self._is_permanent)
+        page = self.index.next_due(now)
+        return [] if page is None else [key for key, time in page[1] if time <= now and not self._is_permanent(key)]
+
+    def keys_to_review(self, bytes after not None):
+        """Return the object keys that the next `review` may read."""
+        page = self.index.next_candidates(after)
+        return [] if page is None else [key for key, _ in page[1]]
+
     cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1:
         """Look at the records of one page of the index, and write the outcome in one batch."""
         cdef Record record
         cdef Local local
         cdef uint64_t time, last
-        cdef Py_ssize_t cost = 0, cost_max = COST_MAX
+        cdef Py_ssize_t cost = 0
         cdef int i
+        cdef bint is_slow = self.disk.is_slow
         cdef list expired = [], later = [], candidates = [], left = [], hints = []
         batch = Batch(frees_space=True)
-        if timed:                           # the next sweep continues with this page, whereas a review moves on
-            cost_max = min(cost_max, self.disk.get_limit)
         for key, time in items:
             if timed and time > now:
                 later.append((key, time))
                 continue
-            if cost >= cost_max:
+            if cost >= COST_MAX:
                 left.append((key, time))
                 continue
             if timed and self._is_permanent(key):
                 continue
             self.records.records_read += 1
             try:
-                data = self.disk.get(key)
+                data = _stored(self.records, key, is_slow)
                 if data is None:
                     continue
                 cost += 1 + PyBytes_GET_SIZE(data) // COST_SIZE
@@ -164,6 +185,14 @@ cdef class GarbageCollector:
 
     # ---- rounds
 
+    def read(self, bytes object_key not None):
+        """Do as `Records.read`, but prefer the cache on a slow disk."""
+        cdef Local local
+        if not self.disk.is_slow:
+            return self.records.read(object_key)
+        cdef Record record = self.records.load(object_key, &local)
+        return record if record.entry_count else None
+
     def compare(self, bytes object_key not None, uint64_t digest):
         """Compare what is stored under a key with the record that has *digest*; return one of the HOLDS_ numbers.
 
@@ -176,7 +205,7 @@ cdef class GarbageCollector:
         if partition in self.records.broken:
             return HOLDS_OTHER
         try:
-            data = self.disk.get(object_key)
+            data = _stored(self.records, object_key, self.disk.is_slow)
             if data is None:
                 return HOLDS_NOTHING
             held = load_stored(data, &local)

@@ -15,7 +15,7 @@ from dynafast.errors import CorruptRecordError, InvariantViolation, StoreError
 from dynafast.limits import KEY_MAX
 
 SCAN_SIZE = 256 * 1024  # bytes of values after which a scan returns early, since all requests wait for it
-SCAN_COUNT_MAX = 1 << 20  # `Store.scan_limit` and `Store.get_limit` on a fast disk
+SCAN_COUNT_MAX = 1 << 20  # `Store.scan_limit` on a fast disk
 POSITION_SIZE = 8  # bytes at the start of an object key
 FORMAT_KEY = b"store.format"  # in the family META; see `dynafast.storage.opening`
 NEW_FORMAT = 4  # the core raises a store up to this format: see `dynafast.core.cluster.formats`
@@ -199,12 +199,12 @@ class Store(Protocol):
         """
 
     @property
-    def scan_limit(self) -> int:
-        """How many objects background work should `scan` at once, so that the disk delays requests only briefly."""
+    def is_slow(self) -> bool:
+        """Whether reads have lately had to wait for the disk."""
 
     @property
-    def get_limit(self) -> int:
-        """The same for calls of `get` in a row."""
+    def scan_limit(self) -> int:
+        """How many objects background work should `scan` at once, so that the disk delays requests only briefly."""
 
     @property
     def ranges_paused(self) -> bool:

@@ -20,8 +20,9 @@ class MemoryStore:
 
     full = False  # a store in memory is never full
     throttled = False
+    is_slow = False
     ranges_paused = False
-    scan_limit = get_limit = SCAN_COUNT_MAX
+    scan_limit = SCAN_COUNT_MAX
     refusal: str | None = None
 
     def __init__(self) -> None:

@@ -31,7 +31,7 @@ from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import RESERVE_MAX
-from dynafast.storage.scanning import PieceSize, ScanWaits, read_options, within_position
+from dynafast.storage.scanning import ScanWaits, read_options, within_position
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
@@ -67,7 +67,6 @@ class RocksStore(Database):
         self.journal: Journal | None = None
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
         self._scans = ScanWaits()
-        self._gets = PieceSize()
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)
@@ -121,7 +120,7 @@ class RocksStore(Database):
             stored = self._objects.get(key)
         except Exception as error:
             raise self.failure(error) from error
-        self._gets.note(self._lookup.waited_since(begun), 1)
+        self._lookup.waited_since(begun)  # for `is_slow`
         return None if stored is None else unseal(key, stored)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
@@ -232,14 +231,14 @@ class RocksStore(Database):
         return result
 
     @property
+    def is_slow(self) -> bool:
+        """See `Store`."""
+        return self._lookup.is_slow
+
+    @property
     def scan_limit(self) -> int:
         """See `Store`."""
         return self._scans.scan_limit
-
-    @property
-    def get_limit(self) -> int:
-        """See `Store`."""
-        return self._gets.limit
 
     @property
     def ranges_paused(self) -> bool:

@@ -97,15 +97,3 @@ def test_a_join_and_a_backup_in_short_pieces_have_every_key(monkeypatch):
     stage.grow()
     stage.sim.check_derived()
     assert [row[0] for row in rows_of(pages_of(client, "packed_page"))] == sorted(keys, key=stage.stored)
-
-
-def test_a_sweep_in_short_pieces_deletes_every_expired_record():
-    cluster = Cluster(1, stage=Stage.ENABLED)
-    member, client = cluster.members[0], cluster.client(0)
-    for number in range(20):
-        write(client, b"cart", b"%d" % number, ttl=1000)
-    member.store.get_limit = 4
-    gc, later, deleted = member.node.cluster.replica.gc, member.node.coordinator.time + (60_000 << 16), []
-    while gc.sweep(later, lambda *_: 0):
-        deleted.append(gc.expired)
-    assert deleted == [4, 8, 12, 16, 20]

@@ -182,3 +182,29 @@ def test_a_scan_that_sleeps_has_waited():
         return lookup.waited_since(begun)
 
     assert any(waited_ns() > 2_000_000 for _ in range(10))
+
+
+def hands_over(*, starved=False, idle=False):
+    """Return whether a few short waits make the loop pass a key to threads without a look into RocksDB."""
+    disk = Disk()
+    disk.waiting_s = 0.00002
+    for _ in range(12):
+        disk.lookup.starved = starved
+        if idle:
+            time.sleep(0.0001)
+        if disk.lookup.glance(b"key") is ON_DISK:
+            return "key_may_exist" not in disk.calls
+    return False
+
+
+def test_threads_take_over_a_fast_disk_only_if_requests_queue_and_a_core_is_free():
+    assert any(hands_over() for _ in range(200))  # a pause of the machine spoils one attempt
+    assert not hands_over(idle=True)
+    assert not hands_over(starved=True)
+
+
+def test_a_disk_counts_as_slow_after_a_wait():
+    lookup = Disk().lookup
+    assert (lookup.glance(b"key"), lookup.is_slow) == (b"key", False)
+    slow_down(lookup, 0.001)
+    assert lookup.is_slow

@@ -5,11 +5,12 @@ acts through the `ClusterState` and the `BackgroundRunner` that it was made with
 files. To add a task, write a subclass of `BackgroundTask` and list it in `dynafast.core.tasks`.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar, cast
 
 from dynafast._ext.request.coordinator import Coordinator
+from dynafast._ext.request.prefetch import Prefetch
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece, Stopwatch
@@ -218,6 +219,17 @@ class BackgroundRunner:
             self.call(peer, op, fields, timeout_ms, heard)
         if not peers:
             done(0)
+
+    def prefetch(self, keys: Iterable[bytes], piece: Piece) -> None:
+        """Have threads load the records of some object keys, and then run *piece*. It pays if the store `is_slow`."""
+
+        def run() -> None:
+            try:
+                self.admission.charge(piece)
+            except StoreError as error:
+                self._refused(error)
+
+        Prefetch(self.requests, keys, run).start()
 
     def after_flush(self, done: Callable[[], None]) -> None:
         """Call *done* once everything written so far is durable."""

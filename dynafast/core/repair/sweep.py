@@ -12,6 +12,7 @@ May not: delete anything that a client could still see anywhere. The simulator h
 """
 
 from contextlib import suppress
+from functools import partial
 
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
@@ -35,7 +36,8 @@ class Sweep(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._steps = 0  # left in this tick
-        self._waiting = False  # whether the next step waits for a gap
+        self._waiting = False  # whether the next step waits for a gap, or for its records
+        self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
         self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
         self._again = False  # whether seats have moved since it began
         self._review_ns = 0  # when the next pass begins
@@ -54,11 +56,14 @@ class Sweep(BackgroundTask):
         if not self._waiting:
             self._step()
 
-    def _step(self) -> None:
+    def _step(self, *, prefetched: bool = False) -> None:
+        self._waiting = False
         now = self.runner.task(Timekeeper).expired_by(MARGIN_MS)
         if now is None:
             return
         tombstones = self.runner.task(TombstoneCollection)
+        if self.cluster.store.is_slow and not prefetched and self._prefetch(now, tombstones):
+            return
         self._steps -= 1
         swept = self.cluster.replica.gc.sweep(now, tombstones.offer)
         reviewed = self._review(now, tombstones)
@@ -67,18 +72,33 @@ class Sweep(BackgroundTask):
             self.runner.requests.after_gap(self._resume)  # not throttled: expiry must keep up with writers
 
     def _resume(self) -> None:
-        self._waiting = False
         with suppress(StoreError):  # the next tick meets the error again, and reports it
             self.runner.admission.charge(self._step)
 
-    def _review(self, now: int, tombstones: TombstoneCollection) -> bool:
-        """Offer the next page of candidates, if that is of any use now. Return whether more are to come."""
+    def _prefetch(self, now: int, tombstones: TombstoneCollection) -> bool:
+        """Have threads load the records of the next step, and take that step afterwards. False: it needs none."""
+        gc, after = self.cluster.replica.gc, self._review_position(tombstones)
+        keys = gc.keys_to_sweep(now) + ([] if after is None else gc.keys_to_review(after))
+        wanted = [key for key in keys if key not in self._prefetched]  # a page may take several steps
+        self._prefetched = set(keys)
+        if wanted:
+            self._waiting = True
+            self.runner.prefetch(wanted, partial(self._step, prefetched=True))
+        return self._waiting
+
+    def _review_position(self, tombstones: TombstoneCollection) -> bytes | None:
+        """Begin a pass through the candidates if one is due. Return where it continues; None: that is of no use now."""
         if self._after is None:
             if not self._again and (self.runner.now_ns < self._review_ns or tombstones.blocked):
-                return False
+                return None
             self._after, self._again, tombstones.foreign = b"", False, 0
-        if tombstones.full:
+        return None if tombstones.full else self._after
+
+    def _review(self, now: int, tombstones: TombstoneCollection) -> bool:
+        """Offer the next page of candidates, if that is of any use now. Return whether more are to come."""
+        after = self._review_position(tombstones)
+        if after is None:
             return False
-        self._after = self.cluster.replica.gc.review(self._after, now, tombstones.offer)
+        self._after = self.cluster.replica.gc.review(after, now, tombstones.offer)
         self._review_ns = self.runner.now_ns + min(REVIEW_MAX_NS, REVIEW_NS + tombstones.foreign * FOREIGN_NS)
         return self._after is not None

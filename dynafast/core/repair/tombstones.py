@@ -138,6 +138,7 @@ class TombstoneCollection(BackgroundTask):
         self._waiting: dict[bytes, _Waiting] = {}
         self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
         self._round: _Round | None = None
+        self._prefetching = False  # whether the members are loading the records of the next collection
         self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
         self._next_round_ns = 0
         self._trip_ns = 0  # how long the members took to respond to the last ROUND
@@ -148,7 +149,7 @@ class TombstoneCollection(BackgroundTask):
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.ROUND: self._answer_round, Op.REAP: self._answer_reap}
+        return {Op.ROUND: self._answer_round, Op.REAP: self._answer_reap, Op.PREFETCH: self._answer_prefetch}
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""
@@ -165,6 +166,8 @@ class TombstoneCollection(BackgroundTask):
         """Continue the collection in progress, or begin one."""
         if self._news:
             self._tell()
+        if self._prefetching:
+            return
         if self._round is not None:
             if self._round.agreed is not None and now_ns >= self._round.again_ns:
                 self._round.again_ns = now_ns + AGAIN_NS
@@ -173,7 +176,10 @@ class TombstoneCollection(BackgroundTask):
             ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
         ):
             self._next_round_ns = now_ns + PAUSE_NS
-            self._begin(now_ns)
+            if self.cluster.store.is_slow and not self.blocked:
+                self._prefetch(now_ns)
+            else:
+                self._begin(now_ns)
 
     def reaped(self, peer: bytes, key: bytes, record: Record) -> bool:
         """Whether GC has deleted exactly this record, which *peer* has sent. The caller must not merge it then.
@@ -242,6 +248,30 @@ class TombstoneCollection(BackgroundTask):
 
     # ---- leading
 
+    def _prefetch(self, now_ns: int) -> None:
+        """Have all members load the records that are due at *now_ns*, and then begin their collection.
+
+        A member cannot wait for its disk once ROUND has come: it must raise its epoch and judge all keys in one turn.
+        """
+        cluster, runner = self.cluster, self.runner
+        keys: list[bytes] = []
+        size = 0
+        for key, waiting in self._waiting.items():
+            if _is_full(len(keys), size):
+                break
+            if waiting.due_ns <= now_ns:
+                keys.append(key)
+                size += len(key)
+
+        def begin() -> None:
+            self._prefetching = False
+            self._begin(now_ns)
+
+        others = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
+        asked = [peer for peer in others if keys and cluster.knows(peer, Op.PREFETCH)]
+        self._prefetching = True
+        runner.call_all(asked, Op.PREFETCH, [keys], ANSWER_MS, lambda _answered: runner.prefetch(keys, begin))
+
     def _begin(self, now_ns: int) -> None:
         """Begin a collection of the records that have rested long enough, if every member can be asked."""
         cluster, runner = self.cluster, self.runner
@@ -289,16 +319,16 @@ class TombstoneCollection(BackgroundTask):
         Forgets the waiting records with which nothing is to be done any more, or not by this node.
         """
         items: list[Item] = []
-        size = newest = 0
+        count = size = newest = 0
         for key, waiting in list(self._waiting.items()):
             if waiting.due_ns > now_ns:
                 continue
-            if len(items) == ROUND_KEYS_MAX or size > ROUND_BYTES_MAX:
+            if _is_full(count, size):
                 break
-            record = None
+            count, size, record = count + 1, size + len(key), None
             if self._led[self.cluster.partition_of(key)]:
                 with suppress(CorruptRecordError):
-                    record = self.cluster.replica.read(key)
+                    record = self.cluster.replica.gc.read(key)
             actors = () if record is None else plan(record, self.cluster.replica.gc.over)
             if record is None or actors == ():
                 del self._waiting[key]
@@ -307,7 +337,6 @@ class TombstoneCollection(BackgroundTask):
             else:
                 items.append(Item(key, waiting.digest, actors))
                 newest = max(newest, *(time for actor, _, time in record.context if actors is None or actor in actors))
-                size += len(key)
         return items, newest
 
     def _ask(self, this: _Round) -> None:
@@ -461,6 +490,13 @@ class TombstoneCollection(BackgroundTask):
     def _judge(self, key: bytes, digest: int, busy: set[bytes]) -> int:
         return HOLDS_BUSY if key in busy else self.cluster.replica.gc.compare(key, digest)
 
+    def _answer_prefetch(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        keys = fields[0]
+        if not isinstance(keys, list) or len(keys) > ROUND_KEYS_MAX or not all(map(_is_object_key, keys)):
+            raise PeerProtocolError(f"a PREFETCH lists up to {ROUND_KEYS_MAX} object keys")
+        self._pause(PAUSE_NS)  # another node is about to lead
+        self.runner.prefetch(keys, lambda: connection.reply(id, None))
+
     def _answer_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
         cluster, runner = self.cluster, self.runner
         number, view, keys = _read_round(fields[0])
@@ -501,6 +537,11 @@ class TombstoneCollection(BackgroundTask):
             if peer is not None and peer.usable:
                 fields = [{"keys": [item.to_wire() for item in items.values()]}]
                 self.runner.call(peer, Op.REAP, fields, ANSWER_MS, lambda _result, _error: None)
+
+
+def _is_full(count: int, size: int) -> bool:
+    """Return whether a collection that has looked at *count* keys of *size* bytes takes no further one."""
+    return count == ROUND_KEYS_MAX or size > ROUND_BYTES_MAX
 
 
 def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:

@@ -231,6 +231,7 @@ class Process:
         self.disk = host.disk
         if host.options.cold:
             self.disk.away = lambda: host._reads.random() < host.options.cold
+            self.disk.is_slow = True
         self.reading = 0
         self.alive = True
         self.paused = False
