@@ -23,7 +23,8 @@ from posix.unistd cimport read, write
 
 THREADS = 4                         # that take any keys, however few
 THREADS_MAX = 64                    # they start as they are needed
-SHARE_S = 0.0015                    # a thread gets as many keys as it reads in this time
+SHARE_S = 0.0022                    # a thread gets as many keys as it reads in this time,
+SHARE_KEYS = 15                     # but no more than this, or the other threads would get none
 REQUEST_S = 0.000025                # about what a request costs the event loop
 CACHED_S = 0.00005                  # if keys take less on average, most of them are in the page cache
 OVERLAP_KEYS = 4                    # with so many in flight, threads are faster than the event loop alone
@@ -113,13 +114,13 @@ cdef class Reader:
         cdef double seconds = self.key_s
         if self.lookup is not None:
             seconds = min(seconds, self.lookup.wait_ns / 1e9)
-        return max(seconds, THREADS * REQUEST_S)    # larger shares would leave some of the first threads idle
+        return max(seconds, THREADS * REQUEST_S)
 
     cdef int share_out(self) except -1:
         if not self.gathered:
             return 0
         cdef double read_s = self.read_s()
-        cdef Py_ssize_t size = max(1, min(READ_MAX, round(SHARE_S / read_s)))
+        cdef Py_ssize_t size = max(1, min(SHARE_KEYS, round(SHARE_S / read_s)))
         cdef Py_ssize_t depth = min(THREADS_MAX, round(read_s / REQUEST_S))
         while self.gathered and self.shares < (THREADS if len(self.gathered) < size else depth):
             self.wanted.put(self.gathered[:size])

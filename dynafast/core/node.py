@@ -266,7 +266,7 @@ class Node:
     def go_on(self) -> bool:
         """Do the next pieces of long work. Return whether more of it may follow without a gap."""
         self.coordinator.go_on()
-        return self.runner.admission.eager
+        return self.runner.admission.eager or self.cluster.store.ranges_resume_soon
 
     def take_dirty(self) -> list[Connection]:
         """Return the connections that have got output, or have begun to close, since the last call."""

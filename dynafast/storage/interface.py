@@ -210,6 +210,10 @@ class Store(Protocol):
     def ranges_paused(self) -> bool:
         """Whether scans within one position have waited so much for the disk that other requests must get a turn."""
 
+    @property
+    def ranges_resume_soon(self) -> bool:
+        """Whether that pause ends so soon that the event loop should poll for requests instead of sleeping."""
+
     def sync(self) -> int:
         """Make everything durable that was accepted before the call. Return the sequence number up to which that holds.
 

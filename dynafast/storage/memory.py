@@ -21,7 +21,7 @@ class MemoryStore:
     full = False  # a store in memory is never full
     throttled = False
     is_slow = False
-    ranges_paused = False
+    ranges_paused = ranges_resume_soon = False
     scan_limit = SCAN_COUNT_MAX
     refusal: str | None = None
 

@@ -245,6 +245,11 @@ class RocksStore(Database):
         """See `Store`."""
         return self._scans.ranges_paused
 
+    @property
+    def ranges_resume_soon(self) -> bool:
+        """See `Store`."""
+        return self._scans.ranges_resume_soon
+
     def sync(self) -> int:
         """See `Store`."""
         sequence, accepted_bytes = self.sequence, self.accepted_bytes

@@ -16,7 +16,7 @@ PIECE_NS = 3_000_000  # how long one piece of background work should wait
 SCAN_COUNT_MIN = 4
 DECAY = 7 / 8  # of the weight of earlier calls, with each new one
 RANGE_SHARE = 2 / 3  # of the time, that the waits of ranges may take
-RANGE_BURST_NS = 300_000  # the unused time that they may save up: on a cloud disk, other requests follow each wait
+SOON_NS = 1_000_000  # the event loop cannot sleep for less than this
 PAUSE_MAX_NS = 100_000_000  # a disk that has hung for seconds must not stop ranges for as long again
 
 
@@ -82,6 +82,11 @@ class ScanWaits:
         return time.monotonic_ns() < self._paused_until_ns
 
     @property
+    def ranges_resume_soon(self) -> bool:
+        """See `Store`."""
+        return 0 < self._paused_until_ns - time.monotonic_ns() < SOON_NS
+
+    @property
     def scan_limit(self) -> int:
         """See `Store`."""
         return self._pieces.limit
@@ -95,5 +100,5 @@ class ScanWaits:
         now_ns = time.monotonic_ns()
         self._slow_until_ns = now_ns + READAHEAD_NS
         if is_range:
-            since_ns = max(self._paused_until_ns, now_ns - waited_ns - RANGE_BURST_NS)
+            since_ns = max(self._paused_until_ns, now_ns - waited_ns)
             self._paused_until_ns = min(since_ns + round(waited_ns / RANGE_SHARE), now_ns + PAUSE_MAX_NS)

@@ -159,6 +159,7 @@ def test_ranges_wait_for_two_thirds_of_the_time_and_briefly_in_a_row(monkeypatch
     monkeypatch.setattr(time, "monotonic_ns", lambda: now_ns)
     while now_ns < 1100 * MS:
         paused = waits.ranges_paused
+        assert waits.ranges_resume_soon == paused
         now_ns += MS // 10 if paused else MS
         turns += "." if paused else "r"
         if not paused:
@@ -166,5 +167,6 @@ def test_ranges_wait_for_two_thirds_of_the_time_and_briefly_in_a_row(monkeypatch
     assert 60 <= turns.count("r") <= 67
     assert "rr" not in turns
     waits.note(60_000 * MS, 5, is_range=True)
+    assert not waits.ranges_resume_soon
     now_ns += scanning.PAUSE_MAX_NS
     assert not waits.ranges_paused
