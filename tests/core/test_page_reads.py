@@ -9,7 +9,7 @@ from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
 from dynafast.client.feed.consumer import Consumer
-from dynafast.core.requests import page_reads
+from dynafast.core.requests import feed_reads, page_reads
 from dynafast.core.requests.page_reads import PageReads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
 from dynafast.sim.scenarios.feed import FeedStage
@@ -125,3 +125,17 @@ def test_a_token_learns_no_other_key_from_any_node():
 def test_a_malformed_request_is_refused(fields):
     stage, _, _ = filled(1, 0)
     assert stage.ask(stage.hosts[0], Op.PAGE, *fields)[2] == "bad-request"
+
+
+@pytest.mark.parametrize("malformed", [None, "", [1], [1, 2, 3, 4, 5, False], [1, b"", -1, 0, 0, False]])
+def test_a_malformed_state_from_an_agreement_counts_as_none(monkeypatch, malformed):
+    stage, client, _ = filled(3, 1)
+    client.call(lambda call: call.change(b"lock", "set", b"holder", {}, timeout=None))
+    monkeypatch.setattr(feed_reads._Read, "_conclude", lambda *_: False)  # as if the replicas differed
+    if malformed is not None:
+        monkeypatch.setattr(feed_reads, "_atomic_state", lambda _register: malformed)
+    states = []
+    for host in stage.hosts:
+        host.node.runner.task(feed_reads.FeedReads).read([ATOMIC_PREFIX + b"lock"], 2, states.extend)
+    stage.sim.wait(lambda: None if len(states) == 3 else "the reads are in flight", invariant="progress")
+    assert [state and state[1] for state in states] == [b"holder" if malformed is None else None] * 3

@@ -321,7 +321,7 @@ class _Read:
     def _settled(self, keys: list[_Key], response: Any, _error: DynafastError | None) -> None:
         if isinstance(response, list) and len(response) == len(keys):
             for one, state in zip(keys, response, strict=True):
-                one.state = state
+                one.state = state if _is_atomic_state(state) else None
         self._advance()
 
     def _advance(self) -> None:
@@ -379,6 +379,13 @@ def _is_confirmation(row: object) -> bool:
 
 def _atomic_state(register: Register) -> State:
     return [register_tag(register), register.value, register.version, register.end, register.fence, register.collection]
+
+
+def _is_atomic_state(state: object) -> bool:
+    match state:
+        case [tag, bytes() | None, version, expiry, fence, int(), *_]:
+            return all(map(is_uint, (tag, version, expiry, fence)))
+    return False
 
 
 def _are_keys(keys: object, skip: int) -> bool:
