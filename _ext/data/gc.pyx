@@ -73,13 +73,17 @@ cdef class GarbageCollector:
         Deletes those that have expired. Calls ``offer(object key, record)`` for those that a round may collect: they
         have no value by now, or too long a context. It returns when to offer the record again; 0: with `review`.
         """
-        self.over = max(self.over, now)
-        self.index.store(now, is_permanent=self._is_permanent)
-        page = self.index.next_due(now)
+        page = self._due_page(now)
         if page is None:
             return False
         self._examine(page[0], page[1], now, offer, True)
         return True
+
+    def _due_page(self, uint64_t now):
+        """Bring the index up to the timestamp *now*. Return key and items of its first due page, or None."""
+        self.over = max(self.over, now)
+        self.index.store(now, is_permanent=self._is_permanent)
+        return self.index.next_due(now)
 
     def _is_permanent(self, bytes object_key):
         """Whether the cache shows that a key needs no item. A later write that makes it need one adds that itself.
@@ -105,9 +109,7 @@ cdef class GarbageCollector:
 
     def keys_to_sweep(self, uint64_t now):
         """Return the object keys that the next `sweep` may read."""
-        self.over = max(self.over, now)
-        self.index.store(now, is_permanent=self._is_permanent)
-        page = self.index.next_due(now)
+        page = self._due_page(now)
         return [] if page is None else [key for key, time in page[1] if time <= now and not self._is_permanent(key)]
 
     def keys_to_review(self, bytes after not None):

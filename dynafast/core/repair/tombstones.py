@@ -254,14 +254,7 @@ class TombstoneCollection(BackgroundTask):
         A member cannot wait for its disk once ROUND has come: it must raise its epoch and judge all keys in one turn.
         """
         cluster, runner = self.cluster, self.runner
-        keys: list[bytes] = []
-        size = 0
-        for key, waiting in self._waiting.items():
-            if _is_full(len(keys), size):
-                break
-            if waiting.due_ns <= now_ns:
-                keys.append(key)
-                size += len(key)
+        keys = self._due_keys(now_ns)
 
         def begin() -> None:
             self._prefetching = False
@@ -313,19 +306,27 @@ class TombstoneCollection(BackgroundTask):
             return "this node is moving records over a narrow link"
         return None
 
+    def _due_keys(self, now_ns: int) -> list[bytes]:
+        """Return the waiting keys that are due, as many as fit into one collection."""
+        keys: list[bytes] = []
+        size = 0
+        for key, waiting in self._waiting.items():
+            if len(keys) == ROUND_KEYS_MAX or size > ROUND_BYTES_MAX:
+                break
+            if waiting.due_ns <= now_ns:
+                keys.append(key)
+                size += len(key)
+        return keys
+
     def _due(self, now_ns: int) -> tuple[list[Item], int]:
         """Return the items of the next collection, and the newest time of anything that it would delete.
 
         Forgets the waiting records with which nothing is to be done any more, or not by this node.
         """
         items: list[Item] = []
-        count = size = newest = 0
-        for key, waiting in list(self._waiting.items()):
-            if waiting.due_ns > now_ns:
-                continue
-            if _is_full(count, size):
-                break
-            count, size, record = count + 1, size + len(key), None
+        newest = 0
+        for key in self._due_keys(now_ns):
+            waiting, record = self._waiting[key], None
             if self._led[self.cluster.partition_of(key)]:
                 with suppress(CorruptRecordError):
                     record = self.cluster.replica.gc.read(key)
@@ -537,11 +538,6 @@ class TombstoneCollection(BackgroundTask):
             if peer is not None and peer.usable:
                 fields = [{"keys": [item.to_wire() for item in items.values()]}]
                 self.runner.call(peer, Op.REAP, fields, ANSWER_MS, lambda _result, _error: None)
-
-
-def _is_full(count: int, size: int) -> bool:
-    """Return whether a collection that has looked at *count* keys of *size* bytes takes no further one."""
-    return count == ROUND_KEYS_MAX or size > ROUND_BYTES_MAX
 
 
 def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
