@@ -164,7 +164,7 @@ def test_ranges_wait_for_two_thirds_of_the_time_and_briefly_in_a_row(monkeypatch
         turns += "." if paused else "r"
         if not paused:
             waits.note(MS, 5, is_range=True)
-    assert 60 <= turns.count("r") <= 67
+    assert turns.count("r") == 67
     assert "rr" not in turns
     waits.note(60_000 * MS, 5, is_range=True)
     assert not waits.ranges_resume_soon
