@@ -48,7 +48,9 @@ class Reclaimer:
             self._plan(now)
         if self._reserve.borrowed:
             is_done = not self._eraser.hurried and self._written() == self._erased
-            if is_done or self._spare() > self._reserve.borrowed:
+            # A pass needs more than the headroom: compactions that run side by side keep each other's inputs alive.
+            margin = self._reserve.borrowed if self._eraser.hurried else 0
+            if is_done or self._spare() > self._reserve.borrowed + margin:
                 self._reserve.restore()
         elif self._begun is not None and self._database.full and self._spare() <= 0:
             self._borrow()  # writers have taken what the pass has freed so far

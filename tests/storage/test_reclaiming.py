@@ -78,3 +78,20 @@ def test_a_disk_that_is_full_of_live_data_is_compacted_once(store):
     store.write(Batch([(Family.META, b"a page of the expiry index", b"1")], frees_space=True))
     store.tick()
     assert not store.eraser.hurried
+
+
+def test_a_pass_keeps_the_reserve_until_as_much_again_is_free(store, tmp_path):
+    little, much = tmp_path / "data" / "little", tmp_path / "data" / "much"
+    little.write_bytes(bytes(DISK_BYTES // 32))
+    much.write_bytes(bytes(DISK_BYTES // 4))
+    fill(store, Family.OBJECTS, 100_000)
+    store.tick()
+    little.unlink()
+    store.tick()
+    assert store.eraser.hurried
+    assert store.reserve.borrowed
+    much.unlink()
+    store.tick()
+    assert store.eraser.hurried
+    assert not store.reserve.short
+    store.put(b"fits", b"1")
