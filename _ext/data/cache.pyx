@@ -220,6 +220,7 @@ cdef class HotRecords:
     cdef bint expects(self, bytes key, uint32_t epoch) except -1:
         """Whether the result of a read is still valid: since `expect` neither the key nor the epoch has changed."""
         cdef Guest guest = self.guests.get(key)
+        if injected("cache-stale-read"): return True
         return guest is not None and guest.epoch == epoch
 
     cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1:

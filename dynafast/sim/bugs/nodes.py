@@ -174,7 +174,8 @@ BUGS = {
     # The next bugs concern the pieces of large leaves.
     "trust-stale-pieces": Bug("record-lost-from-a-large-leaf", ("trees-true",)),
     "cut-over-corrupt": Bug("piece-cut-beside-a-corrupt-record", ("trees-true", "story: the tree was never wrong")),
-    # The next bugs concern the digest cache.
+    # The next bugs concern the caches of records and digests.
+    "cache-stale-read": Bug("renewed-while-the-sweep-reads", ("story: the sweep leaves the new value",)),
     "digest-by-position": Bug("digests-of-many-kinds-of-record", ("digests-true",)),
     "replace-private-part": Bug("digests-of-many-kinds-of-record", ("digests-true",)),
     "replace-expiring": Bug("digests-of-many-kinds-of-record", ("digests-true",)),

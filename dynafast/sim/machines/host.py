@@ -233,6 +233,7 @@ class Process:
             self.disk.away = lambda: host._reads.random() < host.options.cold
             self.disk.is_slow = True
         self.reading = 0
+        self.fetched: set[bytes] = set()  # keys that a thread has read, and whose result the core does not have yet
         self.alive = True
         self.paused = False
         self.flushing = False
@@ -459,10 +460,12 @@ class Process:
 
     def _read(self, keys: list[bytes]) -> None:
         """Read objects, as a thread does: some time after the core asked, and some time before it gets the result."""
+        self.fetched.update(keys)
         self._after(self.host.read_ns(), self._arrived, keys, self.disk.get_many(keys))
 
     def _arrived(self, keys: list[bytes], found: list[bytes | StoreError | None]) -> None:
         self.reading -= 1
+        self.fetched.difference_update(keys)
         self.at()
         self.node.read(keys, found)
         self.pump()
