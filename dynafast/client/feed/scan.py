@@ -10,6 +10,7 @@ May not: send a request, or decide when to. The `Consumer` does.
 
 from dataclasses import dataclass, field
 from itertools import takewhile
+from math import ceil
 from operator import itemgetter
 from typing import Any
 
@@ -142,7 +143,7 @@ class Scan:
         if cursor is None:
             window.next = None if window.end is None else self._cursor_at(end)
             if 2 * (end - start) >= self._width:  # a narrow rest tells little
-                self._aim((end - start) * 100 // max(1, load))
+                self._aim((end - start) * 100 / max(1, load))
         else:
             window.next = cursor
             self._aim(self._position(cursor) - start)
@@ -151,9 +152,9 @@ class Scan:
             else:
                 self.windows.insert(self.windows.index(window) + 1, Window(cursor=cursor, end=window.end))
 
-    def _aim(self, full: int) -> None:
+    def _aim(self, full: float) -> None:
         """Adjust the width of new windows, given how wide a full page is. The items of one key have no width at all."""
-        width = max(1, int(LOAD * full))
+        width = max(1, ceil(LOAD * full))  # rounded down, a narrow window might never grow
         self._width = min(max(width, self._width // 2), 4 * self._width) if self._width else width
 
     def finished(self) -> Window | None:
