@@ -113,7 +113,7 @@ cdef bytes names_beyond(Record record, Record seen)
 cdef bint may_have_hidden(Record record, const Version *version) noexcept
 cdef bint is_outranked(Record record, const uint8_t *id) noexcept
 cdef uint64_t floor_of(Record record) noexcept
-cdef Record with_touch(Record record, Version *touch, Record seen)
+cdef Record with_touch(Record record, Version *touch, Record seen, uint64_t now)
 
 # record_expiry.pxi
 cdef uint64_t last_of(const Version *version) noexcept

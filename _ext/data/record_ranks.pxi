@@ -101,20 +101,33 @@ cdef inline void _join_marks(Version *version, const Version *other) noexcept:
         version.touched, version.expiry = other.touched, other.expiry
 
 
-cdef Record with_touch(Record record, Version *touch, Record seen):
+cdef bint _matches_touch(Record record, Py_ssize_t index, const Version *touch, Record seen) noexcept:
+    """Whether a version has the value of *touch*, is not hidden, and is covered by the client's context."""
+    cdef const Version *dot = &record.dots[index]
+    if dot.size != touch.size or record.hidden(index) or not supersedes(seen, dot):
+        return False
+    return memcmp(dot.value, touch.value, dot.size) == 0
+
+
+cdef Record with_touch(Record record, Version *touch, Record seen, uint64_t now):
     """Return the record with a new expiry for the value of *touch* that *seen* has seen; None if that value is gone.
 
     *touch* gets the dot and the time of that version. If the version has a later touch, that one stays.
+
+    A context also covers expired siblings, which may have the same value. So a version that has expired by *now* is
+    extended only if no live one matches: then it has expired since the read, or this node has missed a touch.
     """
     cdef Record result = record.merged(record)
     cdef Version *dot
     cdef Py_ssize_t i
-    cdef bint found = False
+    cdef bint found = False, has_live = False
+    for i in range(record.dot_count):
+        if _is_live(&record.dots[i], now) and _matches_touch(record, i, touch, seen):
+            has_live = True
+    if injected("touch-expired-twin"): has_live = False
     for i in range(record.dot_count):
         dot = &result.dots[i]
-        if dot.size != touch.size or record.hidden(i) or not supersedes(seen, dot):
-            continue
-        if memcmp(dot.value, touch.value, dot.size) == 0:
+        if (_is_live(dot, now) or not has_live) and _matches_touch(record, i, touch, seen):
             touch.actor, touch.counter, touch.time, found = dot.actor, dot.counter, dot.time, True
             _join_marks(dot, touch)
             result.last = max(result.last, last_of(dot))

@@ -172,7 +172,7 @@ cdef class DotIssuer:
         version.expiry = _expiry_of(version, options)
         version.touched = max(self._first_sent(version, options), seen.seen_touch + 1)
         if covers_context(known, seen):     # else an older version with the same value could pass for it
-            record = with_touch(known, version, seen)
+            record = with_touch(known, version, seen, self.table.clock.now())
             if record is None and options.retry:    # the value has been replaced since the first attempt
                 version.actor, version.counter, record = write_name(version.id), 1, known
         if record is None:

@@ -64,6 +64,17 @@ def touch_that_a_replica_missed(stage: Stage) -> None:
     stage.get(three, KEY, sloppy=False)
 
 
+def touch_beside_an_expired_twin(stage: Stage) -> None:
+    """Two siblings have the same value, and one has expired. A touch of the other does not bring it back."""
+    host = stage.holders(KEY)[0]
+    stage.put(host, KEY, b"ada", ttl=1000, w=3)
+    stage.put(host, KEY, b"ada", ttl=HOUR_MS, w=3)
+    stage.get(host, KEY)
+    stage.wait(2)
+    stage.touch(host, KEY, 2 * HOUR_MS)
+    _expect_outcome(stage, b"ada")
+
+
 def logout_that_finds_nothing(stage: Stage) -> None:
     """One side takes a login. The other finds nothing to delete afterwards, and is told to write a tombstone anyway."""
     here, there, _ = stage.split(KEY)
