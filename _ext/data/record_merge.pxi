@@ -59,7 +59,7 @@ cdef void _join_entries(Record result, Record a, Record b) noexcept:
 cdef void _join_dots(Record result, Record a, Record b) noexcept:
     """Keep the versions that both records have, and those that the other one neither covers nor has outlived."""
     cdef Py_ssize_t i = 0, j = 0
-    cdef const Version *last = NULL         # the newest version that the other record has outlived
+    cdef Py_ssize_t a_kept = 0, b_kept = 0
     cdef bint a_names = _has_names(a), b_names = _has_names(b)
     cdef int side
     while i < a.dot_count or j < b.dot_count:
@@ -72,31 +72,74 @@ cdef void _join_dots(Record result, Record a, Record b) noexcept:
         if side == 0:
             result.keep(&a.dots[i])
             _join_marks(&result.dots[result.dot_count - 1], &b.dots[j])
+            a_kept += 1
+            b_kept += 1
         elif side < 0 and not b.covers(a.dots[i].actor, a.dots[i].counter):
-            if b_names and outlived(b, a.dots[i].id):
-                last = _newer(last, &a.dots[i])
-            else:
+            if not (b_names and outlived(b, a.dots[i].id)):
                 result.keep(&a.dots[i])
+                a_kept += 1
         elif side > 0 and not a.covers(b.dots[j].actor, b.dots[j].counter):
-            if a_names and outlived(a, b.dots[j].id):
-                last = _newer(last, &b.dots[j])
-            else:
+            if not (a_names and outlived(a, b.dots[j].id)):
                 result.keep(&b.dots[j])
+                b_kept += 1
         if side <= 0:
             i += 1
         if side >= 0:
             j += 1
-    if result.dot_count == 0 and a.dot_count and b.dot_count:
-        # Overwrites that were written again have replaced each other, here or at other nodes: one must stay.
-        if last == NULL:
-            for i in range(a.dot_count):
-                last = _newer(last, &a.dots[i])
-            for j in range(b.dot_count):
-                last = _newer(last, &b.dots[j])
-        result.keep(last)
+    if injected("cycle-beside-a-sibling") and result.dot_count: return
+    if a_kept < a.dot_count and b_kept < b.dot_count:
+        _break_cycle(result, a, b)
+
+
+cdef void _break_cycle(Record result, Record a, Record b) noexcept:
+    """If both records have lost an orphan, keep one: the newest that is not covered, or else the newest.
+
+    Overwrites that are written again can replace each other, because each names the first copy of the next. If all were
+    dropped, the writes that they have replaced would be gone too, with nothing in their place.
+    """
+    cdef const Version *of_a = _newest_orphan(result, a, b, covered=True)
+    cdef const Version *of_b = _newest_orphan(result, b, a, covered=True)
+    cdef const Version *winner
+    cdef Py_ssize_t at = result.dot_count
+    if of_a == NULL or of_b == NULL:
+        return
+    winner = _newer(_newest_orphan(result, a, b, covered=False), _newest_orphan(result, b, a, covered=False))
+    if winner == NULL:
+        winner = _newer(of_a, of_b)
+    result.keep(winner)
+    while at and order(winner.actor, winner.counter, result.dots[at - 1].actor, result.dots[at - 1].counter) < 0:
+        result.dots[at] = result.dots[at - 1]
+        at -= 1
+    result.dots[at] = winner[0]
+
+
+cdef const Version *_newest_orphan(Record result, Record own, Record other, bint covered) noexcept:
+    """Return the newest orphan among the versions of *own*, or NULL. *covered*: include those that *other* covers."""
+    cdef const Version *newest = NULL
+    cdef const Version *dot
+    cdef Py_ssize_t i
+    for i in range(own.dot_count):
+        dot = &own.dots[i]
+        if (covered or not other.covers(dot.actor, dot.counter)) and _is_orphan(dot, result, other):
+            newest = _newer(newest, dot)
+    return newest
+
+
+cdef bint _is_orphan(const Version *version, Record result, Record other) noexcept:
+    """Whether the merge with *other* has dropped a version, although no survivor has taken its place.
+
+    A survivor may have forgotten the version's name, so it takes more evidence: a successor would have inherited the
+    floor, or the version that does carry the name was dropped too.
+    """
+    cdef uint64_t name = write_name(version.id)
+    if result.find_write(version.id) != NULL or _carries_name(result, name):
+        return False
+    return result.dot_count == 0 or version.floor > floor_of(result) or _carries_name(other, name)
 
 
 cdef const Version *_newer(const Version *one, const Version *two) noexcept:
+    if two == NULL:
+        return one
     if one == NULL or one.time < two.time:
         return two
     if one.time == two.time and order(one.actor, one.counter, two.actor, two.counter) < 0:

@@ -43,14 +43,19 @@ cdef bint supersedes(Record seen, const Version *version) noexcept:
 cdef bint outlived(Record record, const uint8_t *id) noexcept:
     """Whether the write took effect, here or elsewhere, and was replaced, as far as *record* can tell."""
     cdef uint64_t name = write_name(id)
+    if record.counter_of(name) or _carries_name(record, name):  # the counter is that of a retry's dot
+        return record.find_write(id) == NULL
+    return False
+
+
+cdef inline bint _carries_name(Record record, uint64_t name) noexcept:
+    """Whether a version has this name among those of the writes that it replaced."""
     cdef Py_ssize_t i
     cdef int j
-    if record.counter_of(name):             # the dot of a retry
-        return record.find_write(id) == NULL
     for i in range(record.dot_count):
         for j in range(record.dots[i].replaced_count):
             if record.dots[i].replaced[j] == name:
-                return record.find_write(id) == NULL
+                return True
     return False
 
 

@@ -16,6 +16,7 @@ from dynafast._ext.data.record import (
     CONCURRENT,
     EQUAL,
     Record,
+    name_of,
     open_context,
     seal_context,
 )
@@ -591,3 +592,27 @@ def test_overwrites_and_touches_have_one_outcome_in_any_order(records, shown):
     assert [row[4] for row in merged[0].shown_at(100)] == shown
     for record in records:
         assert (record.digest() == merged[0].digest()) == (record.compare(merged[0]) == EQUAL)
+
+
+def _written_again(actor, replaced, floor):
+    """Return the second copy of an overwrite, which has replaced the first copy of another actor's write."""
+    names = (name_of(bytes([replaced]) * 16),)
+    version = (actor, 2, 20 + actor, bytes([actor]) * 16, b"overwrite", names, 0, (floor, floor, 0))
+    return Record([(actor, 2, 20 + actor), (replaced, 1, 10)], [version])
+
+
+@pytest.mark.parametrize("sibling", [1, 9])
+@pytest.mark.parametrize(("cycle", "floor"), [((2, 3), 0), ((2, 3), 15), ((2, 3, 4), 15)])
+def test_one_of_the_overwrites_that_replace_each_other_stays_beside_a_sibling(cycle, floor, sibling):
+    records = [_written_again(actor, cycle[index - 1], floor) for index, actor in enumerate(cycle)]
+    records.append(_ranked(sibling, 30, b"put"))
+    replicas = [functools.reduce(Record.merge, order) for order in itertools.permutations(records)]
+    for one, other in itertools.product(replicas, replicas + records):
+        merged = Record.decode(one.merge(other).encode())
+        assert sorted(values(merged)) == [b"overwrite", b"put"]
+        assert merged.encode() == other.merge(one).encode()
+
+
+def test_overwrites_that_replace_each_other_do_not_return_after_an_update():
+    one, other = _written_again(2, 3, 15), _written_again(3, 2, 15)
+    assert values(put(one, 9, b"update", one.context).merge(other)) == [b"update"]

@@ -341,6 +341,7 @@ BUGS = {
     "delete-nothing": Bug("logout-that-finds-nothing", WRONG),
     "touch-rewrites": Bug("touch-after-a-logout", (*BACK, *WRONG)),
     "sweep-while-split": Bug("touch-after-a-logout", (*BACK, *WRONG)),
+    "cycle-beside-a-sibling": Bug("overwrites-that-replace-each-other", ("context-true",)),
     "touch-expired-twin": Bug("touch-beside-an-expired-twin", ("ends-agree",)),
     "unhashed-touch": Bug("touch-that-a-replica-missed", ("merkle-tells", "touch-holds")),
     "ack-hidden": Bug("put-at-a-replica-whose-time-lags", HIDDEN),

@@ -8,7 +8,7 @@ from dynafast.protocol import Op
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.stage import KEY, Stage, shaped
 
 HOUR_MS = 3_600_000
 
@@ -114,6 +114,22 @@ def overwrite_that_arrives_after_its_retry(stage: Stage) -> None:
     stage.wait(1)
     stage.retry(here, KEY, repeat=False)
     _expect_outcome(stage, b"overwrite", b"put")
+
+
+@shaped(latency_us=10_000)
+def overwrites_that_replace_each_other(stage: Stage) -> None:
+    """Two overwrites cross, and each is written again above the other. One must stay, also if a put is its sibling."""
+    one, two, three = stage.holders(KEY)
+    stage.put(one, KEY, b"earlier", w=3)
+    stage.part([three])
+    for host, value in ((one, b"first"), (two, b"second")):
+        id = value.ljust(16)
+        stage.history(KEY).begin_write(id, value, NOTHING, overwrite=True, client=host.name)
+        stage.send(host, Op.PUT, KEY, value, None, id, {"overwrite": True})
+        stage.wait(0.002)
+    stage.wait(0.022)  # the put arrives while the second copies are in flight
+    stage.put(one, KEY, b"put")
+    _expect_outcome(stage, b"put", b"second")
 
 
 def slow_overwrite_of_a_busy_key(stage: Stage) -> None:
