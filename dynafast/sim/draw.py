@@ -135,6 +135,7 @@ COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
 AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
 FULL_COPY_TRIPS = 100  # between regions, which a mirror may need for a full copy and its sweep
+IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
 SOURCES = (failures, operators, clock_faults, sickness)  # importing these modules registers their faults
 
 
@@ -257,9 +258,9 @@ def draw(
     rng = world.random("regions")
     if faults is None and not rng.randrange(DISTANT_ONE_IN):  # there, clients wait for five seconds, as real ones do
         options.distance_ms, options.habits = rng.choice(DISTANCES_MS), replace(options.habits, timeout_ms=5000)
-        if options.feed is not None and "standby" in options.workloads:  # the retention must outlast a full copy
-            retention_ms = options.feed.retention_ms + FULL_COPY_TRIPS * options.distance_ms
-            options.feed = options.feed._replace(retention_ms=retention_ms)
+        if options.feed is not None and "standby" in options.workloads:  # the log must outlast a full copy
+            feed, copy_ms = options.feed, FULL_COPY_TRIPS * options.distance_ms
+            options.feed = FeedLimits(feed.retention_ms + copy_ms, feed.size + IDLE_LOG_RATE * copy_ms // 1000)
     return options
 
 
