@@ -46,6 +46,7 @@ SLOWNESS_MIN, SLOWNESS_MAX = 4, 128  # how much more patient than other consumer
 BACKLOG_COUNT = 32  # after a page with so many changes it reads more, to send the standby several requests at once
 GATHER_COUNT = 4096  # changes, after which it stops that
 READ_S = 60.0  # for the states of keys that only the standby has
+RESTARTS_MAX_COUNT = 3  # of the full copy after a gap, with `once`
 RETRY = Backoff(0.1, 2.0)
 
 _T = TypeVar("_T")
@@ -163,6 +164,7 @@ class Mirror:
         self._saved_at = self._swept_at = -SWEEP_AGAIN_S
         self._saved_time = 0  # the standby's time at `_saved_at`
         self._horizon = 0  # of the last checkpoint
+        self._gaps = 0  # since it last caught up
 
     def run(self) -> Job[int]:
         """Mirror until an error that only an operator can mend, such as a promotion; with *once*, until caught up."""
@@ -261,8 +263,13 @@ class Mirror:
             raise UnavailableError(f"{warning}: run this again once dynafast status shows no hints")
         self._notify(warning)
 
-    def _start_over(self, error: DynafastError) -> Job[None]:
+    def _start_over(self, error: FeedGapError | BadCursorError) -> Job[None]:
         cause = "the source's feed has a gap" if isinstance(error, FeedGapError) else "the checkpoint is invalid"
+        self._gaps += isinstance(error, FeedGapError)
+        if self._once and self._gaps > RESTARTS_MAX_COUNT:
+            raise FeedGapError(_LOG_TOO_SHORT, error.details) from error
+        if self._gaps > 1:
+            self._notify(_LOG_TOO_SHORT)
         self._notify(f"{cause}: copying all keys again, then deleting those that the source lacks")
         self._role = _for_full_copy(self._role)
         yield from self._checkpoint()
@@ -295,6 +302,7 @@ class Mirror:
         """Finish a full copy, and note that the standby has all writes from before a moment."""
         if not self._role.complete:
             self._notify("the full copy is complete")
+        self._gaps = 0
         synced = self._saved_time + from_ms(int((vouched_at - self._saved_at) * 1000))
         self._role = self._role._replace(complete=True, synced=max(self._role.synced, synced))
 
@@ -375,6 +383,10 @@ _EMPTY_SOURCE = (
 _DEMOTED_SOURCE = (
     "the source is demoted and the target has data, so they may be swapped."
     " Mirror from the cluster that has the data to keep, after dynafast promote if it is demoted"
+)
+_LOG_TOO_SHORT = (
+    "the source's change log does not outlast a full copy:"
+    " raise --feed and --feed-size on its nodes, or the mirror's --rate if it has one"
 )
 _NOT_SWEPT = (
     "a node of the standby is down or behind, and may keep keys that the source has deleted:"

@@ -512,3 +512,18 @@ def slow_value(pair: Pair) -> None:
     process = MirrorProcess(pair.source, pair.target)
     pair.until(lambda: "the full copy is complete" in process.said, "the copy ends", 90 * SECOND)
     pair.compare()
+
+
+@shaped(latency_us=20_000)
+def log_that_is_shorter_than_a_full_copy(pair: Pair) -> None:
+    """The logs are trimmed during every full copy. A mirror that runs once gives up, and names the remedy."""
+    pair.fill(40)
+    pair.mirror()  # the first copy ends without reading the logs
+    process = MirrorProcess(pair.source, pair.target, once=True)
+    for _ in range(300):
+        if process.error is None:
+            pair.put(pair.hosts[0], KEY, b"busy", overwrite=True, w=3)
+            pair.open_gap()
+    pair.expect("--feed-size" in str(process.error), f"the mirror gives up: {process.error}, {process.said}")
+    pair.fails(pair.target, partial(Call.begin_promotion, accept_loss=False), "the promotion of an unfinished copy")
+    pair.mirror()
