@@ -24,10 +24,13 @@ def fill(context: Context, table: Table, old: State, new: State, *, expired: boo
     """
     new.outbox = carried(table, old)
     new.pinned = is_pinned(table, new)
+    if table.stream is not None:
+        _add_records(context, table, table.stream, old, new, expired=expired)
     if new.pinned or new.outbox:
         new.epoch = table.epoch  # of an absent item too: a writer with an older definition would drop the records
-    if (stream := table.stream) is None:
-        return
+
+
+def _add_records(context: Context, table: Table, stream: Stream, old: State, new: State, *, expired: bool) -> None:
     if is_latecomer(table, old):
         new.outbox += (_record(context, table, stream, Event.INSERT, None, old.item),)
     if is_change(old.item, new.item):

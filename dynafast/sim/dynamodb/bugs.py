@@ -87,6 +87,10 @@ def _without_placeholder(store: Function, address: Address, state: State, versio
     return store(address, state if state.item else replace(state, outbox=()), version, now)
 
 
+def _without_epoch(store: Function, address: Address, state: State, version: int, now: float) -> object:
+    return store(address, state if state.item else replace(state, epoch=0), version, now)
+
+
 def _switch_in_the_same_epoch(
     switch: Function, context: Context, record: object, definition: Definition, wanted: Any
 ) -> None:
@@ -221,6 +225,7 @@ BUGS = {
     "lock-is-forgotten": stream("commit-without-unlock", instead(Publisher, "suspect", nothing)),
     "checkpoint-forgets": stream("commit-without-unlock", instead(Publisher, "unfinished", lambda _: [])),
     "deletion-drops-outbox": stream("deletion-before-publishing", around(envelope, "store", _without_placeholder)),
+    "deletion-without-epoch": stream("sweep-outlasts-enabling", around(envelope, "store", _without_epoch)),
     "purge-drops-outboxes": stream("table-deleted-before-publishing", instead(lifecycle, "holds_up", nothing)),
     "node-expires-silently": stream("item-expires", _pins_only(items=False)),
     "refusal-expires-silently": stream(

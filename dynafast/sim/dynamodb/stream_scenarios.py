@@ -243,3 +243,21 @@ def two_writers_outlast_enabling(script: Script) -> None:
     script.do(subscriber.scan)
     deletion.finish()
     script.do(_drain(script), subscriber.check)
+
+
+def sweep_outlasts_enabling(script: Script) -> None:
+    """A sweep that does not know of the stream meets a deleted item, whose only record is not published yet."""
+    _stall_until_a_deletion(script, janitor.sweep)
+
+
+def writer_meets_an_unpublished_deletion(script: Script) -> None:
+    """A writer that does not know of the stream creates an item again, before its removal is published."""
+    _stall_until_a_deletion(script, script.write(APPEND))
+
+
+def _stall_until_a_deletion(script: Script, request: Request) -> None:
+    script.do(script.write(APPEND))
+    with script.stalled(request, elsewhere=True):
+        subscriber = _enabled(script)
+        script.do(script.write({0: "delete"}))
+    script.do(_drain(script), subscriber.check)
