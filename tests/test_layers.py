@@ -31,7 +31,7 @@ NATIVE_ROOMS = {
         "caller",
         "limiter",
     ],
-    "data": ["record", "change", "atomic", "values", "cache", "merkle", "placement", "ring", *REPLICA],
+    "data": ["record", "change", "atomic", "encoded", "values", "cache", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }

@@ -8,6 +8,7 @@ node (``_ext/wire/resp_keys.pxi``).
 May not: know nodes, or read a clock.
 """
 
+from dynafast._ext.data.encoded import CorruptCollectionError, Encoded
 from dynafast.errors import RefusedError, without_tokens
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
 
@@ -23,10 +24,12 @@ cdef enum:
     WORK_MAX = 64 * 1024 * 1024     # bytes that the operations of one change may read and write
     SHOWN_MAX = 64                  # characters of a client's word that an error message repeats
     ITEM_COST = 64                  # work for each word of a command on a collection, and each item of a reply
+    FEW_MEMBERS = 10                # for more, decoding a collection once is cheaper than scanning it for each
 
 cdef int64_t _END_MAX = 2**48 - 2   # the latest expiry, in Unix milliseconds: a timestamp has 48 bits for them
 cdef Py_ssize_t _VALUE_MAX = VALUE_MAX
 cdef str _TOO_MUCH = f"-ERR the commands on one key may read and write {<int>WORK_MAX} bytes at most: nothing was done"
+cdef bytes _EMPTY_ARRAY = b"\x80"
 
 END_MAX = _END_MAX
 STILL_MISSING = b"STILL-MISSING"    # see `dynafast.core.redis.operations.still_missing`
@@ -147,31 +150,51 @@ cdef class Value:
         self.work += kind.cost * len(self.decoded) // 4
         return self.decoded
 
+    def view(self, kind, Py_ssize_t lookups=1):
+        """Like `open`, but leave the collection `Encoded` unless the command makes more than a few *lookups*."""
+        if lookups > FEW_MEMBERS:
+            return self.open(kind)
+        if self.data is None:
+            return kind.encoded(kind.tag + _EMPTY_ARRAY)
+        if not self.collection or self.data[:1] != kind.tag:
+            raise wrong_type()
+        members = kind.encoded(self.data)
+        self.work += kind.cost * len(members) // 4
+        return members
+
     def save(self, kind, members):
         """Store a collection; an empty one deletes the key. Raises CommandError beyond the size limit."""
-        cdef Buffer out = Buffer()
+        cdef bint is_encoded = isinstance(members, Encoded)
+        cdef bytes data = None
         if not members:
             return self.delete()
         self.decoded = None                 # `data` is still what it was, in case the limit refuses the change
         if len(members) <= MEMBERS_MAX_COUNT:
-            encode_item(out, kind.pack(members), 0)
-        if not 0 < out.size < COLLECTION_MAX:
+            data = members.data if is_encoded else _encode(kind, members)
+        if data is None or len(data) > COLLECTION_MAX:
             raise UnsupportedError(
                 f"a collection may have at most {MEMBERS_MAX_COUNT} members and {COLLECTION_MAX} bytes: "
                 "nothing was changed"
             )
-        self.data, self.collection, self.decoded, self.written = kind.tag + out.take(), True, members, True
+        self.data, self.collection, self.decoded, self.written = data, True, None if is_encoded else members, True
         self.work += len(self.data) + kind.cost * len(members)
 
     def remove(self, kind, names):
         """Remove members from a hash, a set or a sorted set; return how many existed. Raises CommandError."""
-        members = self.open(kind)
+        members = self.view(kind, len(names))
         before = len(members)
         for name in names:
-            members.pop(name, None)
+            if name in members:
+                del members[name]
         if len(members) < before:
             self.save(kind, members)
         return before - len(members)
+
+
+cdef bytes _encode(kind, members):
+    cdef Buffer out = Buffer()
+    encode_item(out, kind.pack(members), 0)
+    return kind.tag + out.take()
 
 
 cdef Value value_of(bytes data, int64_t end, int64_t now, bint collection):
@@ -231,6 +254,8 @@ cdef object apply(Value value, list operation, bint upgraded):
         reply = handler.function(value, operation[1:])
     except CommandError as error:
         return error.reply
+    except CorruptCollectionError:
+        return "-ERR the encoded collection is corrupt"
     if isinstance(reply, bytes):
         value.work += len(<bytes>reply)
     elif isinstance(reply, list) and reply:

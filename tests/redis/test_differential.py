@@ -189,6 +189,24 @@ def test_replies_equal_those_of_redis(server: Path, family: str, protocol: int, 
     compare(server, protocol, steps_of(family, seeds))
 
 
+@pytest.mark.parametrize("family", ["hashes", "sets", "zsets", "lists"])
+@pytest.mark.parametrize("size", [11, 23, 126])
+def test_replies_equal_those_of_redis_on_larger_collections(server: Path, family: str, size: int) -> None:
+    """One command with so many members decodes the collection. The others then work on the bytes that it has stored."""
+    members = [b"m" * (number % 40) + b"%d" % number for number in range(size)]
+    if family == "hashes":
+        members = [word for member in members for word in (member, b"1")]
+    elif family == "zsets":
+        members = [word for member in members for word in (b"%d" % (len(member) % 5), member)]
+    own = [row for row in ROWS if row.family == family and row.name != b"SPOP"]
+    rng, steps = Random(size), []
+    for number in range(EXAMPLES or 400):
+        if number % 20 == 0:
+            steps.append((0, [FILLING[family], b"k", *members]))
+        steps.append((0, command_of(rng.choice(own), rng.getrandbits(32), number)))
+    compare(server, 2, [step for step in steps if _fits(step[1], equal_scores=False)])
+
+
 def test_the_comparison_notices_a_difference(server: Path) -> None:
     with pytest.raises(AssertionError):
         compare(server, 2, [(0, [b"CONFIG", b"GET", b"appendonly"])])

@@ -16,7 +16,7 @@ def set_(value: Value, args: Words, name: str) -> Reply:
     """Write fields."""
     if len(args) % 2:
         raise wrong_arity(name)
-    fields = value.open(HASH)
+    fields = value.view(HASH, len(args) // 2)
     before = len(fields)
     fields.update(zip(args[::2], args[1::2], strict=True))
     value.save(HASH, fields)
@@ -26,19 +26,19 @@ def set_(value: Value, args: Words, name: str) -> Reply:
 @command("HSETNX key field value", 4, WRITES)
 def set_if_absent(value: Value, args: Words) -> Reply:
     """Write a field unless it exists."""
-    return 0 if args[0] in value.open(HASH) else set_(value, args, "hset")
+    return 0 if args[0] in value.view(HASH) else set_(value, args, "hset")
 
 
 @command("HGET key field", 3, READS)
 def get(value: Value, args: Words) -> Reply:
     """Return the value of a field."""
-    return value.open(HASH).get(args[0])
+    return value.view(HASH).get(args[0])
 
 
 @command("HMGET key field [field ...]", -3, READS)
 def get_many(value: Value, args: Words) -> Reply:
     """Return the values of several fields."""
-    return bounded(list(map(value.open(HASH).get, args)))
+    return bounded(list(map(value.view(HASH, len(args)).get, args)))
 
 
 @command("HGETALL key", 2, READS, shape=as_map)
@@ -62,19 +62,19 @@ def values(value: Value, _args: Words) -> Reply:
 @command("HLEN key", 2, READS)
 def length(value: Value, _args: Words) -> Reply:
     """Count the fields."""
-    return len(value.open(HASH))
+    return len(value.view(HASH))
 
 
 @command("HEXISTS key field", 3, READS)
 def exists(value: Value, args: Words) -> Reply:
     """Tell whether a field exists."""
-    return int(args[0] in value.open(HASH))
+    return int(args[0] in value.view(HASH))
 
 
 @command("HSTRLEN key field", 3, READS)
 def string_length(value: Value, args: Words) -> Reply:
     """Return the length of a field's value."""
-    return len(value.open(HASH).get(args[0], b""))
+    return len(value.view(HASH).get(args[0], b""))
 
 
 @command("HDEL key field [field ...]", -3, WRITES)
@@ -86,7 +86,7 @@ def delete(value: Value, args: Words) -> Reply:
 @command("HINCRBY key field integer", 4, WRITES)
 def increment(value: Value, args: Words) -> Reply:
     """Add to the integer in a field."""
-    more, fields = integer(args[1]), value.open(HASH)
+    more, fields = integer(args[1]), value.view(HASH)
     total = added(integer(fields.get(args[0], b"0"), "hash value is not an integer"), more)
     fields[args[0]] = b"%d" % total
     value.save(HASH, fields)
@@ -99,7 +99,7 @@ def increment_float(value: Value, args: Words) -> Reply:
     more = long_double(args[1])
     if more is None:
         raise CommandError("value is NaN or Infinity")
-    fields = value.open(HASH)
+    fields = value.view(HASH)
     fields[args[0]] = total = float_sum(long_double(fields.get(args[0], b"0"), "hash value is not a float"), more)
     value.save(HASH, fields)
     return total
@@ -124,11 +124,10 @@ def random_fields(value: Value, args: Words) -> Reply:
     """Return random fields."""
     *args, seed = args
     count, paired = sample_options(args, b"WITHVALUES") if args else (1, False)
-    fields = value.open(HASH)
-    chosen = sample(fields, count, seed)
+    chosen = sample(value, HASH, count, seed)
     if not args:
         return chosen[0] if chosen else None
-    return bounded(flattened(chosen, [fields[name] for name in chosen]) if paired else chosen)
+    return bounded(flattened(chosen, list(map(value.view(HASH, len(chosen)).get, chosen))) if paired else chosen)
 
 
 @command("HSCAN key cursor [MATCH pattern] [COUNT count]", -3, READS)

@@ -16,7 +16,9 @@ SIDES = (b"LEFT", b"RIGHT")
 @command("RPUSH key element [element ...]", -3, WRITES, left=False)
 def push(value: Value, args: Words, *, left: bool) -> Reply:
     """Add elements at one end."""
-    items = args[::-1] + value.open(LIST) if left else value.open(LIST) + args
+    items = value.view(LIST)
+    at = 0 if left else len(items)
+    items.replace(at, at, args[::-1] if left else args)
     value.save(LIST, items)
     return len(items)
 
@@ -25,7 +27,7 @@ def push(value: Value, args: Words, *, left: bool) -> Reply:
 @command("RPUSHX key element [element ...]", -3, WRITES, left=False)
 def push_if_present(value: Value, args: Words, *, left: bool) -> Reply:
     """Add elements at one end of a list that exists."""
-    return push(value, args, left=left) if value.open(LIST) else 0
+    return push(value, args, left=left) if value.view(LIST) else 0
 
 
 def _popped(reply: Reply, words: Words, _protocol: int) -> Reply:
@@ -39,38 +41,43 @@ def pop(value: Value, args: Words, *, left: bool) -> Reply:
     if len(args) > 1:
         raise wrong_arity("lpop" if left else "rpop")
     count = count_of(args[0]) if args else 1
-    items = value.open(LIST)
+    items = value.view(LIST)
     if not items:
         return None
-    taken = items[:count] if left else items[::-1][:count]
+    start, stop = (0, count) if left else (len(items) - count, len(items))
+    taken = items.members(start, stop)[:: 1 if left else -1]
     if taken:
-        value.save(LIST, items[len(taken) :] if left else items[: -len(taken)])
+        items.delete(start, stop)
+        value.save(LIST, items)
     return taken if args else taken[0]
 
 
 @command("LLEN key", 2, READS)
 def length(value: Value, _args: Words) -> Reply:
     """Count the elements."""
-    return len(value.open(LIST))
+    return len(value.view(LIST))
 
 
 @command("LINDEX key index", 3, READS)
 def get(value: Value, args: Words) -> Reply:
     """Return the element at an index."""
-    items = value.open(LIST)
-    return items[index] if items and -len(items) <= (index := integer(args[0])) < len(items) else None
+    items = value.view(LIST)
+    if items and -len(items) <= (index := integer(args[0])) < len(items):
+        return items.member(index % len(items))
+    return None
 
 
 @command("LSET key index element", 4, WRITES)
 def set_(value: Value, args: Words) -> Reply:
     """Replace the element at an index."""
-    items = value.open(LIST)
+    items = value.view(LIST)
     if not items:
         raise CommandError("no such key")
     index = integer(args[0])
     if not -len(items) <= index < len(items):
         raise CommandError("index out of range")
-    items[index] = args[1]
+    index %= len(items)
+    items.replace(index, index + 1, [args[1]])
     value.save(LIST, items)
     return "OK"
 
@@ -79,14 +86,20 @@ def set_(value: Value, args: Words) -> Reply:
 def get_range(value: Value, args: Words) -> Reply:
     """Return a range of elements."""
     start, stop = map(integer, args)
-    items = value.open(LIST)
-    return items[span(start, stop, len(items))]
+    items = value.view(LIST)
+    found = span(start, stop, len(items))
+    return items.members(found.start, found.stop)
 
 
 @command("LTRIM key start stop", 4, WRITES)
 def trim(value: Value, args: Words) -> Reply:
     """Keep only a range of elements."""
-    value.save(LIST, get_range(value, args))
+    start, stop = map(integer, args)
+    items = value.view(LIST)
+    kept = span(start, stop, len(items))
+    items.delete(kept.stop, len(items))
+    items.delete(0, kept.start)
+    value.save(LIST, items)
     return "OK"
 
 
@@ -96,10 +109,12 @@ def insert(value: Value, args: Words) -> Reply:
     where, pivot, element = args[0].upper(), args[1], args[2]
     if where not in (b"BEFORE", b"AFTER"):
         raise syntax_error()
-    items = value.open(LIST)
-    if pivot not in items:
+    items = value.view(LIST)
+    index = items.index(pivot)
+    if index is None:
         return -1 if items else 0
-    items.insert(items.index(pivot) + (where == b"AFTER"), element)
+    at = index + 1 if where == b"AFTER" else index
+    items.replace(at, at, [element])
     value.save(LIST, items)
     return len(items)
 
@@ -107,11 +122,13 @@ def insert(value: Value, args: Words) -> Reply:
 @command("LREM key count element", 4, WRITES)
 def remove(value: Value, args: Words) -> Reply:
     """Remove occurrences of an element."""
-    count, items = integer(args[0]), value.open(LIST)
-    found = [index for index, item in enumerate(items) if item == args[1]]
-    gone = set(found[count:] if count < 0 else found[: count or None])
+    count, items = integer(args[0]), value.view(LIST)
+    found = items.indexes(args[1])
+    gone = found[count:] if count < 0 else found[: count or None]
     if gone:
-        value.save(LIST, [item for index, item in enumerate(items) if index not in gone])
+        start, stop = gone[0], gone[-1] + 1
+        items.replace(start, stop, [item for item in items.members(start, stop) if item != args[1]])
+        value.save(LIST, items)
     return len(gone)
 
 
@@ -132,9 +149,9 @@ def position(value: Value, args: Words) -> Reply:
             most = integer(word, "MAXLEN can't be negative", least=0)
         else:
             raise syntax_error()
-    items = value.open(LIST)
+    items = value.view(LIST)
     searched = range(len(items))[:: 1 if rank > 0 else -1][: most or None]
-    found = [index for index in searched if items[index] == args[0]][abs(rank) - 1 :]
+    found = [index for index in items.indexes(args[0])[:: searched.step] if index in searched][abs(rank) - 1 :]
     return found[: count or None] if count is not None else found[0] if found else None
 
 
@@ -181,11 +198,14 @@ def rotate(value: Value, args: Words) -> Reply:
     source, target = map(bytes.upper, args)
     if source not in SIDES or target not in SIDES:
         raise syntax_error()
-    items = value.open(LIST)
+    items = value.view(LIST)
     if not items:
         return None
-    element = items.pop(0 if source == b"LEFT" else -1)
-    items.insert(0 if target == b"LEFT" else len(items), element)
+    index = 0 if source == b"LEFT" else len(items) - 1
+    element = items.member(index)
+    items.delete(index, index + 1)
+    at = 0 if target == b"LEFT" else len(items)
+    items.replace(at, at, [element])
     value.save(LIST, items)
     return element
 

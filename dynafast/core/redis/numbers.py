@@ -22,9 +22,10 @@ def count_of(word: bytes) -> int:
     return integer(word, "value is out of range, must be positive", least=0)
 
 
-def span(start: int, stop: int, length: int) -> slice:
-    """Return the slice for an inclusive range of indexes, of which negative ones count from the end."""
-    return slice(max(0, start + length if start < 0 else start), max(0, (stop + length if stop < 0 else stop) + 1))
+def span(start: int, stop: int, length: int) -> range:
+    """Return the existing indexes from *start* to *stop* inclusive. Negative ones count from the end."""
+    first, last = start + length if start < 0 else start, stop + length if stop < 0 else stop
+    return range(length)[max(0, first) : max(0, last + 1)]
 
 
 def double(word: bytes, problem: str = NOT_FLOAT, *, lenient: bool = False) -> float:

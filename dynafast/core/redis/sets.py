@@ -22,7 +22,7 @@ Members = dict[bytes, Any]
 @command("SADD key member [member ...]", -3, WRITES)
 def add(value: Value, args: Words) -> Reply:
     """Add members."""
-    members = value.open(SET)
+    members = value.view(SET, len(args))
     before = len(members)
     members.update(dict.fromkeys(args))
     if len(members) > before:
@@ -39,7 +39,7 @@ def remove(value: Value, args: Words) -> Reply:
 @command("SCARD key", 2, READS)
 def length(value: Value, _args: Words) -> Reply:
     """Count the members."""
-    return len(value.open(SET))
+    return len(value.view(SET))
 
 
 @command("SMEMBERS key", 2, READS, shape=as_set)
@@ -51,13 +51,13 @@ def members_(value: Value, _args: Words) -> Reply:
 @command("SISMEMBER key member", 3, READS)
 def contains(value: Value, args: Words) -> Reply:
     """Tell whether a member exists."""
-    return int(args[0] in value.open(SET))
+    return int(args[0] in value.view(SET))
 
 
 @command("SMISMEMBER key member [member ...]", -3, READS)
 def contains_many(value: Value, args: Words) -> Reply:
     """Tell for several members whether they exist."""
-    members = value.open(SET)
+    members = value.view(SET, len(args))
     return [int(member in members) for member in args]
 
 
@@ -68,7 +68,7 @@ def random_members(value: Value, args: Words, *, pop: bool) -> Reply:
     if len(args) > 1:
         raise syntax_error()
     count = (count_of if pop else sample_size)(args[0]) if args else 1
-    chosen = bounded(sample(value.open(SET), count, seed))
+    chosen = bounded(sample(value, SET, count, seed))
     if pop:
         value.remove(SET, chosen)
     return chosen if args else chosen[0] if chosen else None

@@ -3,6 +3,8 @@
 An encoded collection is one byte for its type, then a CBOR array: the elements of a list, the members of a set, the
 alternating fields and values of a hash, or the members of a sorted set in order, followed by one byte string with
 their scores as big-endian doubles.
+
+Commands on a few members or on a range work on these bytes (`Value.view`). The others decode them (`Value.open`).
 """
 
 import struct
@@ -12,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import loads
+from dynafast._ext.data.encoded import Encoded, EncodedHash, EncodedList, EncodedSet, EncodedSortedSet
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer
 from dynafast.core.redis.numbers import INT_MAX
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
@@ -25,12 +28,14 @@ class Type(NamedTuple):
     Attributes:
         name: as TYPE reports it.
         tag: the first byte of the encoding.
+        encoded: works on the encoding itself.
         unpack, pack: convert the CBOR array to the form that handlers work on, and back.
         cost: work per member of encoding it, in the units of `Value.work`.
     """
 
     name: str
     tag: bytes
+    encoded: type[Encoded]
     unpack: Callable[[list[bytes]], Any]
     pack: Callable[[Any], list[bytes]]
     cost: int
@@ -53,11 +58,16 @@ def _pack_scores(scores: dict[bytes, float]) -> list[bytes]:
 
 
 HASH = Type(
-    "hash", b"h", lambda it: dict(zip(it[::2], it[1::2], strict=True)), lambda it: flattened(it, it.values()), 32
+    "hash",
+    b"h",
+    EncodedHash,
+    lambda it: dict(zip(it[::2], it[1::2], strict=True)),
+    lambda it: flattened(it, it.values()),
+    32,
 )
-LIST = Type("list", b"l", list, list, 16)
-SET = Type("set", b"s", dict.fromkeys, list, 16)  # a dictionary, because its order is deterministic
-ZSET = Type("zset", b"z", _unpack_scores, _pack_scores, 48)  # member -> score, ordered by (score, member)
+LIST = Type("list", b"l", EncodedList, list, list, 16)
+SET = Type("set", b"s", EncodedSet, dict.fromkeys, list, 16)  # a dictionary, because its order is deterministic
+ZSET = Type("zset", b"z", EncodedSortedSet, _unpack_scores, _pack_scores, 48)  # member -> score, by (score, member)
 TYPES = {kind.tag: kind for kind in (HASH, LIST, SET, ZSET)}
 
 
@@ -90,9 +100,16 @@ def sample_size(word: bytes) -> int:
     return integer(word, least=-INT_MAX)
 
 
-def sample(members: Collection[_T], count: int, seed: bytes) -> list[_T]:
+def sample(value: Value, kind: Type, count: int, seed: bytes) -> list[bytes]:
     """Return *count* distinct random members; if it is negative, that many with repetitions. Raises CommandError."""
-    numbers, pool = _random_numbers(seed), list(members)
+    members = value.view(kind, abs(count))
+    if isinstance(members, Encoded):
+        return list(map(members.member, _draw(list(range(len(members))), count, seed)))
+    return _draw(list(members), count, seed)
+
+
+def _draw(pool: list[_T], count: int, seed: bytes) -> list[_T]:
+    numbers = _random_numbers(seed)
     if count >= len(pool) or not pool:
         return pool
     if count >= 0:

@@ -2,9 +2,9 @@
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
 
+from dynafast._ext.data.encoded import EncodedSortedSet
 from dynafast._ext.data.values import CommandError, Value, integer, syntax_error
 from dynafast._ext.wire.resp import Typed
 from dynafast.core.redis.hashes import sample_options
@@ -30,8 +30,8 @@ def _text(score: float | None) -> bytes | None:
     return None if score is None else b"%.17g" % score
 
 
-def _with_scores(members: list[bytes], scores: Scores) -> list[bytes]:
-    texts = b"%.17g " * len(members) % tuple(map(scores.__getitem__, members))
+def _with_scores(members: list[bytes], scores: Iterable[float | None]) -> list[bytes]:
+    texts = b"%.17g " * len(members) % tuple(scores)
     return flattened(members, texts.split())
 
 
@@ -62,7 +62,7 @@ def add(value: Value, args: Words) -> Reply:
     if incr and len(pairs) > 2:
         raise CommandError("INCR option supports a single increment-element pair")
     given = list(map(double, pairs[::2]))
-    scores = value.open(ZSET)
+    scores = value.view(ZSET, len(given))
     new = changed = 0
     last = None
     for score, member in zip(given, pairs[1::2], strict=True):
@@ -79,7 +79,7 @@ def add(value: Value, args: Words) -> Reply:
             scores[member] = total + 0.0  # a stored zero has no sign
             new, changed = new + (old is None), changed + 1
     if changed:
-        value.save(ZSET, _ordered(scores))
+        value.save(ZSET, scores if isinstance(scores, EncodedSortedSet) else _ordered(scores))
     return _text(last) if incr else changed if ch else new
 
 
@@ -98,27 +98,28 @@ def remove(value: Value, args: Words) -> Reply:
 @command("ZCARD key", 2, READS)
 def length(value: Value, _args: Words) -> Reply:
     """Count the members."""
-    return len(value.open(ZSET))
+    return len(value.view(ZSET))
 
 
 @command("ZSCORE key member", 3, READS, shape=as_doubles)
 def score_of(value: Value, args: Words) -> Reply:
     """Return the score of a member."""
-    return _text(value.open(ZSET).get(args[0]))
+    return _text(value.view(ZSET).get(args[0]))
 
 
 @command("ZMSCORE key member [member ...]", -3, READS, shape=as_doubles)
 def scores_of(value: Value, args: Words) -> Reply:
     """Return the scores of several members."""
-    return list(map(_text, map(value.open(ZSET).get, args)))
+    return list(map(_text, map(value.view(ZSET, len(args)).get, args)))
 
 
 @command("ZRANK key member", 3, READS, step=1)
 @command("ZREVRANK key member", 3, READS, step=-1)
 def rank(value: Value, args: Words, step: int) -> Reply:
     """Return the rank of a member."""
-    scores = value.open(ZSET)
-    return list(scores)[::step].index(args[0]) if args[0] in scores else None
+    scores = value.view(ZSET)
+    index = scores.index(args[0])
+    return None if index is None else range(len(scores))[::step].index(index)
 
 
 def _popped(reply: Reply, words: Words, protocol: int) -> Reply:
@@ -134,9 +135,10 @@ def pop(value: Value, args: Words, step: int) -> Reply:
     if len(args) > 1:
         raise syntax_error()
     count = count_of(args[0]) if args else 1
-    scores = value.open(ZSET)
-    reply = _with_scores(list(scores)[::step][:count], scores)
-    value.remove(ZSET, reply[::2])
+    scores = value.view(ZSET)
+    ranks = range(len(scores))[::step][:count]
+    reply = _read_ranks(scores, ranks, paired=True)
+    _remove_ranks(value, scores, ranks)
     return reply
 
 
@@ -155,11 +157,10 @@ def random_members(value: Value, args: Words) -> Reply:
     """Return random members."""
     *args, seed = args
     count, paired = sample_options(args, b"WITHSCORES") if args else (1, False)
-    scores = value.open(ZSET)
-    chosen = sample(scores, count, seed)
+    chosen = sample(value, ZSET, count, seed)
     if not args:
         return chosen[0] if chosen else None
-    return bounded(_with_scores(chosen, scores) if paired else chosen)
+    return bounded(_with_scores(chosen, map(value.view(ZSET, len(chosen)).get, chosen)) if paired else chosen)
 
 
 @command("ZSCAN key cursor [MATCH pattern] [COUNT count]", -3, READS)
@@ -167,38 +168,52 @@ def scan(value: Value, args: Words) -> Reply:
     """Return the matching members and their scores, all in one page."""
     cursor_of(args[0])
     scores = value.open(ZSET)
-    return [b"0", _with_scores(scan_members(scores, args[1:]), scores)]
+    found = scan_members(scores, args[1:])
+    return [b"0", _with_scores(found, map(scores.get, found))]
 
 
 # ---- ranges
 
 
-def _bound(word: bytes, by: bytes, *, upper: bool) -> Callable[[list[Any]], int]:
-    """Parse one end of a range; return the function that finds its index among sorted scores or members."""
+def _bound(word: bytes, by: bytes, *, upper: bool) -> Callable[[EncodedSortedSet], int]:
+    """Parse one end of a range; return the function that finds its rank."""
     exclusive = word.startswith(b"(")
     search = bisect_left if exclusive == upper else bisect_right
     if by == BY_SCORE:
         score = double(word[exclusive:], "min or max is not a float", lenient=True)
-        return lambda scores: search(scores, score)
+        return lambda scores: search(range(len(scores)), score, key=scores.score)
     if word in (b"-", b"+"):
-        return len if word == b"+" else lambda _members: 0
+        return len if word == b"+" else lambda _scores: 0
     if not exclusive and not word.startswith(b"["):
         raise CommandError("min or max not valid string range item")
-    return lambda members: search(members, word[1:])
+    return lambda scores: search(range(len(scores)), word[1:], key=scores.member)
 
 
-def _select(value: Value, low: bytes, high: bytes, by: bytes, *, reverse: bool = False) -> list[bytes]:
-    """Return the members in a range. With *reverse*, the order is descending, and ranks count from the top."""
+def _select(
+    value: Value, low: bytes, high: bytes, by: bytes, *, reverse: bool = False
+) -> tuple[EncodedSortedSet, range]:
+    """Return the sorted set, and the ranks in a range. With *reverse* they descend, and bounds count from the top."""
     step = -1 if reverse else 1
     if by == BY_RANK:
         start, stop = integer(low), integer(high)
-        members = list(value.open(ZSET))
-        return members[::step][span(start, stop, len(members))]
+        scores = value.view(ZSET)
+        found = span(start, stop, len(scores))
+        return scores, range(len(scores))[::step][found.start : found.stop]
     lower, upper = _bound(low, by, upper=False), _bound(high, by, upper=True)
-    scores = value.open(ZSET)
-    members = list(scores)
-    order = members if by == BY_LEX else list(scores.values())
-    return members[lower(order) : upper(order)][::step]
+    scores = value.view(ZSET)
+    return scores, range(lower(scores), upper(scores))[::step]
+
+
+def _read_ranks(scores: EncodedSortedSet, ranks: range, *, paired: bool) -> list[bytes]:
+    ascending = ranks[:: ranks.step]
+    members = scores.members(ascending.start, ascending.stop)[:: ranks.step]
+    return _with_scores(members, map(scores.score, ranks)) if paired else members
+
+
+def _remove_ranks(value: Value, scores: EncodedSortedSet, ranks: range) -> None:
+    if ascending := ranks[:: ranks.step]:
+        scores.delete(ascending.start, ascending.stop)
+        value.save(ZSET, scores)
 
 
 def _ranged(reply: Reply, words: Words, protocol: int) -> Reply:
@@ -232,17 +247,18 @@ def get_range(value: Value, args: Words, *, by: bytes | None = None, reverse: bo
     if paired and by == BY_LEX:
         raise CommandError("syntax error, WITHSCORES not supported in combination with BYLEX")
     low, high = args[1::-1] if reverse and by else args[:2]
-    members = _select(value, low, high, by or BY_RANK, reverse=bool(reverse))
+    scores, ranks = _select(value, low, high, by or BY_RANK, reverse=bool(reverse))
     if by:
-        members = [] if offset < 0 else members[offset:][: None if count < 0 else count]
-    return _with_scores(members, value.open(ZSET)) if paired else members
+        ranks = range(0) if offset < 0 else ranks[offset:][: None if count < 0 else count]
+    return _read_ranks(scores, ranks, paired=paired)
 
 
 @command("ZCOUNT key min max", 4, READS, by=BY_SCORE)
 @command("ZLEXCOUNT key lex-min lex-max", 4, READS, by=BY_LEX)
 def count_range(value: Value, args: Words, by: bytes) -> Reply:
     """Count the members in a range."""
-    return len(_select(value, args[0], args[1], by))
+    _, ranks = _select(value, args[0], args[1], by)
+    return len(ranks)
 
 
 @command("ZREMRANGEBYRANK key start stop", 4, WRITES, by=BY_RANK)
@@ -250,7 +266,9 @@ def count_range(value: Value, args: Words, by: bytes) -> Reply:
 @command("ZREMRANGEBYLEX key lex-min lex-max", 4, WRITES, by=BY_LEX)
 def remove_range(value: Value, args: Words, by: bytes) -> Reply:
     """Remove the members in a range."""
-    return value.remove(ZSET, _select(value, args[0], args[1], by))
+    scores, ranks = _select(value, args[0], args[1], by)
+    _remove_ranks(value, scores, ranks)
+    return len(ranks)
 
 
 # ---- several keys
@@ -275,7 +293,7 @@ def _combining(options: Words, count: int) -> tuple[list[float], bytes, bool]:
 
 def _listed(scores: Scores, *, paired: bool) -> Reply:
     members = list(_ordered(scores))
-    return _with_scores(members, scores) if paired else members
+    return _with_scores(members, map(scores.get, members)) if paired else members
 
 
 def _combined_pairs(reply: Reply, words: Words, protocol: int) -> Reply:
