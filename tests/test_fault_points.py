@@ -11,7 +11,7 @@ from dynafast.sim.bugs.patches import ACTIVE
 from dynafast.sim.registry import bugs, injected
 from tests.test_layers import ROOT, python_imports, python_nodes
 
-SIMULATOR = (ROOT / "dynafast/sim", ROOT / "dynafast/cli/sim.py")
+SIMULATOR = (ROOT / "dynafast/sim", ROOT / "dynafast/cli/sim.py", ROOT / "dynafast/cli/explore.py")
 PYTHON = [path for path in (ROOT / "dynafast").rglob("*.py") if not any(map(path.is_relative_to, SIMULATOR))]
 CYTHON = [path for kind in ("pyx", "pxd", "pxi") for path in (ROOT / "_ext").rglob(f"*.{kind}") if path.stem != "bugs"]
 

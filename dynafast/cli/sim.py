@@ -12,7 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
+from dynafast.cli.explore import explore_seeds, replay_schedule
 from dynafast.cli.main import Exit
 from dynafast.cli.options import json_option
 from dynafast.cli.output import print_json
@@ -29,6 +31,8 @@ FAILED = 1
 SEED_MAX = 2**32
 BATCH_COUNT = 16  # seeds for each processor, before all wait for the slowest
 RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
+REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "plants", "as_json"}
+EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 
 
@@ -79,6 +83,9 @@ class _ScenarioName(click.Choice[str]):
 @click.option("--standby", is_flag=True, help="Simulate a second cluster too, and a mirror into it.")
 @click.option("--backup", is_flag=True, help="Make backups too, and restore them into a second cluster.")
 @click.option("--combine", is_flag=True, help="Let every seed draw a combination of these workloads, not one in ten.")
+@click.option("--explore", is_flag=True, help="Run short schedules on one key, with adversarial delivery of messages.")
+@click.option("--replay", "schedule", metavar="SCHEDULE", help="Run one schedule of --explore, and print each step.")
+@click.option("--jobs", type=click.IntRange(1), help="Number of processes that run seeds. Default: one for each core.")
 @json_option
 @click.pass_context
 def sim(
@@ -100,6 +107,9 @@ def sim(
     canaries: bool,
     scenario: str | None,
     combine: bool,
+    explore: bool,
+    schedule: str | None,
+    jobs: int | None,
     as_json: bool,
     **flags: bool,
 ) -> None:
@@ -109,6 +119,8 @@ def sim(
     then names the invariant, shows the history of the key, and ends with the command that repeats the run.
 
     The flags of workloads can be combined. With --injected-bugs or --scenario all, they select what to play.
+
+    With --explore, each seed is one schedule, and 10,000 are run unless you pass --count or --minutes.
     """
     broken = frozenset(RULE_ALIASES.get(name, name) for name in (*broken_rules, *plants))
     workloads = [name for name, is_on in flags.items() if is_on]
@@ -121,6 +133,17 @@ def sim(
     for name in broken:
         if name not in bugs():
             raise ConfigError(f"--break must be one of {', '.join(bugs())}, got {name!r}")
+    seed = secrets.randbelow(SEED_MAX) if seed is None else seed
+    jobs = jobs or os.cpu_count() or 1
+    if schedule is not None:
+        _allow_only(ctx, REPLAY_OPTIONS, "--replay")
+        ctx.exit(Exit.DONE if replay_schedule(schedule, bugs=broken, as_json=as_json) else FAILED)
+    if explore:
+        _allow_only(ctx, EXPLORE_OPTIONS, "--explore")
+        passed = explore_seeds(
+            seed, count=count, minutes=minutes, faults=faults, bugs=broken, jobs=jobs, as_json=as_json
+        )
+        ctx.exit(Exit.DONE if passed else FAILED)
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
         raise click.UsageError("--html shows one run: name a --seed or one --scenario")
     if hunts or scenario == "all":
@@ -131,11 +154,9 @@ def sim(
     if scenario is not None:
         ctx.exit(_play([scenario], broken, html))
     run = partial(_run, workloads, combine=combine, nodes=nodes, ops=ops, faults=named_faults(faults), bugs=broken)
-    if seed is None:
-        seed = secrets.randbelow(SEED_MAX)
     if count is not None or minutes is not None:
         seeds = _fresh(minutes) if minutes is not None else iter(range(seed, seed + (count or 1)))
-        ctx.exit(_many(run, seeds, faults, broken, failures))
+        ctx.exit(_many(run, seeds, faults, broken, failures, jobs=jobs))
     with contextlib.ExitStack() as stack:
         file = None if trace is None else stack.enter_context(trace.open("w", encoding="utf-8"))
         film = None if html is None else Film(file)
@@ -144,6 +165,13 @@ def sim(
     _show(film, html, f"Seed {seed}", broken, result.violation, command)
     _tell(result, command, json=as_json)
     ctx.exit(Exit.DONE if result.violation is None else FAILED)
+
+
+def _allow_only(ctx: click.Context, names: Collection[str], mode: str) -> None:
+    """Refuse the options that *mode* would ignore."""
+    for option in ctx.command.params:
+        if option.name not in names and ctx.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{option.opts[0]} does not apply to {mode}: leave it out")
 
 
 def _run(workloads: Collection[str], seed: int, *, combine: bool, **options: Any) -> Result:
@@ -185,15 +213,20 @@ def _fresh(minutes: float) -> Iterator[int]:
 
 
 def _many(
-    run: "partial[Result]", seeds: Iterator[int], faults: str, broken: frozenset[str], failures: Path | None
+    run: "partial[Result]",
+    seeds: Iterator[int],
+    faults: str,
+    broken: frozenset[str],
+    failures: Path | None,
+    *,
+    jobs: int,
 ) -> int:
-    """Run many seeds, on all processors, and print those that fail. Return the exit status."""
+    """Run many seeds, in *jobs* processes, and print those that fail. Return the exit status."""
     ran = failed = ops = given_up = 0
     begun = told = time.monotonic()
-    cores = os.cpu_count() or 1
     os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
-    with multiprocessing.get_context("spawn").Pool(cores) as pool:
-        while batch := list(islice(seeds, BATCH_COUNT * cores)):
+    with multiprocessing.get_context("spawn").Pool(jobs) as pool:
+        while batch := list(islice(seeds, BATCH_COUNT * jobs)):
             for result in pool.imap_unordered(run, batch):
                 ran += 1
                 ops += result.ops

@@ -90,8 +90,8 @@ class AtomicHistory:
         ]
         explained = linearizable([*self.operations, *ends])
         if explained is False:
-            told = "; ".join(_told(operation) for operation in self.operations)
-            raise ViolationError("linearizable", f"no order explains what {self.key!r} has shown by {now_ns}: {told}")
+            shown = "; ".join(describe(operation) for operation in self.operations)
+            raise ViolationError("linearizable", f"no order explains what {self.key!r} has shown by {now_ns}: {shown}")
         return explained is not None
 
     def _check_end(self, read: Operation) -> None:
@@ -115,7 +115,8 @@ def linearizable(operations: list[Operation]) -> bool | None:
     return explain(events, (None,), SEARCHED_MAX)
 
 
-def _told(one: Operation) -> str:
+def describe(one: Operation) -> str:
+    """Return an operation as text, for the message of a failure."""
     end = "" if one.ended_ns == FOREVER else f"{one.ended_ns / MS:.3f}"
     expected = f" for {one.expected[0]!r}" if one.expected else ""
     return (

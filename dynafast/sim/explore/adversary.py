@@ -1,0 +1,174 @@
+"""Draws a schedule from a seed, step by step, while its trial runs.
+
+Uniform choices would deliver every message soon. So each wire gets a *pace*, and paces differ by orders of magnitude:
+some wires stand still while others carry whole calls. Now and then all paces are drawn again. Each seed also draws only
+a few kinds of call and of fault, since a bug that needs three overwrites is rare in an even mix.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from itertools import count, permutations
+from random import Random
+from string import ascii_uppercase
+from typing import TypeVar
+
+from dynafast.errors import ConfigError
+from dynafast.sim.explore.schedule import BLIND_KINDS, READING_KINDS, REPLICAS, Begin, Setup, Step, kinds_for
+from dynafast.sim.explore.trial import Trial
+
+# The share of schedules that draw each fault. One with GC costs as much as fifty others.
+FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004}
+CALL_COUNTS = (3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 8)
+PACES = (1, 30, 1000)
+CLIENT_PACES = (1, 1000, 9000, 9000)  # most requests reach their node at once
+NEW_PACES = 0.04  # the probability at each step
+STEPS_PER_CALL = 9  # about
+TTL_MS = 300
+PAIRS = {nodes: list(permutations(range(nodes), 2)) for nodes in (REPLICAS, REPLICAS + 1)}
+PAUSES_MAX = 8  # short waits while messages are in flight; many would make calls time out
+
+_T = TypeVar("_T")
+
+
+def named_faults(text: str) -> frozenset[str] | None:
+    """Return the faults of ``--faults``, which every schedule then has; None: each draws its own."""
+    if text == "all":
+        return None
+    faults = frozenset() if text == "none" else frozenset(text.split(","))
+    if not faults <= FAULTS.keys():
+        raise ConfigError(f"with --explore, --faults must be all, none or some of {', '.join(FAULTS)}, got {text!r}")
+    return faults
+
+
+class Adversary:
+    """The choices of one seed. *faults*: as `named_faults` returns them."""
+
+    def __init__(self, seed: int, faults: Collection[str] | None = None) -> None:
+        self._rng = Random(f"explore/{seed}")  # noqa: S311 - must be repeatable, not secret
+        random = self._random = self._rng.random
+        self.faults = [name for name, share in FAULTS.items() if random() < share] if faults is None else faults
+        skew_ms = self._pick((4, 40, 200)) if "skew" in self.faults else 0
+        atomic = random() < 0.08
+        self.setup = Setup(
+            ids=seed,
+            fallback="fallback" in self.faults,
+            item=random() < 0.2,
+            atomic=atomic,
+            past=not atomic and random() < 0.08,
+            twins=not atomic and random() < 0.15,
+            skew=tuple(self._rng.choices((0, 0, skew_ms // 2, skew_ms), k=REPLICAS + 1)),
+            step_us=self._pick((10, 200, 1000)),
+            timeout_s=20 if "gc" in self.faults else 2,
+        )
+        self._kinds = self._rng.choices(kinds_for(self.setup), k=4)
+        if not atomic and random() < 0.6:
+            self._kinds.append("overwrite")
+        if "gc" in self.faults:
+            self._kinds += ["atomic-delete"] * 3 if atomic else ["delete", "delete", "remove"]
+        self._expiring_share = 0.5 if not atomic and random() < 0.15 else 0.0
+        self._earlier_share = self._pick((0.0, 0.0, 0.0, 0.0, 0.5, 1.0))
+        self._misrouted_share = self._pick((0.0, 0.5, 1.0, 1.0, 1.0))
+        self._clients = list(ascii_uppercase[: self._pick(CALL_COUNTS)])  # those that have not begun
+        self._drops: list[str] = []  # a client for each connection that it is yet to lose
+        self._pauses_left = PAUSES_MAX
+        self._wants_gc = "gc" in self.faults
+
+    def _pick(self, choices: Sequence[_T]) -> _T:
+        return choices[int(self._random() * len(choices))]
+
+    def steps(self, trial: Trial) -> Iterator[Step]:
+        """Yield steps until all calls have ended and no message is in flight. Each must be taken before the next."""
+        events, random = self._draw_events(), self._random
+        paces: dict[str, int] = {}
+        for number in count():
+            if number in events:
+                yield from events[number]
+            moves = self._moves(trial)
+            if not moves:
+                if not trial.is_waiting:
+                    return
+                yield trial.idle_step()
+                continue
+            if random() < NEW_PACES:
+                paces.clear()
+            chosen, total = "", 0
+            for move in moves:  # a weighted choice in one pass
+                pace = paces.get(move) or paces.setdefault(move, self._draw_pace(move))
+                total += pace
+                if random() * total < pace:
+                    chosen = move
+            if chosen in trial.cluster.busy:
+                yield chosen
+            else:
+                del paces[chosen]
+                yield self._make(chosen, trial)
+
+    def _draw_pace(self, move: str) -> int:
+        is_of_client = move[:3].isupper() and "." not in move
+        return self._pick(CLIENT_PACES if is_of_client or move == "gc" else PACES)
+
+    def _moves(self, trial: Trial) -> list[str]:
+        """Return what can happen next."""
+        moves = list(trial.cluster.busy)
+        if self._clients:
+            moves.append("begin")
+        for name in self._drops:
+            call = trial.calls.get(name)
+            if call is not None and call.is_writing and call.client.wait is not None:
+                moves.append(f"drop:{name}")
+        if self._pauses_left and trial.cluster.pausing:
+            moves.append("wait:10")
+        if self._wants_gc and trial.has_garbage():
+            moves.append("gc")
+        return moves
+
+    def _make(self, move: str, trial: Trial) -> Step:
+        """Return the step for a move that delivers nothing, and count it against its budget."""
+        verb, _, argument = move.partition(":")
+        if verb == "begin":
+            return self._draw_call(is_written=bool(trial.cluster.stored))
+        if verb == "drop":
+            self._drops.remove(argument)
+        elif verb == "wait":
+            self._pauses_left -= 1
+        else:
+            self._wants_gc = False
+        return move
+
+    def _draw_call(self, *, is_written: bool) -> Begin:
+        random, client, kind = self._random, self._clients.pop(0), self._pick(self._kinds)
+        if kind in READING_KINDS and not is_written:
+            kind = self._pick([one for one in self._kinds if one in BLIND_KINDS] or ("put", "overwrite"))
+        if "drop" in self.faults or "gc" in self.faults:
+            self._drops += [client] * self._pick((0, 0, 0, 1, 1, 2))
+        return Begin(
+            client,
+            kind,
+            via=self._pick(PAIRS[self.setup.nodes]) if random() < self._misrouted_share else (),
+            clock=self._pick(range(self.setup.nodes)),
+            r=self._pick((1, 2, 2)),
+            ttl_ms=TTL_MS if random() < self._expiring_share else 0,
+            earlier=random() < self._earlier_share,
+        )
+
+    def _draw_events(self) -> dict[int, list[str]]:
+        """Return the steps that do not depend on the course of the trial, by the number of moves before them."""
+        events: dict[int, list[str]] = defaultdict(list)
+        moments, pairs = range(STEPS_PER_CALL * len(self._clients)), PAIRS[self.setup.nodes]
+        if "suspect" in self.faults or "fallback" in self.faults:
+            # Nodes that suspect the first replica coordinate writes themselves, while it does so too.
+            suspicions = [(node, 0) for node in range(1, REPLICAS) if self._random() < 0.6]
+            suspicions += self._rng.choices(pairs, k=self._pick((2, 3, 5) if self.setup.fallback else (0, 1, 2)))
+            for one, other in suspicions:
+                since = self._pick((0, self._pick(moments)))
+                events[since].append(f"suspect:{one}{other}")
+                events[since + 2 * self._pick(moments)].append(f"trust:{one}{other}")
+        for _ in range(self._pick((1, 2, 3)) if "reset" in self.faults else 0):
+            events[self._pick(moments)].append("reset:{}{}".format(*self._pick(pairs)))
+        for _ in range(self._pick((0, 0, 1, 2))):
+            source, target = self._pick(pairs)
+            if target < REPLICAS:
+                events[self._pick(moments)].append(f"repair:{source}{target}")
+        for _ in range(2 if self._expiring_share else 0):
+            events[self._pick(moments)].append(f"wait:{self._pick((TTL_MS // 2, TTL_MS - 10, TTL_MS + 50))}")
+        return events

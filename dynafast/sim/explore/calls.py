@@ -1,0 +1,226 @@
+"""The kinds of call, and how each enters into the history what it has sent and what it was told."""
+
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from typing import Any
+
+from dynafast._ext.client.link import Ticket
+from dynafast._ext.client.messages import Request
+from dynafast._ext.clock import to_ms
+from dynafast.client import changes
+from dynafast.client.calls import Call
+from dynafast.client.results import GetResult, PutResult
+from dynafast.errors import DynafastError, PeerProtocolError, WriteUncertainError
+from dynafast.protocol import Op
+from dynafast.sim.checks.atomic import Operation
+from dynafast.sim.explore.clients import Client
+from dynafast.sim.explore.cluster import Cluster
+from dynafast.sim.explore.history import DAY_S, History, Read, Shown, Write
+from dynafast.sim.explore.schedule import Begin, Setup
+from dynafast.sim.machines.world import EPOCH_MS, MS
+from dynafast.sim.workloads.programs import waits
+
+QUORUM = 2
+
+Steps = Generator[Any, Any, Any]
+
+
+@dataclass(slots=True)
+class Scene:
+    """What the calls of one trial share. *writes* has each write by its id, or by its value if a node chose the id."""
+
+    cluster: Cluster
+    setup: Setup
+    key: bytes
+    history: History
+    writes: dict[object, Write] = field(default_factory=dict)
+
+
+class LibraryCall:
+    """A call of the Python client.
+
+    Attributes:
+        is_writing: whether its latest request changes the key.
+    """
+
+    def __init__(self, scene: Scene, begin: Begin, client: Client) -> None:
+        self.scene, self.begin, self.client = scene, begin, client
+        self.is_writing = False
+        self.number = ord(begin.client) - ord("A") + 1
+
+    def start(self) -> None:
+        """Send the first request."""
+        self.client.start(self.begin, self.scene.setup.ids, self._script(), self.sent)
+
+    def _script(self) -> Steps:
+        call = Call(self.client.core, self.client, min)
+        call._limit(self.scene.setup.timeout_s)
+        try:
+            yield from waits(self.steps(call))
+        except PeerProtocolError:
+            raise
+        except DynafastError as error:
+            outcome = "uncertain" if isinstance(error, WriteUncertainError) else "refused"
+        else:
+            outcome = "ok"
+        self.ended(outcome)
+        self.scene.history.outcomes.append((self.begin.kind, outcome))
+
+    def steps(self, call: Call) -> Steps:
+        """Make the call."""
+        raise NotImplementedError
+
+    def sent(self, request: Request, ticket: Ticket) -> None:
+        """Note a request that the client sends."""
+
+    def ended(self, outcome: str) -> None:
+        """Note the end of the call."""
+
+
+class OrdinaryCall(LibraryCall):
+    """A call on an ordinary key. Its requests are watched, since ``update`` and others do not return what they read."""
+
+    _ticket: Ticket | None = None  # of the latest request
+    _sent_ns = 0
+    _write: Write | None = None  # the write that has no outcome yet
+    _shown: Shown | None = None  # what the latest context stands for
+    _count = 0  # of its writes
+
+    def steps(self, call: Call) -> Steps:
+        """See `LibraryCall`."""
+        key, r, ttl = self.scene.key, self.begin.r, self.begin.ttl_ms / 1000 or None
+        value = b"twin" if self.scene.setup.twins else self.begin.client.encode()
+        match self.begin.kind:
+            case "get":
+                yield from call.get(key, r=r)
+            case "put" | "overwrite" as kind:
+                yield from call.put(key, value, overwrite=kind == "overwrite", ttl=ttl)
+            case "put-twice":
+                written = yield from call.put(key, value)
+                yield from call.put(key, value, written.context, ttl=ttl)
+            case "replace":
+                found = yield from call.get(key, r=r)
+                yield from call.put(key, value, found.context, ttl=ttl)
+            case "update":
+                yield from call.update(key, lambda _old: value, r=r, ttl=ttl)
+            case "remove" | "delete" as kind:
+                yield from call.delete(key, overwrite=kind == "delete", r=r)
+            case "touch":
+                yield from call.touch(key, self.number * DAY_S, r=r)
+
+    def sent(self, request: Request, ticket: Ticket) -> None:
+        """See `LibraryCall`."""
+        self._note_response()
+        self._ticket, self._sent_ns = ticket, self.scene.cluster.now_ns
+        self.is_writing = request.op == Op.PUT
+        write = (self.scene.writes.get(request.fields[3]) or self._new_write(request)) if self.is_writing else None
+        if self._write is not None and self._write is not write:
+            self._write.refused = True  # an update begins again only if it has written nothing
+        self._write = write
+        if write is not None and request.repeat:
+            write.retried = True
+
+    def ended(self, outcome: str) -> None:
+        """See `LibraryCall`."""
+        self._note_response()
+        if self._write is not None:
+            self._write.refused = outcome != "uncertain"
+
+    def _new_write(self, request: Request) -> Write:
+        _, value, context, id = request.fields
+        options: dict[str, Any] = request.options or {}
+        self._count += 1
+        write = self.scene.writes[id] = Write(
+            self.begin.client + (str(self._count) if self._count > 1 else ""),
+            self._sent_ns,
+            overwrite="overwrite" in options,
+            delete=value is None,
+            saw=None if context is None else self._shown,
+            ttl_ns=options.get("ttl", 0) * MS,
+            touch="touch" in options,
+        )
+        self.scene.history.writes.append(write)
+        return write
+
+    def _note_response(self) -> None:
+        response, now_ns = self._ticket and self._ticket.answer, self.scene.cluster.now_ns
+        if isinstance(response, PutResult) and self._write is not None:
+            self._write.acked, self._write.strict = now_ns, not response.receipt.fallbacks
+            self._shown, self._write = {self._write: 0}, None
+        elif isinstance(response, GetResult):
+            self._shown, writes = {}, self.scene.writes
+            for version in response.versions:
+                write = writes.get(version.write_id) or writes.get(version.value) or Write(repr(version.value), 0)
+                left_ms = to_ms(version.end) - EPOCH_MS - now_ns // MS if version.end else 0
+                self._shown[write] = round(left_ms / 1000 / DAY_S)
+            strict = self.begin.r >= QUORUM and not response.receipt.fallbacks
+            read = Read(f"the get of {self.begin.client}", self._sent_ns, now_ns, self._shown, strict)
+            self.scene.history.reads.append(read)
+
+
+class AtomicCall(LibraryCall):
+    """A call on an atomic key. Each client has a power of four as its number, so a sum shows who has added to it."""
+
+    def steps(self, call: Call) -> Steps:
+        """See `LibraryCall`."""
+        key, number = self.scene.key, 1 << 2 * self.number
+        value = b"%d" % number
+        match self.begin.kind:
+            case "atomic-get":
+                yield from self._noted("get", changes.read(call, key))
+            case "atomic-put":
+                yield from self._noted("set", changes.put(call, key, value), value)
+            case "atomic-swap":
+                found = yield from self._noted("get", changes.read(call, key, for_update=not self.begin.earlier))
+                yield from self._noted(
+                    "set", changes.put(call, key, value, if_version=found.version), value, found.value
+                )
+            case "atomic-delete":
+                yield from self._noted("delete", changes.delete(call, key))
+            case "atomic-add":
+                yield from self._noted("add", changes.increment(call, key, number, ttl=None), value)
+
+    def _noted(self, kind: str, steps: Steps, value: bytes | None = None, *expected: bytes | None) -> Steps:
+        """Take the steps of one operation, and enter it into the history unless it is refused."""
+        cluster, operations = self.scene.cluster, self.scene.history.atomic
+        operations.append(operation := Operation(kind, cluster.now_ns, value, expected))
+        self.is_writing = kind != "get"
+        try:
+            result = yield from steps
+        except WriteUncertainError:
+            raise
+        except DynafastError as error:
+            if getattr(error, "code", None) != "conflict":
+                operations.remove(operation)
+                raise
+            operation.ended_ns, operation.outcome = cluster.now_ns, "conflict"
+            return None
+        operation.ended_ns, operation.outcome = cluster.now_ns, "ok"
+        if kind == "get":
+            operation.value = result.value
+        elif kind != "set":
+            operation.result = result
+        return result
+
+
+class RedisCall:
+    """A SET or DEL at the Redis port. It has no timestamp and no write id, and its reply has no receipt."""
+
+    def __init__(self, scene: Scene, begin: Begin) -> None:
+        self._scene, self._kind = scene, begin.kind
+        cluster, value = scene.cluster, begin.client.encode()
+        self.write = Write(begin.client, cluster.now_ns, overwrite=True, delete=begin.kind == "redis-del")
+        scene.writes[value] = self.write
+        scene.history.writes.append(self.write)
+        words = [b"DEL", scene.key] if self.write.delete else [b"SET", scene.key, value]
+        command = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+        node = begin.via[0] % len(cluster.machines) if begin.via else 0
+        cluster.connect(begin.client, node, self._receive, redis=True).requests.send(command)
+
+    def _receive(self, reply: bytes) -> None:
+        cluster = self._scene.cluster
+        self.write.retried = cluster.is_disturbed  # a node that has lost a peer may have retried for the client
+        if reply in (b"+OK\r\n", b":1\r\n"):  # a DEL that counts 0 may or may not have written
+            self.write.acked = cluster.now_ns
+            self.write.strict = not (self._scene.setup.fallback and cluster.is_disturbed)
+        self._scene.history.outcomes.append((self._kind, "uncertain" if reply.startswith(b"-") else "ok"))

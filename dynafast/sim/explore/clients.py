@@ -1,0 +1,149 @@
+"""A shell around the Python client's core, which itself retries, takes new timestamps and chooses nodes."""
+
+from collections.abc import Callable, Generator
+from functools import partial
+from random import Random
+from typing import Any
+
+from dynafast._ext.client.core import Close, Core, Open, Write
+from dynafast._ext.client.exchange import Wait
+from dynafast._ext.client.link import Link, Ticket
+from dynafast._ext.client.messages import Request
+from dynafast._ext.clock import from_ms
+from dynafast._ext.codec import FrameReader, frame
+from dynafast.protocol import Op
+from dynafast.sim.bugs.patches import ACTIVE, nothing
+from dynafast.sim.explore.cluster import Cluster
+from dynafast.sim.explore.schedule import Begin
+from dynafast.sim.explore.wires import Channel
+from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
+
+# All that clients up to commit cb20809b send with a put.
+EARLIER_OPTIONS = frozenset(
+    {"timeout", "time", "sloppy", "w", "pw", "dw", "ttl", "overwrite", "return", "repeat", "only", "touch"}
+)
+
+
+class _WatchedCore(Core):
+    """Reports each request that it sends, and keeps the first ring that it has read."""
+
+    on_send: Callable[[Request, Ticket], None]
+
+    def send(self, address: str, request: Request, deadline: float, owner: Any) -> Ticket:
+        """See `Core`."""
+        if "unmarked-repeat" in ACTIVE:
+            request.repeat = False
+        ticket = super().send(address, request, deadline, owner)
+        self.on_send(request, ticket)
+        return ticket
+
+    def refresh(self) -> None:
+        """See `Core`."""
+        if self.ring is None:
+            super().refresh()
+
+
+class Client:
+    """A client that makes one call in each trial. Its connections open at once, and last from trial to trial.
+
+    To give it an outdated ring, the shell changes which node is behind each address.
+
+    Attributes:
+        wait: what the call waits for; None: there is no call.
+    """
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self._cluster, self._name = cluster, name
+        self._addresses = [machine.address for machine in cluster.machines]
+        self._nodes = {address: node for node, address in enumerate(self._addresses)}
+        self._links: dict[int, Link] = {}  # by node, as are the channels
+        self._channels: dict[int, Channel] = {}
+        self._is_earlier = False
+        self._script: Generator[Any, None, None]
+        self.wait: Wait | None = None
+        self.core = _WatchedCore(self._addresses, timeout_s=1, clock=self._now_s, random=Random(0))  # noqa: S311 - must be repeatable
+        self.core.on_send = nothing
+        self.core.refresh()
+        self._perform_effects()
+
+    def _now_s(self) -> float:
+        return self._cluster.now_ns / SECOND
+
+    def start(
+        self, begin: Begin, ids: int, script: Generator[Any, None, None], on_send: Callable[[Request, Ticket], None]
+    ) -> None:
+        """Begin a call. *script* yields what it waits for, and *ids* seeds its write ids."""
+        core, machines = self.core, self._cluster.machines
+        order = [node for node in dict.fromkeys([*begin.via, *range(len(machines))]) if node < len(machines)]
+        if len(self._links) < len(machines):
+            for address in self._addresses:
+                core.link(address)
+            self._perform_effects()
+        self._nodes = dict(zip(self._addresses, order, strict=True))
+        self._links = {self._nodes[link.address]: link for link in self._links.values()}
+        core.random.seed(ids << 8 | ord(self._name))
+        core.set_time(from_ms(EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS))
+        core.on_send, self._script, self._is_earlier = on_send, script, begin.earlier
+        self._resume()
+
+    def fire_timers(self) -> None:
+        """Continue the call if its pause or its timeout is over. When to give up on a silent node is left to `drop`."""
+        if self.wait is not None:
+            ticket = self.wait.ticket
+            if self._now_s() >= (ticket.deadline if isinstance(ticket, Ticket) else self.wait.until):
+                self._resume()
+
+    def drop(self) -> None:
+        """Lose the connection on which the call waits for a response."""
+        if self.wait is not None and isinstance(self.wait.ticket, Ticket):
+            self.core.lost(self.wait.ticket.link, "the connection was reset")
+            self._resume()
+
+    def _resume(self) -> None:
+        self.wait = next(self._script, None)
+        if self.wait is not None and self.wait.ticket is None:
+            self._cluster.pausing[self._name] = int(self.wait.until * SECOND)
+        else:
+            self._cluster.pausing.pop(self._name, None)
+        self._perform_effects()
+
+    def _receive(self, node: int, data: bytes) -> None:
+        self.core.received(self._links[node], data, self)
+        if self.wait is not None and self.wait.settled:
+            self._resume()
+
+    def _perform_effects(self) -> None:
+        while effects := self.core.effects():
+            for effect in effects:
+                if isinstance(effect, Write):
+                    self._write(effect.link)
+                elif isinstance(effect, Open):
+                    self._open(effect.link)
+                elif isinstance(effect, Close):
+                    node = self._nodes[effect.link.address]
+                    del self._links[node]
+                    self._channels.pop(node).abandon()
+
+    def _write(self, link: Link) -> None:
+        if data := self.core.output(link):
+            channel = self._channels[self._nodes[link.address]]
+            channel.requests.send(as_earlier_client(data) if self._is_earlier else data)
+            if self.core.ring is None:
+                channel.flush()
+
+    def _open(self, link: Link) -> None:
+        node = self._nodes[link.address]
+        self._links[node] = link
+        channel = self._channels[node] = self._cluster.connect(self._name, node, partial(self._receive, node))
+        self.core.connected(link)
+        self._write(link)
+        channel.flush()
+
+
+def as_earlier_client(data: bytes) -> bytes:
+    """Return a client's frames without the options of a put that earlier releases lack."""
+    messages = FrameReader().feed(data)
+    for message in messages:
+        if message[0] == Op.PUT:
+            message[-1] = {name: value for name, value in message[-1].items() if name in EARLIER_OPTIONS}
+    return b"".join(map(frame, messages))

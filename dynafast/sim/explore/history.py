@@ -1,0 +1,76 @@
+"""What the clients of one trial did and saw. Times are true nanoseconds, which no node or client knows."""
+
+from dataclasses import dataclass, field
+
+from dynafast.sim.checks.atomic import Operation
+from dynafast.sim.checks.orders import FOREVER
+from dynafast.sim.machines.world import SECOND
+
+DAY_S = 86_400
+
+
+@dataclass(slots=True, eq=False)
+class Write:
+    """A put, delete or touch, with all its retries.
+
+    Attributes:
+        saw: the writes that the client was shown with the context that it passed; None: it passed none.
+        touch: it only changes the TTL of what it saw. Each client touches with a different number of days.
+        acked: when the client got the acknowledgement.
+        strict: it was acknowledged without fallbacks.
+        refused: the client was told that nothing was written.
+    """
+
+    name: str
+    began: int
+    overwrite: bool = False
+    delete: bool = False
+    saw: "Shown | None" = None
+    ttl_ns: int = 0
+    touch: bool = False
+    acked: int = FOREVER
+    strict: bool = False
+    retried: bool = False
+    refused: bool = False
+
+    @property
+    def days(self) -> int:
+        """The TTL in whole days."""
+        return self.ttl_ns // (DAY_S * SECOND)
+
+
+Shown = dict[Write, int]  # the write of each value, and the TTL that it had left, in whole days
+
+
+@dataclass(slots=True, eq=False)
+class Read:
+    """A get that succeeded. It is *strict* if its quorum overlaps those of strict writes, and *final* after repair."""
+
+    name: str
+    began: int
+    ended: int
+    shown: Shown
+    strict: bool = True
+    final: bool = False
+
+
+@dataclass(slots=True)
+class History:
+    """The requests of all clients.
+
+    Attributes:
+        clock_error_ns: how far any two clocks can be apart.
+        atomic: the operations, if the key is atomic.
+        outcomes: the kind of each call that has ended, with ``ok``, ``uncertain`` or ``refused``.
+    """
+
+    clock_error_ns: int
+    writes: list[Write] = field(default_factory=list)
+    reads: list[Read] = field(default_factory=list)
+    atomic: list[Operation] = field(default_factory=list)
+    outcomes: list[tuple[str, str]] = field(default_factory=list)
+
+
+def names(writes: "Shown | set[Write]") -> str:
+    """Return the names of some writes, for a message."""
+    return "{" + " ".join(sorted(write.name for write in writes)) + "}"

@@ -1,0 +1,135 @@
+"""A schedule as data, and as the text that ``--replay`` takes.
+
+Nodes are numbered in the key's preference order, and clients are capital letters. docs/internals/debugging.md has a
+table of the steps. A step that is impossible does nothing, so any part of a schedule is a schedule too.
+"""
+
+import re
+from typing import Any, NamedTuple, Self
+
+from dynafast.errors import ConfigError
+
+REPLICAS = 3
+BLIND_KINDS = ("put", "overwrite", "put-twice")
+READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
+REDIS_KINDS = ("redis-set", "redis-del")
+ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add")
+
+_EVENT = re.compile(
+    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair):([0-3])(?!\3)[0-3]|wait:\d{1,5}|gc", re.ASCII
+)
+
+
+class Setup(NamedTuple):
+    """What is decided before the first step."""
+
+    ids: int = 0  # the seed of write ids and actors, which break ties
+    fallback: bool = False  # there is a fourth node, which is not a replica
+    item: bool = False
+    atomic: bool = False
+    past: bool = False  # the key was already deleted more often than it can remember
+    twins: bool = False  # all values of the Python client are equal
+    skew: tuple[int, ...] = (0, 0, 0, 0)  # how many milliseconds each node's clock is ahead
+    step_us: int = 1000  # the time that a step takes
+    timeout_s: int = 2  # of each call
+
+    @property
+    def nodes(self) -> int:
+        """The number of nodes."""
+        return REPLICAS + 1 if self.fallback else REPLICAS
+
+
+class Begin(NamedTuple):
+    """The step in which a client begins its call."""
+
+    client: str
+    kind: str
+    via: tuple[int, ...] = ()  # the nodes that come first in the client's ring, which is then out of date
+    clock: int = 0  # the node from which the client has its time
+    r: int = 2
+    ttl_ms: int = 0
+    earlier: bool = False  # the client sends only the options that earlier releases know
+
+    def __str__(self) -> str:
+        return ",".join([f"{self.client}:{self.kind}", *_options(self)])
+
+
+Step = Begin | str
+
+
+class Schedule(NamedTuple):
+    """All that is needed to repeat a trial."""
+
+    setup: Setup
+    steps: tuple[Step, ...]
+
+    def __str__(self) -> str:
+        return " ".join([",".join(["key", *_options(self.setup)]), *map(str, self.steps)])
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Return the schedule that `str` has made *text* of. Raises ConfigError."""
+        word, *words = text.split() or [""]
+        steps: list[Step] = []
+        try:
+            setup = _parse_setup(word)
+            for word in words:
+                steps.append(word if _EVENT.fullmatch(word) else _parse_begin(word, setup))
+        except ValueError as error:
+            raise ConfigError(f"invalid schedule at {word!r}: {error}") from None
+        return cls(setup, tuple(steps))
+
+
+def _options(fields: Setup | Begin) -> list[str]:
+    """Return a word for each field that differs from its default."""
+    words = []
+    for name, default in fields._field_defaults.items():
+        value = getattr(fields, name)
+        if value != default:
+            text = "/".join(map(str, value)) if isinstance(value, tuple) else value
+            words.append(name if value is True else f"{name}={text}")
+    return words
+
+
+def _parse_options(words: list[str], defaults: dict[str, Any]) -> dict[str, Any]:
+    options: dict[str, Any] = {}
+    for word in words:
+        name, _, text = word.partition("=")
+        if name not in defaults:
+            raise ValueError(f"the options are {', '.join(defaults)}")
+        if isinstance(defaults[name], bool):
+            if text:
+                raise ValueError(f"{name} takes no value")
+            options[name] = True
+        elif not re.fullmatch(r"\d+(/\d+)*", text):
+            raise ValueError(f"{name} needs a number")
+        else:
+            options[name] = tuple(map(int, text.split("/"))) if isinstance(defaults[name], tuple) else int(text)
+    return options
+
+
+def _parse_setup(word: str) -> Setup:
+    head, *options = word.split(",")
+    if head != "key":
+        raise ValueError("a schedule begins with the word key")
+    setup = Setup(**_parse_options(options, Setup._field_defaults))
+    if len(setup.skew) < setup.nodes:
+        raise ValueError("skew needs a number for each node")
+    return setup
+
+
+def _parse_begin(word: str, setup: Setup) -> Begin:
+    head, *options = word.split(",")
+    client, _, kind = head.partition(":")
+    if not re.fullmatch("[A-X]", client):
+        raise ValueError("there is no such step")
+    if kind not in kinds_for(setup):
+        raise ValueError(f"the calls on this key are {', '.join(kinds_for(setup))}")
+    return Begin(client, kind, **_parse_options(options, Begin._field_defaults))
+
+
+def kinds_for(setup: Setup) -> tuple[str, ...]:
+    """Return the kinds of call that the key of *setup* takes."""
+    if setup.atomic:
+        return ATOMIC_KINDS
+    return BLIND_KINDS + READING_KINDS + (() if setup.item else REDIS_KINDS)

@@ -1,0 +1,133 @@
+"""Runs the schedules of many seeds, in batches that share their clusters, and adds up what they find."""
+
+import multiprocessing
+import os
+import sys
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Iterable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from dynafast.sim.explore.adversary import Adversary
+from dynafast.sim.explore.oracle import EXCEPTIONS, Finding
+from dynafast.sim.explore.schedule import Schedule
+from dynafast.sim.explore.shrink import shrink
+from dynafast.sim.explore.trial import Rig, Trial, replay
+from dynafast.sim.registry import injected
+
+BATCH_COUNT = 1000
+
+
+class Example(NamedTuple):
+    """A schedule with a finding. Its seed is the last of *seeds*, and the others ran before it in its batch."""
+
+    finding: Finding
+    schedule: Schedule
+    seeds: range
+
+
+@dataclass(slots=True)
+class Tally:
+    """What some schedules have shown.
+
+    Attributes:
+        failed: the schedules with a finding that is not a documented exception.
+        collected: the schedules in which GC removed the key.
+        findings: how many schedules had each finding. *examples* has the shortest of them.
+        outcomes: the number of calls by their kind, whether their schedule drew a fault, and their outcome.
+    """
+
+    schedules: int = 0
+    failed: int = 0
+    collected: int = 0
+    cpu_s: float = 0.0
+    findings: Counter[str] = field(default_factory=Counter)
+    examples: dict[str, Example] = field(default_factory=dict)
+    outcomes: Counter[tuple[str, bool, str]] = field(default_factory=Counter)
+
+    def add(self, other: "Tally") -> None:
+        """Add the tally of further schedules."""
+        self.schedules += other.schedules
+        self.failed += other.failed
+        self.collected += other.collected
+        self.cpu_s += other.cpu_s
+        self.findings += other.findings
+        self.outcomes += other.outcomes
+        for example in other.examples.values():
+            self.offer(example)
+
+    def offer(self, example: Example) -> None:
+        """Keep an example if it is the shortest of its finding."""
+        known = self.examples.get(example.finding.name)
+        if known is None or len(example.schedule.steps) < len(known.schedule.steps):
+            self.examples[example.finding.name] = example
+
+
+def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collection[str] = ()) -> Tally:
+    """Run one batch of seeds."""
+    tally, began_s = Tally(schedules=len(seeds)), time.process_time()
+    rigs: dict[int, Rig] = {}
+    with injected(bugs):
+        for seed in seeds:
+            adversary = Adversary(seed, faults)
+            nodes = adversary.setup.nodes
+            shares_rig = "gc" not in adversary.faults  # GC would work through the keys of all earlier trials
+            rig = rigs.pop(nodes) if shares_rig and nodes in rigs else Rig(nodes)
+            trial = Trial(rig, adversary.setup)
+            findings = trial.run(adversary.steps(trial))
+            if shares_rig and trial.is_sound:
+                rigs[nodes] = rig
+            tally.collected += trial.collected
+            tally.failed += has_failure(findings)
+            for kind, outcome in trial.history.outcomes:
+                tally.outcomes[kind, bool(adversary.faults), outcome] += 1
+            for finding in findings:
+                tally.findings[finding.name] += 1
+                tally.offer(Example(finding, trial.schedule, range(seeds.start, seed + 1)))
+    tally.cpu_s = time.process_time() - began_s
+    return tally
+
+
+def has_failure(findings: Iterable[Finding]) -> bool:
+    """Whether any of the findings is not a documented exception."""
+    return any(finding.name not in EXCEPTIONS for finding in findings)
+
+
+def batches(first: int, count: int | None, minutes: float | None) -> Iterator[range]:
+    """Yield batches of seeds from *first* on, until there were *count* seeds or *minutes* have passed."""
+    began_s, end = time.monotonic(), first + (sys.maxsize if count is None else count)
+    for start in range(first, end, BATCH_COUNT):
+        yield range(start, min(start + BATCH_COUNT, end))
+        if minutes is not None and time.monotonic() - began_s >= 60 * minutes:
+            return
+
+
+def in_parallel(run: Callable[[range], Tally], work: Iterable[range], jobs: int) -> Iterator[Tally]:
+    """Yield the tally of each batch, in order, so that the result does not depend on *jobs*."""
+    if jobs == 1:
+        yield from map(run, work)
+        return
+    os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn")) as pool:
+        running: deque[Future[Tally]] = deque()
+        for seeds in work:
+            running.append(pool.submit(run, seeds))
+            if len(running) > jobs:
+                yield running.popleft().result()
+        for future in running:
+            yield future.result()
+
+
+def shrunk(example: Example, bugs: Collection[str] = ()) -> Example | None:
+    """Return an example with a minimal schedule; None if it fails only after the earlier seeds of its batch."""
+
+    def find(schedule: Schedule) -> Finding | None:
+        return next((finding for finding in replay(schedule) if finding.name == example.finding.name), None)
+
+    with injected(bugs):
+        if find(example.schedule) is None:
+            return None
+        schedule = shrink(example.schedule, lambda candidate: find(candidate) is not None)
+        return Example(find(schedule) or example.finding, schedule, example.seeds)

@@ -1,0 +1,240 @@
+"""One run of a schedule: takes its steps, lets the cluster converge, and has the result judged."""
+
+from collections.abc import Callable, Iterable
+from itertools import count
+from traceback import format_exc
+
+from dynafast._ext.client.messages import hello
+from dynafast._ext.clock import from_ms
+from dynafast._ext.codec import frame
+from dynafast._ext.keys import item_key
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.explore.calls import AtomicCall, LibraryCall, OrdinaryCall, RedisCall, Scene
+from dynafast.sim.explore.clients import Client
+from dynafast.sim.explore.cluster import Cluster
+from dynafast.sim.explore.history import History
+from dynafast.sim.explore.laws import broken_law
+from dynafast.sim.explore.narrator import Narrator
+from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, judge
+from dynafast.sim.explore.schedule import REDIS_KINDS, REPLICAS, Begin, Schedule, Setup, Step
+from dynafast.sim.explore.wires import discard
+from dynafast.sim.machines.disk import stored_as
+from dynafast.sim.machines.world import MS, SECOND, US
+from dynafast.sim.registry import injected
+
+STEPS_MAX = 20_000
+RECORDS_MAX = 16  # on which the laws are checked: the work grows with the cube of their number
+GC_NS = 15 * SECOND  # enough to collect a tombstone, or to sweep an expired value
+IDLE_MS = 20  # how long to wait at a time for the timers of nodes
+ROUNDING_MS = 2  # nodes and clients each round their time down to milliseconds
+LAST_READER = "Z"
+
+
+class Rig:
+    """A cluster and its clients. Trials can follow each other on one rig, since each has a key of its own."""
+
+    def __init__(self, nodes: int) -> None:
+        self.cluster = Cluster(nodes)
+        self.keys = (b"key-%d" % number for number in count())
+        self.past_writer = self.cluster.connect("Y", 0, discard)
+        self.past_writer.requests.send(frame(hello(None, None)))
+        self.past_writer.flush()
+        self._clients: dict[str, Client] = {}
+
+    def client(self, name: str) -> Client:
+        """Return the client with that name."""
+        if name not in self._clients:
+            self._clients[name] = Client(self.cluster, name)
+        return self._clients[name]
+
+
+class Trial:
+    """One schedule on a new key. *log* receives a description of each step.
+
+    Attributes:
+        calls: the calls of the Python client that have begun, by client.
+        collected: whether GC has removed the key from all nodes.
+        is_sound: whether the trial has ended in good order, so that the rig can take another.
+    """
+
+    def __init__(self, rig: Rig, setup: Setup, log: Callable[[str], object] | None = None) -> None:
+        self.setup, self.cluster, self._rig = setup, rig.cluster, rig
+        key = item_key(next(rig.keys), b"item") if setup.item else next(rig.keys)
+        self.object_key = stored_as(ATOMIC_PREFIX + key if setup.atomic else key)
+        self.history = History((max(setup.skew) + ROUNDING_MS) * MS)
+        self.calls: dict[str, LibraryCall] = {}
+        self.collected = self.is_sound = False
+        self._scene = Scene(self.cluster, setup, key, self.history)
+        self._begun: set[str] = set()
+        self._steps: list[Step] = []
+        self._step_ns = max(1, setup.step_us) * US
+        self._steps_left = STEPS_MAX
+        self.cluster.prepare(setup)
+        self._narrator, self._log = Narrator(self._scene, self.object_key), log
+
+    @property
+    def schedule(self) -> Schedule:
+        """The steps that `run` was given and could take."""
+        return Schedule(self.setup, tuple(self._steps))
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a call has not ended yet."""
+        return len(self.history.outcomes) < len(self._begun)
+
+    def run(self, steps: Iterable[Step]) -> list[Finding]:
+        """Take the steps, end all faults, read the key a last time, and return what the checks find."""
+        try:
+            if self.setup.past and not self.setup.atomic:
+                self._write_past()
+            for step in steps:
+                if self._is_possible(step):
+                    self._steps.append(step)
+                    self._take(step)
+            self.cluster.trust_all()
+            self._drain()
+            self._converge()
+            self._read_last()
+        except ViolationError as violation:
+            return [Finding(violation.invariant, violation.detail)]
+        except Exception as error:  # noqa: BLE001 - whatever escapes a core is a finding, with a schedule to shrink
+            if self._log is not None:
+                self._log(format_exc())
+            return [Finding("core-raises", repr(error))]
+        self.is_sound = True
+        return [finding for finding in (judge(self.history), self._check_laws()) if finding is not None]
+
+    def idle_step(self) -> str:
+        """Return the step that waits for the next timer, for when no message is in flight."""
+        wakes = list(self.cluster.pausing.values())
+        if len(wakes) < len(self._begun) - len(self.history.outcomes):
+            wakes.append(self.cluster.now_ns + IDLE_MS * MS)
+        return f"wait:{max(0, min(wakes) - self.cluster.now_ns) // MS + 1}"
+
+    def has_garbage(self) -> bool:
+        """Whether some node has a record of the key with only tombstones and values that expire within a second."""
+        records = [(machine.record(self.object_key), machine.core.time) for machine in self.cluster.machines]
+        return any(record.context and record.expiry() < now + from_ms(1000) for record, now in records)
+
+    # ---- steps
+
+    def _is_possible(self, step: Step) -> bool:
+        if isinstance(step, Begin):
+            return step.client not in self._begun
+        if step in self.cluster.busy:
+            return True
+        verb, _, argument = step.partition(":")
+        if verb == "drop":
+            return argument in self.calls and self.calls[argument].client.wait is not None
+        return verb in ("wait", "gc") or (argument != "" and int(max(argument)) < self.setup.nodes)
+
+    def _take(self, step: Step) -> None:
+        self._steps_left -= 1
+        if not self._steps_left:
+            raise ViolationError("endless", f"calls or messages are still in flight after {STEPS_MAX} steps")
+        self.cluster.now_ns += self._step_ns
+        if self._log is not None:
+            self._log(self._narrator.step(step))
+        if isinstance(step, Begin):
+            self._begin(step)
+        elif wire := self.cluster.busy.get(step):
+            wire.deliver()
+        else:
+            self._interfere(step)
+        if self._log is not None:
+            for line in self._narrator.changes():
+                self._log(line)
+
+    def _begin(self, begin: Begin) -> None:
+        self._begun.add(begin.client)
+        if begin.kind in REDIS_KINDS:
+            RedisCall(self._scene, begin)
+        else:
+            kind = AtomicCall if self.setup.atomic else OrdinaryCall
+            self.calls[begin.client] = kind(self._scene, begin, self._rig.client(begin.client))
+            self.calls[begin.client].start()
+
+    def _interfere(self, step: str) -> None:
+        cluster = self.cluster
+        match step.split(":"):
+            case ["drop", client]:
+                self.calls[client].client.drop()
+            case ["wait", ms]:
+                self._wait(int(ms) * MS)
+            case ["gc"]:
+                self._collect()
+            case ["repair", nodes]:
+                cluster.repair(int(nodes[0]), int(nodes[1]), self.object_key)
+            case [verb, nodes]:
+                action = {"suspect": cluster.suspect, "trust": cluster.trust, "reset": cluster.reset}[verb]
+                action(int(nodes[0]), int(nodes[1]))
+
+    def _wait(self, delay_ns: int) -> None:
+        self.cluster.now_ns += delay_ns
+        for machine in self.cluster.machines:
+            machine.fire_timers()
+        for call in self.calls.values():
+            call.client.fire_timers()
+
+    def _collect(self) -> None:
+        def is_gone() -> bool:
+            return not any(machine.disk.present(self.object_key) for machine in self.cluster.machines)
+
+        self.cluster.trust_all()
+        if not is_gone() and self.cluster.run_background(is_gone, GC_NS):
+            self.collected = True
+
+    # ---- before and after the steps
+
+    def _write_past(self) -> None:
+        for _ in range(REMEMBERED_WRITES + 1):
+            id = self.cluster.random.randbytes(16)
+            self._rig.past_writer.requests.send(
+                frame([Op.PUT, 1, self._scene.key, None, None, id, {"overwrite": True}])
+            )
+            while self.cluster.busy:
+                next(iter(self.cluster.busy.values())).deliver()
+        del self.cluster.stored[:-1]
+        self.cluster.now_ns += self.history.clock_error_ns
+
+    def _drain(self) -> None:
+        busy = self.cluster.busy
+        while busy or self.is_waiting:
+            self._take(next(iter(busy)) if busy else self.idle_step())
+
+    def _converge(self) -> None:
+        """Merge all records at node 0, and give the result to the other replicas."""
+        machines = self.cluster.machines
+
+        def differing(nodes: int) -> list[int]:
+            digests = [machine.record(self.object_key).digest() for machine in machines[:nodes]]
+            return [node for node, digest in enumerate(digests) if digest != digests[0]]
+
+        if sources := differing(len(machines)):
+            for node in sources:
+                self._take(f"repair:{node}0")
+            for node in differing(REPLICAS):
+                self._take(f"repair:0{node}")
+            if differing(REPLICAS):
+                raise ViolationError("diverged", "the replicas differ after they have merged each other's records")
+
+    def _read_last(self) -> None:
+        self._take(Begin(LAST_READER, "atomic-get") if self.setup.atomic else Begin(LAST_READER, "get", r=1))
+        self._drain()
+        if self.history.outcomes[-1][1] != "ok":
+            raise ViolationError("unreadable", "the last get has failed, although all faults had ended")
+        if not self.setup.atomic:
+            self.history.reads[-1].name, self.history.reads[-1].final = "the last get", True
+
+    def _check_laws(self) -> Finding | None:
+        if broken := broken_law(self.cluster.records()[:RECORDS_MAX]):
+            law, records = broken
+            return Finding(law, " + ".join(f"[{self._narrator.record(record)}]" for record in records))
+        return None
+
+
+def replay(schedule: Schedule, bugs: Iterable[str] = (), log: Callable[[str], object] | None = None) -> list[Finding]:
+    """Run a schedule on a new cluster, and return what the checks find."""
+    with injected(bugs):
+        return Trial(Rig(schedule.setup.nodes), schedule.setup, log).run(schedule.steps)
