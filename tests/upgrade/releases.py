@@ -4,6 +4,7 @@ A release is built from the history of the repository into ``build/releases``, a
 uses the packages of the present environment.
 """
 
+import fcntl
 import io
 import os
 import shutil
@@ -17,7 +18,10 @@ import pytest
 RELEASES = {  # name -> commit: a tag may not travel with the repository. The last release comes last.
     "0.1.0": "762da467342012ca3c847fc98b58cd0a5c018306",
 }
-DEVELOPMENT_BUILDS = {"0.2.0.dev0": "8887ba82d1a6da5b3ce810dcde472410ca3a9827"}  # that count as released
+DEVELOPMENT_BUILDS = {  # that count as released
+    "8887ba82": "8887ba82d1a6da5b3ce810dcde472410ca3a9827",
+    "cb20809b": "cb20809b9486ef9c54bd66de6e117df834af63ae",
+}
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD_TIMEOUT_S = 1200
@@ -40,8 +44,17 @@ def build(name: str) -> Path:
     commit = (RELEASES | DEVELOPMENT_BUILDS)[name]
     folder = ROOT / "build" / "releases" / commit
     built = folder / f"built-{sys.implementation.cache_tag}"
-    if built.exists():
-        return folder
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker of pytest-xdist may be building it
+        if not built.exists():
+            _extract(name, commit, folder)
+            _compile(folder)
+            built.touch()
+    return folder
+
+
+def _extract(name: str, commit: str, folder: Path) -> None:
     archive = _git("archive", commit)
     if archive.returncode != 0:
         if _git("rev-parse", "--is-shallow-repository").stdout == b"true\n":
@@ -50,6 +63,11 @@ def build(name: str) -> Path:
     shutil.rmtree(folder, ignore_errors=True)  # a build that was interrupted
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(folder, filter="data")
+
+
+def _compile(folder: Path) -> None:
+    setup = folder / "setup.py"
+    setup.write_text(setup.read_text().replace('["-O0", "-g"]', '["-O0", "-g0"]'))  # debug symbols only cost time
     done = subprocess.run(
         [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"],
         cwd=folder,
@@ -61,5 +79,3 @@ def build(name: str) -> Path:
         check=False,
     )
     assert done.returncode == 0, done.stdout[-5000:]
-    built.touch()
-    return folder

@@ -1,6 +1,7 @@
 """Prints what typed views store. Run it with the Python of the commit whose values are to be saved."""
 
 import json
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -45,6 +46,13 @@ class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
 
+class WithInit(pydantic.BaseModel):
+    first_name: str | None = pydantic.Field(None, alias="firstName")
+
+    def __init__(self, **fields):
+        super().__init__(**fields)
+
+
 ORDER = Order(UUID(int=7), datetime(2025, 3, 1, tzinfo=UTC), {1: Decimal("0.10")}, b"\xff")
 PROFILE, ACCOUNT = Profile(nickName="Zoë", age=36, photo=b"png"), Account(name="ada", displayName="Ada L")
 VALUES = {
@@ -54,6 +62,8 @@ VALUES = {
     "optional model": (Profile | None, PROFILE),
     "overlapping aliases": (Account, ACCOUNT),
     "nested models": (dict[str, list[Account]], {"all": [ACCOUNT]}),
+    "stored by alias": (WithInit, WithInit(firstName="Ada")),
+    "union of models": (list[Order | Profile | Account], [ACCOUNT, PROFILE, ORDER]),
     "secret": (Login, Login(password="quince")),
     "infinity": (list[float | None], [float("inf")]),
     "any JSON": (None, {1: ("é", 2.5)}),
@@ -62,5 +72,7 @@ VALUES = {
 if __name__ == "__main__":
     with Cluster(1, partitions=8) as cluster, cluster.client() as client:
         for name, (kind, value) in VALUES.items():
-            client.typed("", kind).put(name, value)
-        print(json.dumps({name: client.get(name).value.decode() for name in VALUES}, indent=2, ensure_ascii=False))
+            with suppress(TypeError):  # this commit refuses the type or the value
+                client.typed("", kind).put(name, value)
+        stored = {name: found.value.decode() for name in VALUES if (found := client.get(name))}
+        print(json.dumps(stored, indent=2, ensure_ascii=False))

@@ -20,7 +20,8 @@ from dynafast.cli.main import Exit, cli
 Surface = dict[str, dict[str, Any]]
 
 # In these modules, every class and function without a leading underscore is public.
-MODULES = ("dynafast.errors", "dynafast.testing", "dynafast.celery")
+MODULES = ("dynafast.errors", "dynafast.testing", "dynafast.celery", "dynafast.tracing")
+SESSION_CLASSES = ("Sessions", "flask.SessionInterface", "starlette.SessionMiddleware")  # in dynafast.sessions
 
 
 def describe() -> Surface:
@@ -65,6 +66,9 @@ def _python() -> Iterator[tuple[str, dict[str, Any]]]:
         for name, item in vars(importlib.import_module(module)).items():
             if not name.startswith("_") and getattr(item, "__module__", None) == module:
                 yield from _object(f"{module}.{name}", item)
+    if _exists("dynafast.sessions"):
+        for name in SESSION_CLASSES:
+            yield from _object(f"dynafast.sessions.{name}", pkgutil.resolve_name(f"dynafast.sessions.{name}"))
     for kind in (dynafast.Client, dynafast.AsyncClient):
         atomic = getattr(kind("127.0.0.1:1"), "atomic", None)  # a client connects at its first call only
         if atomic is not None:

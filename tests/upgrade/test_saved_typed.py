@@ -8,13 +8,17 @@ import pytest
 from dynafast.client.typed.codecs import as_codec
 from tests.upgrade.save_typed import VALUES, Login
 
-STORED = json.loads((Path(__file__).parent / "saved/typed-views/8887ba82.json").read_bytes())
+STORED = [
+    pytest.param(name, text.encode(), id=f"{path.stem}-{name}")
+    for path in sorted(Path(__file__).parent.glob("saved/typed-views/*.json"))
+    for name, text in json.loads(path.read_bytes()).items()
+]
 CHANGED_WHEN_STORED = {"secret": Login(password="*" * 10), "infinity": [None], "any JSON": {"1": ["é", 2.5]}}
 
 
-@pytest.mark.parametrize("name", VALUES)
-def test_a_saved_value_loads_and_is_written_back_unchanged(name):
+@pytest.mark.parametrize(("name", "data"), STORED)
+def test_a_saved_value_loads_and_is_written_back_unchanged(name, data):
     kind, value = VALUES[name]
-    codec, data = as_codec(kind), STORED[name].encode()
+    codec = as_codec(kind)
     assert codec.decode(data) == CHANGED_WHEN_STORED.get(name, value)
     assert codec.encode(codec.decode(data)) == data

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from dynafast import __version__
 from dynafast.testing import COMMAND, Cluster
 from tests.cluster.load import Load
 from tests.upgrade import releases
@@ -68,7 +67,7 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
                 load.more(100)
         assert {node.command for node in cluster.nodes} == {old_command}
         cluster.wait_until_clean()
-        assert (old["version"], new["version"]) == (version, __version__)
+        assert (Path(old["source"]), Path(new["source"])) == (last_release, releases.ROOT)
         assert load.failures + old["failures"] + new["failures"] == []
         # Where a node or a client of 0.1 takes part, an update may end as unknown (docs/operations/upgrade.md), but not
         # between a node and a client of this release.

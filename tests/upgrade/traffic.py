@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 import redis
 from redis.sentinel import Sentinel
@@ -142,7 +143,8 @@ def main(addresses: str, redis_addresses: str) -> None:
             if time.monotonic() > deadline:
                 failures.append(f"these values did not expire: {left}")
                 break
-    print(json.dumps({"version": dynafast.__version__, "done": done, "failures": failures, "unknown": unknown}))
+    source = str(Path(dynafast.__file__).parents[1])  # development builds share one version
+    print(json.dumps({"source": source, "done": done, "failures": failures, "unknown": unknown}))
 
 
 if __name__ == "__main__":
