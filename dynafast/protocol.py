@@ -152,6 +152,7 @@ class Op(IntEnum):
     GIVE = 28, "partitions removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     HINT = 29, "round hints", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    STAY = 92, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REMOVE = 31, "name accept_loss", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     WEIGHT = 32, "name weight", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PLAN = 33, "change", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS

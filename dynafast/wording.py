@@ -60,6 +60,8 @@ def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: i
 def streaming_text(status: Mapping[str, Any]) -> str | None:
     """Return the bytes, rate and time left of the streams to a node, from its status; None if nothing has arrived."""
     progress = status.get("streaming")
+    if progress and progress.get("paused"):
+        return f"paused because {progress['paused']}. Free some space, add a node, or take the change back"
     if not progress or not progress["bytes"]:
         return None
     received = size_text(progress["bytes"])

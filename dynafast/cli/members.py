@@ -8,23 +8,25 @@ import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import click
 
-from dynafast import Client, DynafastError
+from dynafast import Client, DynafastError, RefusedError
 from dynafast.cli.addresses import first_response
 from dynafast.cli.main import CommandGroup, Exit
 from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.client.calls import CHECK_S
 from dynafast.limits import WEIGHT_MAX
-from dynafast.protocol import GONE
+from dynafast.protocol import GONE, Status
 from dynafast.wording import size_text, streaming_text
 
 NOT_CLEAN = 1  # the exit status of `check` if all nodes answer but something is amiss
 PAUSE_S = 0.2
 TELL_S = 10.0
+SPREAD_S = 5.0  # by then all nodes have usually heard of a change
 NEW_NODE = "(new)"
 SHORT_ID_MIN = 4  # hex digits
 
@@ -39,10 +41,11 @@ _wait_option = click.option(
 
 @click.command()
 @_name
+@click.option("--cancel", is_flag=True, help="Take back a departure that has not finished: NAME gets its data again.")
 @_wait_option
 @json_option
 @node_options()
-def leave(*, name: str, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
+def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Decommission node NAME: it hands over its data and leaves.
 
     Its process exits with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
@@ -50,10 +53,33 @@ def leave(*, name: str, wait: bool, as_json: bool, at: tuple[str, ...], timeout:
     """
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        answer = client.leave(name)
-        if wait:
-            _await(lambda: not _present(client.status(), name), client, at)
-    _show("leave", name, answer, done=wait, as_json=as_json)
+        answer = client.cancel_leave(name) if cancel else client.leave(name)
+        if wait and cancel:
+            _await(partial(_is_back, client, at, name), client, at)
+        elif wait:
+            _await(partial(_has_left, client, name, time.monotonic()), client, at)
+    _show("cancel leave" if cancel else "leave", name, answer, done=wait, as_json=as_json)
+
+
+def _has_left(client: Client, name: str, accepted_s: float) -> bool:
+    """Whether a node has left. Raises RefusedError if somebody has cancelled its departure."""
+    found = _present(client.status(), name)
+    if _is_up(found) and time.monotonic() > accepted_s + SPREAD_S:
+        try:  # only the node itself knows: the one that has responded may be cut off from it
+            stays = _is_up(_present(client.status(at=found[0]["address"]), name))
+        except DynafastError:
+            return False
+        if stays:
+            raise RefusedError(f"the departure of {name} was cancelled", {"name": name}, code="conflict")
+    return not found
+
+
+def _is_back(client: Client, at: tuple[str, ...], name: str) -> bool:
+    return _is_up(_present(first_response(at, client.status), name)) and _is_settled(first_response(at, client.check))
+
+
+def _is_up(found: list[dict[str, Any]]) -> bool:
+    return any(member["status"] == Status.UP for member in found)
 
 
 @click.command()
@@ -112,7 +138,7 @@ def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, .
 def plan() -> None:
     """Show how much data a change would move between which nodes.
 
-    Nothing is changed.
+    It also shows each disk afterwards, and warns of those that may be too small. Nothing is changed.
     """
 
 
@@ -263,5 +289,13 @@ def _show_plan(at: tuple[str, ...], timeout: float, *, as_json: bool, **wish: An
     if rows:
         print_table(("from", "to", "partitions", "size"), rows)
     click.echo(f"{found['partitions']} partitions would move, about {size_text(found['bytes'])}")
+    if disks := found.get("disks"):  # earlier releases do not tell
+        click.echo("")
+        print_table(("disk of", "data", "data after", "free", "free after"), [_disk_row(disk) for disk in disks])
     for warning in found["warnings"]:
         print_text(f"warning: {warning}")
+
+
+def _disk_row(disk: dict[str, Any]) -> list[object]:
+    sizes = (disk[field] for field in ("bytes", "bytes_after", "free", "free_after"))
+    return [disk["nodes"] or NEW_NODE, *(None if size is None else size_text(size) for size in sizes)]

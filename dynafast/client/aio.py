@@ -630,6 +630,13 @@ class AsyncClient(AsyncLifecycle):
         """
         return await self._run(lambda call: call.leave(name))
 
+    async def cancel_leave(self, name: str) -> dict[str, Any]:
+        """Take back the `leave` of the member *name*, which then gets its share of the data again.
+
+        Nothing happens if the member is not leaving. Raises `RefusedError` if it has handed over everything already.
+        """
+        return await self._run(lambda call: call.cancel_leave(name))
+
     async def remove(self, name: str, *, accept_loss: bool = False) -> dict[str, Any]:
         """Remove the dead member *name* from the cluster permanently. Other nodes take over what it served.
 

@@ -78,6 +78,7 @@ _WARNINGS = frozenset(
         "file.corrupt",
         "store.unwritable",
         "store.full",
+        "transfer.paused",
         "store.refused",
         "actor.amnesia",
         "clock.wrong",

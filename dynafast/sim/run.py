@@ -72,7 +72,9 @@ class Simulation(SimulatedCluster):
         """Handle a node that has ended itself."""
         self.world.trace(f"ended {host.name} {host.ended}")
         if host.ended == "left" and not host.may_leave:
-            raise ViolationError("refused-is-not-done", f"{host.name} has left, though each LEAVE of it was refused")
+            raise ViolationError(
+                "refused-is-not-done", f"{host.name} has left, though each LEAVE was refused or cancelled"
+            )
         if host.ended == "stale" and host in self.hosts:  # restored from a backup: it must start over
             start_over(self, host, replaced=host.name)
         else:

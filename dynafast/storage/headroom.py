@@ -10,9 +10,11 @@ from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import MIB
 from dynafast.storage.database import Database
 from dynafast.storage.interface import Family
-from dynafast.storage.reserve import PLENTY
+from dynafast.storage.reserve import RESERVE_MAX
+from dynafast.storage.tuning import COMPACTIONS_MAX
 
 COPIES = 3  # of a byte that was just written: in the WAL, in level 0, and in the output of the next merge
+_BOUND = COMPACTIONS_MAX * RESERVE_MAX  # of what is needed without blobs: the largest compaction fits into the reserve
 _SLACK = 1 * MIB  # for the manifest, the options files and RocksDB's text log
 
 
@@ -28,19 +30,29 @@ class Headroom:
     def needed(self) -> int:
         """Return the bytes that flushes and compactions may take at once. Raises StoreError.
 
-        Every column family may merge its level 0 at the same time, with one more compaction beside these.
+        Every column family may have to merge its level 0, while other compactions work on the deeper levels.
         """
         database = self._database
-        merges = beside = blobs = unflushed = 0
+        merges = deeper = blobs = unflushed = 0
         for family in Family:
             size, merge = self._list(family)
-            deeper = min(size - merge, database.budget.compaction)
             merges += merge
-            beside = max(beside, deeper)
+            deeper += size - merge
             unflushed += database.number("cur-size-all-mem-tables", family)
             if family is Family.OBJECTS and size:
-                blobs = self._blobs.pending * (merge + deeper) // size
-        return merges + beside + blobs + (COPIES - 1) * unflushed + _SLACK
+                blobs = self._blobs.pending * self._compacted_at_once(merge, size - merge) // size
+        return self._compacted_at_once(merges, deeper) + blobs + (COPIES - 1) * unflushed + _SLACK
+
+    def _compacted_at_once(self, merges: int, deeper: int) -> int:
+        """Return the largest input of parallel compactions, given the bytes of level 0 merges and of deeper levels."""
+        each = self._database.budget.compaction
+        with_merges = merges + min(deeper, (COMPACTIONS_MAX - 1) * each)
+        return max(with_merges, min(deeper, COMPACTIONS_MAX * each))
+
+    def estimate(self, free: int) -> int:
+        """Return `needed`, or a bound that spares the listing of all files if *free* bytes are twice as many."""
+        bound = _BOUND + self._blobs.pending
+        return bound if free > 2 * bound else self.needed()
 
     def _list(self, family: Family) -> tuple[int, int]:
         size = self._database.number("live-sst-files-size", family)
@@ -58,5 +70,4 @@ class Headroom:
         if self._database.budget.disk is None:
             return sys.maxsize
         free = reserve.free()
-        bound = PLENTY // 2 + self._blobs.pending  # spares the listing of all files
-        return max(0, free - (bound if free > 2 * bound else self.needed())) // COPIES
+        return max(0, free - self.estimate(free)) // COPIES

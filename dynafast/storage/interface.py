@@ -9,7 +9,7 @@ reads from the disk. A store does not know what a record means.
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from dynafast.errors import CorruptRecordError, InvariantViolation, StoreError
 from dynafast.limits import KEY_MAX
@@ -59,6 +59,19 @@ class CorruptFile:
     family: Family | None
     first: bytes
     last: bytes
+
+
+class Space(NamedTuple):
+    """The space on the disk of a store, in bytes.
+
+    Attributes:
+        size, free: as the file system reports them.
+        spare: the part of *free* that streams may fill. The rest is kept for compaction and for clients' writes.
+    """
+
+    size: int
+    free: int
+    spare: int
 
 
 @dataclass(slots=True)
@@ -256,6 +269,9 @@ class Store(Protocol):
         The number may count an object once for each time it was written. 0 does not prove that there are no objects;
         only an empty scan does.
         """
+
+    def space(self) -> Space | None:
+        """Return the space on the disk, or None if it is not known. This is cheap."""
 
     def close(self, *, clean: bool = True) -> None:
         """Close the store, while no other call is under way.

@@ -9,7 +9,17 @@ from collections.abc import Iterable, Sequence
 
 from dynafast._ext.checksum import SEAL_SIZE, seal, try_unseal, unseal
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage.interface import SCAN_COUNT_MAX, SCAN_SIZE, Batch, CorruptFile, Family, Journal, Place, Until
+from dynafast.storage.interface import (
+    SCAN_COUNT_MAX,
+    SCAN_SIZE,
+    Batch,
+    CorruptFile,
+    Family,
+    Journal,
+    Place,
+    Space,
+    Until,
+)
 from dynafast.storage.opening import begin, finish
 
 _Change = tuple[Family, bytes, bytes | None]  # family, key and sealed value; None: no entry
@@ -19,6 +29,7 @@ class MemoryStore:
     """A `Store` made of dicts, each with a sorted list of its keys."""
 
     full = False  # a store in memory is never full
+    capacity: int | None = None  # the bytes that `space` reports as the size of the disk. Writes may exceed them
     throttled = False
     is_slow = False
     ranges_paused = ranges_resume_soon = False
@@ -168,6 +179,13 @@ class MemoryStore:
         """See `Store`. The numbers of this store are exact."""
         self._check_open()
         return len(self._keys[Family.OBJECTS]), self._size
+
+    def space(self) -> Space | None:
+        """See `Store`. Nothing needs compaction here, so all free space is spare."""
+        if self.capacity is None:
+            return None
+        free = max(0, self.capacity - self._size)
+        return Space(self.capacity, free, free)
 
     def close(self, *, clean: bool = True) -> None:
         """See `Store`."""

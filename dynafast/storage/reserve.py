@@ -55,6 +55,10 @@ class Reserve:
         except OSError:
             return 0
 
+    def lacking(self, stored: int) -> int:
+        """Return about how much the reserve will `grow` if a disk with so many *stored* bytes fills up."""
+        return max(0, min(stored, self._max) - self.size)
+
     def releasable(self) -> int:
         """Return the bytes that `release` would free."""
         return max(0, self.size - self._max // KEPT_SHARE)

@@ -27,11 +27,12 @@ from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
 from dynafast.storage.headroom import COPIES, Headroom
-from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Space, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import RESERVE_MAX
 from dynafast.storage.scanning import ScanWaits, read_options, within_position
+from dynafast.storage.space import SpaceGauge
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
@@ -73,6 +74,9 @@ class RocksStore(Database):
         self._ticked = -1  # `sequence` at the last `tick`
         self._headroom = Headroom(self, self._blobs)
         self._reclaimer = Reclaimer(self, self._headroom, self.eraser, lambda: self.accepted_bytes)
+        self._gauge = SpaceGauge(
+            path, self, self._headroom, self.eraser, stored=lambda: self.usage()[1], written=lambda: self.accepted_bytes
+        )
         self._watched = 0.0  # when `_watch_space` last looked
         self._allowed = 0  # `accepted_bytes` at which the free space is checked again
         self._cramped = False  # whether that check has failed since `_watch_space` last looked
@@ -163,6 +167,7 @@ class RocksStore(Database):
             self._check_open()
             return self.sequence
         sequence = self._submit(partial(self._add, batch), frees_space=batch.frees_space and not self.staged)
+        self._gauge.accepted(batch)
         self.eraser.deletions += any(
             family in _ERASED and not isinstance(change, bytes) for family, _, change in batch.ops
         )
@@ -321,6 +326,7 @@ class RocksStore(Database):
             with suppress(StoreError):  # a full disk may refuse the options file
                 self._blobs.adjust(now)
             self._reclaimer.tick(now)
+            self._gauge.tick()
             if not (self.eraser.hurried or self.reserve.borrowed):
                 self.reserve.grow(lambda: self.usage()[1], self._headroom.needed)
 
@@ -353,6 +359,10 @@ class RocksStore(Database):
     def usage(self) -> tuple[int, int]:
         """See `Store`. All writes of a key are counted until a flush or a compaction has merged them."""
         return self.number("estimate-num-keys"), sum(self.number(name, family) for family in Family for name in _SIZES)
+
+    def space(self) -> Space | None:
+        """See `Store`."""
+        return self._gauge.space()
 
     def close(self, *, clean: bool = True) -> None:
         """See `Store`. Closing the store twice is no error."""

@@ -9,6 +9,8 @@ from dynafast.storage.budget import MEMTABLES, Budget
 from dynafast.storage.descriptors import for_store
 from dynafast.storage.interface import POSITION_SIZE, Family
 
+COMPACTIONS_MAX = 3  # that RocksDB runs at the same time
+
 _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
 
@@ -43,7 +45,7 @@ def database_options(budget: Budget) -> Options:
     options.set_manifest_preallocation_size(budget.within_disk(4 * _MIB, 512, _MIB // 4))
     # One flush and one compaction, and up to two more compactions when they fall behind. They run at normal priority:
     # at a lower one they starve on a busy machine.
-    options.set_max_background_jobs(4)
+    options.set_max_background_jobs(1 + COMPACTIONS_MAX)
     options.set_max_open_files(for_store())
     options.set_max_file_opening_threads(2)
     options.set_bytes_per_sync(1 * _MIB)  # write tables to the disk as they grow, so that no burst delays an fsync

@@ -89,8 +89,8 @@ def test_writes_stop_in_time_on_a_disk_that_they_fill_between_two_ticks(store) -
     assert not store.full
 
 
-@pytest.mark.parametrize(("size", "enough", "too_little"), [(3000, 4, 2), (100_000, 2, 1)])
-def test_compacted_data_needs_space_for_one_compaction_but_not_for_clean_blobs(store, size, enough, too_little) -> None:
+@pytest.mark.parametrize(("size", "enough", "too_little"), [(3000, 6, 5), (100_000, 2, 1)])
+def test_compacted_data_needs_space_for_three_compactions_but_not_for_blobs(store, size, enough, too_little) -> None:
     write(store, 24 * MIB, size)
     store._objects.compact_range(None, None)
     store.reserve.free = lambda: enough * MIB

@@ -62,6 +62,10 @@ class AdminCalls(ScanCalls):
         """Tell a member to hand over its data and leave the cluster."""
         return (yield from self._changed(Request(Op.LEAVE, (check_name(name),))))
 
+    def cancel_leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
+        """Tell a leaving member to stay."""
+        return (yield from self._changed(Request(Op.STAY, (check_name(name),))))
+
     def remove(self, name: str, *, accept_loss: bool = False) -> Generator[Step, Any, dict[str, Any]]:
         """Remove a dead member from the cluster permanently."""
         if not isinstance(accept_loss, bool):

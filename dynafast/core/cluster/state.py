@@ -18,7 +18,7 @@ from dynafast.core.cluster.placement import Member, Placement
 from dynafast.core.cluster.seats import Seat, SeatMap, pack, unpack
 from dynafast.errors import InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
-from dynafast.storage.interface import Batch, Store
+from dynafast.storage.interface import Batch, Space, Store
 
 
 class Trace(Protocol):
@@ -57,12 +57,19 @@ class Report(NamedTuple):
         keys, bytes: what it stores; None: unknown.
         sequence: how often its store has changed since its start; None: unknown.
         warnings: what an operator must mend or know of.
+        space: that of its disk; None: unknown.
     """
 
     keys: int | None
     bytes: int | None
     sequence: int | None
     warnings: list[str]
+    space: Space | None = None
+
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether the node's disk has no space to spare for further partitions."""
+        return self.space is not None and not self.space.spare
 
 
 class ClusterState:
@@ -189,6 +196,18 @@ class ClusterState:
                 self._observer.member_gone(entry)
         self._observer.members_changed()
         return not self._unwritten
+
+    def hear(self, id: bytes, report: Report) -> None:
+        """Take the latest report of node *id*."""
+        was_nearly_full = self._is_nearly_full(id)
+        self.reports[id] = report
+        if report.is_nearly_full != was_nearly_full:
+            for partition in range(self.facts.partitions):
+                if not self.seats.serves(id, partition) and id in self.targets(partition):
+                    self._set_row(partition)
+
+    def _is_nearly_full(self, id: bytes) -> bool:
+        return id in self.reports and self.reports[id].is_nearly_full
 
     # ---- this node
 
@@ -358,15 +377,22 @@ class ClusterState:
             self._placed, self._placement = shape, self._place(placed)
             changed = set(range(self.facts.partitions))
         for partition in sorted(changed):  # the order of a set can depend on how it was built
-            preference = self.preference(partition)
-            row = [(peers[id], mask) for id, mask in self.seats.row(partition, preference)]
-            serving = {peer.id for peer, _ in row}
-            order = [peers[id] for id in preference]
-            extras = [peer for peer in order[: self.facts.replicas] if peer.id not in serving]
-            self.view.set_row(partition, row, extras, order)
+            self._set_row(partition)
         hosts = len({entry.host for entry in placed})
         self.view.set_peers(list(peers.values()), max(1, min(self.facts.replicas, hosts)))
         self.replica.shared = self.view.most > 1
         if changed or modes:
             self.replica.take_modes(modes or {}, self.view.own)
         self._observer.partitions_changed(changed)
+
+    def _set_row(self, partition: int) -> None:
+        """Tell the request path which nodes serve a partition, and which targets get extra copies of its writes.
+
+        Extra copies only shorten a handover. They must not fill the disk of a node whose streams have paused.
+        """
+        preference = self.preference(partition)
+        row = [(self.peers[id], mask) for id, mask in self.seats.row(partition, preference)]
+        serving = {peer.id for peer, _ in row}
+        order = [self.peers[id] for id in preference]
+        waiting = [peer for peer in order[: self.facts.replicas] if peer.id not in serving]
+        self.view.set_row(partition, row, [peer for peer in waiting if not self._is_nearly_full(peer.id)], order)

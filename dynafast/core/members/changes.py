@@ -1,4 +1,4 @@
-"""Changes of the members on request, at any node: a node leaves, a dead node is removed, a weight is set.
+"""Changes of the members on request, at any node: a node leaves or stays, a dead node is removed, a weight is set.
 
 Before a node leaves or is removed, the node that handles the request asks all members for a permit. Each member gives
 one permit at a time, and none that can be asked may refuse. How many permits are needed depends on the change:
@@ -9,7 +9,7 @@ one permit at a time, and none that can be asked may refuse. How many permits ar
 
 So two operators who act at once, one with a leave and one with a removal, cannot together leave fewer hosts than
 replicas, whatever their nodes have heard. A permit is remembered on disk. It lapses when its change is seen, or after
-ten seconds.
+ten seconds. Cancelling a departure needs no permit, since it can only add a host.
 
 A removal is answered once more than half of the members that can be reached have it on disk, since the node that
 handles the request may be lost next.
@@ -31,6 +31,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.membership import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.leave import Leave
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
@@ -64,11 +65,13 @@ class Changes(BackgroundTask):
         if holder is not None:
             self._permit = holder[:8], holder[8:]
         self._until_ns: int | None = None  # when the permit lapses; None until the first tick, which tells the time
+        self._undecided = 0  # requests that this node leave, which still wait for their permits
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
         return {
             Op.LEAVE: self._leave,
+            Op.STAY: self._stay,
             Op.REMOVE: self._remove,
             Op.WEIGHT: self._weight,
             Op.PERMIT: self._permit_asked,
@@ -192,6 +195,7 @@ class Changes(BackgroundTask):
             return
 
         def permitted(error: RequestError | None) -> None:
+            self._undecided -= 1
             if cluster.own.status is Status.LEAVING:  # another request for the same leave was accepted meanwhile
                 error = None
             elif error is None:
@@ -206,7 +210,32 @@ class Changes(BackgroundTask):
             self.runner.after_flush(lambda: connection.reply(id, {}))
 
         self._check_hosts(entry)
+        self._undecided += 1
         self._ask_all("leave", entry, permitted, reachable_suffice=False)
+
+    def _stay(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """STAY [name] -> {}: cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
+        cluster, entry = self.cluster, self._named(fields[0])
+        if not entry.member:
+            raise _too_late(entry.name)
+        peer = cluster.peers[entry.id]
+        if peer.link is not None and not cluster.knows(peer, Op.STAY):
+            message = f"{entry.name} runs an earlier release, which cannot cancel a departure: upgrade that node first"
+            raise RefusedError(message, {"name": entry.name}, code="version-mismatch")
+        if self._pass_on(entry, connection, id, Op.STAY, fields):
+            return
+        if self._may_yet_leave():
+            raise RefusedError(f"{entry.name} is still asking for permission to leave", code="change-in-progress")
+        if not self.runner.task(Leave).can_cancel():
+            raise _too_late(entry.name)
+        if cluster.own.status is Status.LEAVING:
+            cluster.change_own(Batch(), status=Status.UP)
+            self.runner.trace("leave.cancelled")
+        self.runner.after_flush(lambda: connection.reply(id, {}))
+
+    def _may_yet_leave(self) -> bool:
+        """Whether an earlier LEAVE could take effect after a STAY that is accepted now."""
+        return self._undecided > 0
 
     def _remove(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """REMOVE [name, accept loss] -> {"lost": partitions that no node serves any more}."""
@@ -467,6 +496,11 @@ class Changes(BackgroundTask):
                 self.runner.trace("store.refused", what="permit", error=str(error))  # after a restart it lapses again
         self._permit = permit
         self._until_ns = self.runner.now_ns + PERMIT_NS
+
+
+def _too_late(name: str) -> RefusedError:
+    message = f"{name} has left or was removed: to bring it back, let it join with an empty data directory"
+    return RefusedError(message, {"name": name}, code="unknown-node")
 
 
 def _little_known(name: str) -> WriteUncertainError:

@@ -24,6 +24,7 @@ from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
 from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.health import Health
+from dynafast.core.members.storage import space_from_wire, space_to_wire
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint
@@ -196,7 +197,8 @@ class FailureDetector(BackgroundTask):
             keys, size, sequence = (
                 number if is_uint(number := result.get(name)) else None for name in ("keys", "bytes", "sequence")
             )
-            self.cluster.reports[watch.peer.id] = Report(keys, size, sequence, told_sentences(result.get("warnings")))
+            warnings, space = told_sentences(result.get("warnings")), space_from_wire(result.get("disk"))
+            self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space))
             watch.peer.full = result.get("full") is True
             self.runner.task(Health).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
@@ -218,6 +220,7 @@ class FailureDetector(BackgroundTask):
                 "sequence": self.cluster.replica.journal.last,
                 "stalled_ms": stalled_ns // 1_000_000,
                 "warnings": self.runner.task(Alarms).sentences(),
+                "disk": space_to_wire(self.cluster.store.space()),
                 "full": self.runner.task(Alarms).unwritable,
                 "health": self.runner.task(Health).report(),
                 "settled": self.runner.task(Doubt).is_settled(),

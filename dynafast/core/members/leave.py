@@ -3,6 +3,9 @@
 A leaving node is no target any more, so it gives its seats away as usual (`Give`). `HintedHandoff` delivers the hints
 whose target can be reached. This task hands the other hints to another node, which answers after a flush. When nothing
 is left, the node takes no more requests of clients, tells its peers that it has left, and ends.
+
+Until then the departure can be cancelled, which makes the node a target again. To its peers that is like a change of
+weight, so those of earlier releases follow it too. Seats that were given away are taken first, and then move back.
 """
 
 from collections.abc import Sequence
@@ -33,6 +36,11 @@ class Leave(BackgroundTask):
         self._next_ns = 0
         self._empty_ns: int | None = None  # since when the node has no seat and no hint; None: it has some
         self._telling = False  # whether peers are being told that the node has left
+        self._drained = False  # whether the node has stopped taking requests
+
+    def can_cancel(self) -> bool:
+        """Whether the node can still stay. It cannot once it turns requests away, just before it tells its peers."""
+        return not self._drained and self.cluster.own.status is not Status.LEFT
 
     def tick(self, now_ns: int) -> None:
         """If this node is leaving: hand its hints on, and end the node when nothing is left."""
@@ -51,6 +59,7 @@ class Leave(BackgroundTask):
         if cluster.own_seats() or cluster.given or cluster.replica.hints.pending:
             self._empty_ns = None
             return
+        self._drained = True
         self.runner.requests.draining = True  # refuses requests of clients, and records for other nodes
         self._empty_ns = now_ns if self._empty_ns is None else self._empty_ns
         quiet_ns = now_ns - self._empty_ns

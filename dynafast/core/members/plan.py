@@ -1,4 +1,4 @@
-"""Answers PLAN: which partitions a change of the members would move between which nodes, and about how many bytes.
+"""Answers PLAN: which partitions a change of the members would move between which nodes, and how full each disk gets.
 
 Placement is a pure function of the members, so a plan computes it for the members as they would be, and changes
 nothing. The id of a new node is not known before it joins. So the plan for a join uses an id of its own: the real join
@@ -6,17 +6,20 @@ moves about as many partitions, but not the same ones.
 """
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.placement import Member, Placement, place
-from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.errors import BadRequestError, RefusedError
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
+from dynafast.storage.interface import Space
+from dynafast.wording import size_text
+
+SAFE_SHARE = 0.8  # of a disk's spare space: sizes are estimates, and compaction needs more space as the data grows
 
 _NEW = b"newcomer"  # in place of the id of a node that would join
 _NEW_HOST = "(new)"  # no host can have this label
@@ -37,14 +40,8 @@ class Plan(BackgroundTask):
             for entry in [entry for entry in entries if entry.status is not Status.LEAVING] or entries
         ]
         after = self._changed(members, fields[0])
-        compare = partial(
-            _compare,
-            members,
-            after,
-            self._sizes(),
-            partitions=cluster.facts.partitions,
-            replicas=cluster.facts.replicas,
-        )
+        holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
+        compare = partial(_compare, members, after, holders, replicas=cluster.facts.replicas)
         self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves)))
 
     def _changed(self, members: list[Member], change: object) -> list[Member]:
@@ -79,56 +76,119 @@ class Plan(BackgroundTask):
                 return entry.id
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
 
-    def _sizes(self) -> dict[bytes, int]:
-        """Return about how many bytes a partition has at each member: what the member stores, divided by its seats."""
-        cluster = self.cluster
-        held = {id: report.bytes or 0 for id, report in cluster.reports.items()}
-        held[cluster.own.id] = cluster.store.usage()[1]
-        return {entry.id: held.get(entry.id, 0) // max(1, len(entry.seats) // SEAT_SIZE) for entry in cluster.members()}
-
     def _told(self, moves: "_Moves") -> dict[str, object]:
+        size = self._partition_size(moves.held)
         rows = [
-            {"from": self._name(source), "to": self._name(to), "partitions": count, "bytes": moves.sizes[source, to]}
+            {"from": self._name(source), "to": self._name(to), "partitions": count, "bytes": count * size}
             for (source, to), count in sorted(moves.counts.items(), key=lambda item: (item[0][0] or b"", item[0][1]))
         ]
+        disks = self._disks(moves, size)
         return {
             "moves": rows,
             "partitions": moves.counts.total(),
-            "bytes": moves.sizes.total(),
-            "warnings": list(moves.warnings),
+            "bytes": moves.counts.total() * size,
+            "disks": [disk.to_wire() for disk in disks],
+            "warnings": [*moves.warnings, *filter(None, (disk.warning() for disk in disks))],
         }
+
+    def _usage(self, id: bytes) -> tuple[int, Space | None]:
+        """Return the bytes that a member stores and the space on its disk, as last reported."""
+        if id == self.cluster.own.id:
+            return self.cluster.store.usage()[1], self.cluster.store.space()
+        report = self.cluster.reports.get(id)
+        return (0, None) if report is None else (report.bytes or 0, report.space)
+
+    def _partition_size(self, held: Counter[bytes]) -> int:
+        """Return about how many bytes a partition has. The median ignores a node with much garbage or many hints."""
+        sizes = sorted(stored // count for id, count in held.items() if (stored := self._usage(id)[0]))
+        return sizes[len(sizes) // 2] if sizes else 0
+
+    def _disks(self, moves: "_Moves", size: int) -> "list[_Disk]":
+        """Return the disks of the members that stay. Nodes of one host share a disk if they report the same size."""
+        disks: dict[object, _Disk] = {}
+        for entry in sorted(self.cluster.members(), key=lambda entry: entry.name):
+            if entry.id in moves.staying:
+                stored, space = self._usage(entry.id)
+                disk = disks.setdefault(entry.id if space is None else (entry.host, space.size), _Disk([], space))
+                disk.nodes.append(entry.name)
+                disk.stored += stored
+                disk.received += moves.received[entry.id] * size
+                disk.dropped += min(stored, moves.dropped[entry.id] * size)
+        new = [_Disk([], None, received=moves.received[_NEW] * size)] if _NEW in moves.staying else []
+        return [*disks.values(), *new]
 
     def _name(self, id: bytes | None) -> str | None:
         return None if id is None or id == _NEW else self.cluster.membership.entries[id].name
 
 
+@dataclass(slots=True)
+class _Disk:
+    """What a change does to one disk, in bytes. That of a node which would join has no *nodes*."""
+
+    nodes: list[str]
+    space: Space | None
+    stored: int = 0
+    received: int = 0
+    dropped: int = 0
+
+    def to_wire(self) -> dict[str, object]:
+        growth = self.received - self.dropped
+        return {
+            "nodes": self.nodes,
+            "bytes": self.stored,
+            "bytes_after": self.stored + growth,
+            "free": None if self.space is None else self.space.free,
+            "free_after": None if self.space is None else max(0, self.space.free - growth),
+        }
+
+    def warning(self) -> str | None:
+        """Say so if the new partitions may not fit. Dropped ones do not help, since their space is freed only later."""
+        if self.space is None or self.received <= SAFE_SHARE * self.space.spare:
+            return None
+        return (
+            f"the disk of {', '.join(self.nodes)} may be too small: it would receive about {size_text(self.received)},"
+            f" and streams pause after about {size_text(self.space.spare)}. Free some space, or add a node first"
+        )
+
+
 @dataclass(frozen=True, slots=True)
 class _Moves:
-    """What moves: (node that gives its copy up, or None if no node does; node that gets a copy) -> how much."""
+    """What a change moves, in partitions.
 
-    counts: Counter[tuple[bytes | None, bytes]]  # of partitions
-    sizes: Counter[tuple[bytes | None, bytes]]  # bytes
+    Attributes:
+        staying: the members afterwards.
+        warnings: those of their placement.
+        counts: by (node that gives its copy up, or None if no node does; node that gets a copy).
+        held: by the node that serves them now.
+        received, dropped: by node. These include what an unfinished earlier change has yet to move.
+    """
+
+    staying: frozenset[bytes]
     warnings: tuple[str, ...]
+    counts: Counter[tuple[bytes | None, bytes]] = field(default_factory=Counter)
+    held: Counter[bytes] = field(default_factory=Counter)
+    received: Counter[bytes] = field(default_factory=Counter)
+    dropped: Counter[bytes] = field(default_factory=Counter)
 
 
-def _compare(
-    before: list[Member], after: list[Member], sizes: dict[bytes, int], *, partitions: int, replicas: int
-) -> _Moves:
-    """Count the differences between the placements of two sets of members.
+def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]], *, replicas: int) -> _Moves:
+    """Count the differences between the placements of two sets of members. *holders* serve each partition now.
 
     This can take seconds if there are many partitions, so it runs in a thread (`Computations`).
     """
-    old = place(before, partitions=partitions, replicas=replicas)
-    new = place(after, partitions=partitions, replicas=replicas)
-    moves = _Moves(Counter(), Counter(), new.warnings)
-    for partition in range(partitions):
+    old = place(before, partitions=len(holders), replicas=replicas)
+    new = place(after, partitions=len(holders), replicas=replicas)
+    moves = _Moves(frozenset(member.id for member in after), new.warnings)
+    for partition, serving in enumerate(holders):
         held, wanted = _targets(old, partition, replicas), _targets(new, partition, replicas)
         gone = [id for id in held if id not in wanted]
         for id in wanted:
             if id not in held:
                 source = gone.pop() if gone else None
                 moves.counts[source, id] += 1
-                moves.sizes[source, id] += sizes[source if source is not None else held[0]]
+        moves.held.update(serving)
+        moves.received.update(set(wanted) - serving)
+        moves.dropped.update(serving.difference(wanted))
     return moves
 
 

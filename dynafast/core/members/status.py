@@ -14,12 +14,15 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
-from dynafast.core.members.alarms import Alarms
+from dynafast.core.members.alarms import FULL, Alarms
 from dynafast.core.members.health import Health
+from dynafast.core.members.storage import space_to_wire
 from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import HASH_NAME, NO_NODE, Op, partition_at
 from dynafast.storage.interface import object_key
+
+NEARLY_FULL = "the disk is nearly full: this node accepts writes, but no further partitions"
 
 _UNHEARD = Report(None, None, None, [])  # of a node that has not told anything yet
 
@@ -157,13 +160,19 @@ class StatusAnswers(BackgroundTask):
                     "seats": len(shown.seats) // SEAT_SIZE if alive else None,
                     "keys": report.keys if alive else None,
                     "bytes": report.bytes if alive else None,
-                    "warnings": report.warnings + health.warnings(id) if alive else [],
+                    "disk": space_to_wire(report.space) if alive else None,
+                    "warnings": _warnings(report) + health.warnings(id) if alive else [],
                 }
             )
         return members
 
     def _own_report(self) -> Report:
         """Return what this node tells others of itself."""
-        return Report(
-            *self.cluster.store.usage(), self.cluster.replica.journal.last, self.runner.task(Alarms).sentences()
-        )
+        store, warnings = self.cluster.store, self.runner.task(Alarms).sentences()
+        return Report(*store.usage(), self.cluster.replica.journal.last, warnings, store.space())
+
+
+def _warnings(report: Report) -> list[str]:
+    if report.is_nearly_full and FULL not in report.warnings:
+        return [NEARLY_FULL, *report.warnings]
+    return report.warnings

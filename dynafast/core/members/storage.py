@@ -6,10 +6,24 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import BadRequestError
-from dynafast.protocol import Op
+from dynafast.protocol import Op, is_uint
+from dynafast.storage.interface import Space
 
 SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the values that have expired are deleted
 NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
+
+
+def space_to_wire(space: Space | None) -> dict[str, int] | None:
+    """Return the field ``disk`` of heartbeats and of STATUS."""
+    return None if space is None else space._asdict()
+
+
+def space_from_wire(disk: object) -> Space | None:
+    """Return the space in such a field; None if it is malformed, or missing as in earlier releases."""
+    match disk:
+        case {"size": size, "free": free, "spare": spare} if is_uint(size) and is_uint(free) and is_uint(spare):
+            return Space(size, free, spare)
+    return None
 
 
 class StorageAnswers(BackgroundTask):

@@ -9,6 +9,7 @@ from dynafast.core.repair.sync import NotReadyError, Passed, catch_up, pull
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.progress import Progress
 from dynafast.core.transfer.scheduler import Scheduler, Step, Transfer
+from dynafast.core.transfer.space import PAUSED, must_pause, while_space_lasts
 from dynafast.core.transfer.stream import share_below, stream
 from dynafast.errors import CorruptRecordError, DynafastError
 from dynafast.protocol import Op
@@ -104,6 +105,9 @@ class Copying:
         """Stream partitions, or pull what differs, as far as conversations are free."""
         scheduler, peers = self._scheduler, self._cluster.peers
         for transfer in transfers:
+            if must_pause(self._cluster, transfer):
+                transfer.back_off(PAUSED, self._runner.now_ns)
+                continue
             pool = scheduler.urgent if transfer.giver is not None and transfer.step is Step.PULL else scheduler.bulk
             if not scheduler.admits(pool, transfer):
                 transfer.reason = "queued behind other transfers"
@@ -114,7 +118,8 @@ class Copying:
                 transfer.finish(transfer.step)
             else:
                 transfer.passed = Passed(share=transfer.passed.share)
-                scheduler.run(pool, [transfer], self._fetch(peers[transfer.source], transfer, transfer.step))
+                fetching = self._fetch(peers[transfer.source], transfer, transfer.step)
+                scheduler.run(pool, [transfer], while_space_lasts(self._cluster, transfer, fetching))
 
     def _least_used(self, transfer: Transfer) -> bytes | None:
         """Return the node to stream from: of those that serve the partition, the one that the fewest transfers use."""

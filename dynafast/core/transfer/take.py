@@ -13,7 +13,8 @@ In step 4, the seat of a removed node is claimed instead (`dynafast.core.transfe
 every node that keeps any records of the partition.
 
 Writes meanwhile reach both nodes: quorums count the owner, and this node gets an extra copy. Every request has a
-deadline, bulk work waits for admission, and `figures` says why a transfer waits.
+deadline, bulk work waits for admission, and `figures` says why a transfer waits. Steps 2 and 3 pause while the disk is
+nearly full (`dynafast.core.transfer.space`).
 
 `steps` only says what comes next. `Copying` and `Seating` carry each step out, for many partitions at once.
 """
@@ -27,6 +28,7 @@ from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.progress import Progress
 from dynafast.core.transfer.scheduler import Scheduler, Step, Steps, Transfer
 from dynafast.core.transfer.seating import Seating
+from dynafast.core.transfer.space import PAUSED
 from dynafast.protocol import Status
 from dynafast.storage.interface import Batch
 
@@ -76,6 +78,7 @@ class Take(BackgroundTask):
             ({Step.SERVE}, self._seating.serve),
         ]
         self._next_ns = 0
+        self._paused = False  # whether any transfer waits for disk space
         self.changed(set(range(cluster.facts.partitions)))
 
     def busy(self, partition: int) -> bool:
@@ -110,6 +113,7 @@ class Take(BackgroundTask):
         for partition in cluster.given:  # few, and mostly none
             if partition not in self._transfers and self._needs.given_back(partition) is not None:
                 self._start(partition)
+        self._note_pause()
         if not self._transfers:
             self._copying.progress = Progress()
             return
@@ -118,6 +122,12 @@ class Take(BackgroundTask):
         for transfer in [transfer for transfer in transfers if not self._is_wanted(transfer)]:
             self._give_up(transfer)
         self._scheduler.advance(transfers)
+
+    def _note_pause(self) -> None:
+        paused = any(transfer.reason == PAUSED for transfer in self._transfers.values())
+        if paused and not self._paused:
+            self.runner.trace("transfer.paused", reason=PAUSED)
+        self._paused = paused
 
     def remind(self, giver: bytes, gifts: list[Seat]) -> None:
         """Take seats that *giver* has given to this node: the response to GIVE was lost, or forgotten in a crash."""
@@ -143,7 +153,8 @@ class Take(BackgroundTask):
                 }
             )
         left = sum(1 - transfer.streamed for transfer in self._transfers.values())
-        streaming = self._copying.progress.figures(left, self.runner.now_ns) if self._transfers else None
+        progress = self._copying.progress.figures(left, self.runner.now_ns)
+        streaming = {**progress, "paused": PAUSED if self._paused else None} if self._transfers else None
         return {"transfers": rows, "moving": len(self._transfers), "streaming": streaming}
 
     def _start(self, partition: int) -> Transfer:

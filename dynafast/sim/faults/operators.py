@@ -100,15 +100,28 @@ def join(sim: SimulatedCluster, rng: Random) -> str:
 
 @fault("operators")
 def leave(sim: SimulatedCluster, rng: Random) -> str:
-    """Let a node leave."""
+    """Let a node leave. Perhaps other disks lack the space for a while, and perhaps the operator cancels it."""
     host, at = a_host(sim, rng), a_host(sim, rng)
     assume(sim.begin_change(host))
     could_leave, host.may_leave = host.may_leave, True
+    course = sim.world.random(f"leave/{host.name}/{sim.world.now}")
+    for other in course.sample(sim.hosts, course.randrange(len(sim.hosts))):
+        other.disk.capacity = 0
+        sim.heal_later(a_while(course), partial(setattr, other.disk, "capacity", None))
 
     def done(answer: list[Any] | None) -> None:
         sim.world.trace(f"leave {host.name} {told(answer)}")
         if not may_be_done(told(answer)):
             host.may_leave = could_leave
+        if told(answer) == "ok" and course.random() < 0.5:
+            sim.world.after(a_while(course) // 4, OperatorRequest, sim, at, Op.STAY, [host.name], cancelled)
+        else:
+            sim.end_change(host)
+
+    def cancelled(answer: list[Any] | None) -> None:
+        sim.world.trace(f"stay {host.name} {told(answer)}")
+        if told(answer) == "ok":
+            host.may_leave = could_leave  # an earlier LEAVE that got no response may still arrive
         sim.end_change(host)
 
     OperatorRequest(sim, at, Op.LEAVE, [host.name], done)

@@ -234,6 +234,7 @@ class Disk(MemoryStore):
         """Return a copy of the disk with its present content, writes that are not flushed included."""
         twin = copy.copy(self)
         twin.full = twin.unreadable = twin.tampered = twin.is_slow = False
+        twin.capacity = None
         twin.away = lambda: False
         twin.ever, twin._changed = set(self.ever), set()
         twin._stored = {family: dict(entries) for family, entries in self._stored.items()}
