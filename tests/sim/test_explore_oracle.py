@@ -1,0 +1,143 @@
+"""The explorer's oracle and laws, each on a wrong case and on the nearest right one."""
+
+from itertools import count
+
+import pytest
+
+from dynafast._ext.data.record import Record
+from dynafast.sim.checks.atomic import Operation
+from dynafast.sim.explore.history import DAY_S, History, Read, Write
+from dynafast.sim.explore.laws import broken_law
+from dynafast.sim.explore.oracle import judge
+from dynafast.sim.machines.world import SECOND
+
+
+class Script:
+    """Writes a history in which each event takes a nanosecond."""
+
+    def __init__(self, clock_error_ns=100):
+        self.history, self.ticks = History(clock_error_ns), count(1)
+
+    def send(self, *saw, **fields):
+        name = f"w{len(self.history.writes)}"
+        self.history.writes.append(Write(name, next(self.ticks), saw=dict.fromkeys(saw, 0) or None, **fields))
+        return self.history.writes[-1]
+
+    def ack(self, write, *, strict=True):
+        write.acked, write.strict = next(self.ticks), strict
+        return write
+
+    def write(self, *saw, strict=True, **fields):
+        return self.ack(self.send(*saw, **fields), strict=strict)
+
+    def read(self, *shown, days=0, **fields):
+        self.history.reads.append(Read("get", next(self.ticks), next(self.ticks), dict.fromkeys(shown, days), **fields))
+
+    def verdict(self, *shown, **fields):
+        """Return the name of the finding if the next read showed these writes."""
+        self.read(*shown, **fields)
+        finding = judge(self.history)
+        self.history.reads.pop()
+        return finding and finding.name
+
+
+@pytest.fixture
+def script():
+    return Script()
+
+
+def test_puts_survive_as_siblings(script):
+    a, b = script.write(), script.write()
+    assert script.verdict(a, b) is None
+    assert script.verdict(b) == "lost"
+    assert script.verdict(b, strict=False) is None
+
+
+def test_exactly_one_of_two_concurrent_overwrites_stays(script):
+    a, b = map(script.ack, [script.send(overwrite=True), script.send(overwrite=True)])
+    assert [script.verdict(*shown) for shown in ([a], [b], [], [a, b])] == [None, None, "lost", "stale"]
+    script.read(a)
+    assert [script.verdict(a), script.verdict(b)] == [None, "no-order"]
+
+
+def test_an_overwrite_replaces_earlier_writes_and_no_later_one(script):
+    a, b, c = script.write(), script.write(overwrite=True), script.write()
+    assert [script.verdict(*shown) for shown in ([b, c], [a, b, c], [b], [c])] == [None, "stale", "lost", "lost"]
+
+
+def test_a_loser_stays_gone_when_the_winner_is_updated(script):
+    a, b = script.write(), script.write(overwrite=True)
+    c = script.write(b)
+    assert [script.verdict(*shown) for shown in ([c], [a, c], [b, c])] == [None, "stale", "revived"]
+
+
+def test_an_uncertain_write_may_count_but_excuses_no_loss_unless_it_does(script):
+    a = script.write()
+    b, c = script.send(a), script.send(overwrite=True)
+    assert [script.verdict(*shown) for shown in ([a], [b], [c], [])] == [None, None, None, "lost"]
+    b.refused = True
+    assert script.verdict(b) == "phantom"
+
+
+@pytest.mark.parametrize(("clock_error_ns", "verdict"), [(100, None), (0, "lost")])
+def test_only_clocks_order_two_plain_puts(clock_error_ns, verdict):
+    script = Script(clock_error_ns)
+    overwrite, first, _second = script.send(overwrite=True), script.write(), script.write()
+    assert script.verdict(overwrite, first) == verdict
+
+
+@pytest.mark.parametrize(
+    ("clock_error_ns", "second", "verdict"),
+    [
+        (100, {"overwrite": True}, "stale"),
+        (100, {"overwrite": True, "retried": True}, "retried-overwrite"),
+        (0, {"overwrite": True, "retried": True}, "stale"),
+        (100, {"retried": True}, "lost"),
+        (100, {"strict": False}, None),
+        (0, {"strict": False}, "lost"),
+    ],
+)
+def test_when_timestamps_may_let_the_earlier_overwrite_win(clock_error_ns, second, verdict):
+    script = Script(clock_error_ns)
+    first = script.write(overwrite=True)
+    script.write(**second)
+    assert script.verdict(first, final=True) == verdict
+
+
+@pytest.mark.parametrize(
+    ("retried", "further", "verdict"), [(True, 5, "stranded-retry"), (True, 4, "revived"), (False, 5, "revived")]
+)
+def test_a_replaced_write_may_return_only_as_a_stranded_retry(script, retried, further, verdict):
+    first = last = script.send(retried=retried)
+    for _ in range(further):
+        last = script.write(last)
+    assert script.verdict(first, last) == verdict
+
+
+def test_a_value_expires_on_time_unless_it_is_touched(script):
+    a = script.write(ttl_ns=1000)
+    assert [script.verdict(a), script.verdict(), script.verdict(a, days=2)] == [None, "lost", "touch-misplaced"]
+    touch = script.send(a, touch=True, ttl_ns=2 * DAY_S * SECOND)
+    script.ticks = count(2000)
+    assert [script.verdict(a), script.verdict(), script.verdict(a, days=2)] == ["expired", None, None]
+    script.ack(touch)
+    assert [script.verdict(a), script.verdict(), script.verdict(a, days=2)] == ["touch-lost", "lost", None]
+
+
+def test_an_atomic_key_must_be_linearizable():
+    put, get = Operation("set", 1, b"a", ended_ns=3, outcome="ok"), Operation("get", 2, ended_ns=5, outcome="ok")
+    assert judge(History(0, atomic=[put, get])) is None
+    get.started_ns = 4
+    assert judge(History(0, atomic=[put, get])).name == "not-linearizable"
+
+
+def test_each_law_of_merge_is_checked():
+    records = [Record().put(actor=n, counter=1, time=n, write_id=bytes([n]) * 16, value=b"v") for n in (1, 2, 3)]
+
+    def rock_paper_scissors(a, b):
+        return a if (records.index(a) - records.index(b)) % 3 == 1 else b
+
+    assert broken_law(records) is None
+    assert broken_law(records, lambda _a, _b: Record())[0] == "merge-not-idempotent"
+    assert broken_law(records, lambda a, _b: a)[0] == "merge-not-commutative"
+    assert broken_law(records, rock_paper_scissors)[0] == "merge-not-associative"

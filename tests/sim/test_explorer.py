@@ -1,0 +1,98 @@
+"""The explorer's machinery: schedules replay and shrink, faults take effect, and injected bugs are found."""
+
+import json
+import shlex
+
+import pytest
+from click.testing import CliRunner
+
+from dynafast._ext.codec import frame
+from dynafast.cli.sim import sim
+from dynafast.errors import ConfigError
+from dynafast.protocol import Op
+from dynafast.sim.explore.adversary import Adversary
+from dynafast.sim.explore.clients import as_earlier_client
+from dynafast.sim.explore.schedule import Schedule
+from dynafast.sim.explore.search import batches, explore, in_parallel
+from dynafast.sim.explore.shrink import shrink
+from dynafast.sim.explore.trial import Rig, Trial, replay
+
+
+def played(text):
+    schedule = Schedule.parse(text)
+    trial = Trial(Rig(schedule.setup.nodes), schedule.setup)
+    assert trial.run(schedule.steps) == []
+    return trial
+
+
+def test_a_schedule_of_a_shared_cluster_takes_the_same_course_on_a_new_one():
+    rig = Rig(4)
+    for seed in range(20):
+        adversary = Adversary(seed, ["skew", "drop", "suspect", "reset", "fallback"])
+        drawn = Trial(rig, adversary.setup)
+        drawn.run(adversary.steps(drawn))
+        schedule = Schedule.parse(str(drawn.schedule))
+        again = Trial(Rig(4), schedule.setup)
+        again.run(schedule.steps)
+        assert (again.schedule, again.history.outcomes) == (drawn.schedule, drawn.history.outcomes)
+
+
+def test_faults_take_effect():
+    [write] = played("key A:put A>0").history.writes
+    assert write.strict
+    assert not write.retried
+    assert played("key A:put A>0 drop:A").history.writes[0].retried
+    assert not played("key,fallback suspect:01 suspect:02 A:put A>0").history.writes[0].strict
+    assert not played("key A:put,ttl_ms=300 A>0 wait:400").history.reads[-1].shown
+    assert played("key A:put A>0 B:remove,r=1 B>0 0~B B>0 gc").collected
+    assert not played("key A:put A>0 gc").collected
+
+
+def test_an_earlier_client_sends_no_new_option():
+    put = [Op.PUT, 1, b"key", b"value", None, bytes(16)]
+    assert as_earlier_client(frame([*put, {"time": 1, "new": 2}])) == frame([*put, {"time": 1}])
+
+
+def test_shrinking_keeps_only_what_the_failure_needs():
+    def fails(schedule):
+        return all(part in str(schedule) for part in ("item", "B:get", "r=1", "0>2"))
+
+    schedule = Schedule.parse("key,ids=7,item A:put A>0 0>1 B:get,via=1/2,r=1 drop:A 0>2 2~0 wait:10")
+    assert str(shrink(schedule, fails)) == "key,item B:get,r=1 0>2"
+
+
+def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
+    found = CliRunner().invoke(
+        sim, ["--explore", "--seed", "1", "--count", "5", "--faults", "none", "--break", "lww-merge", "--json"]
+    )
+    assert found.exit_code == 1
+    for name, failure in json.loads(found.output)["failures"].items():
+        words = shlex.split(failure["replay"])
+        replayed = CliRunner().invoke(sim, words[2:])
+        assert replayed.exit_code == 1
+        assert f"{name}: {failure['detail']}" in replayed.output
+        schedule = Schedule.parse(words[-1])
+        assert len(schedule.steps) < 20
+        assert replay(schedule) == []
+
+
+def test_the_result_does_not_depend_on_the_number_of_jobs(monkeypatch):
+    monkeypatch.setenv("PYTHONSAFEPATH", "1")
+    work = [range(10), range(10, 20), range(20, 30)]
+    alone, shared = ([tally.outcomes for tally in in_parallel(explore, work, jobs)] for jobs in (1, 2))
+    assert alone == shared
+    assert list(batches(5, 1500, None)) == [range(5, 1005), range(1005, 1505)]
+    assert list(batches(5, None, 0)) == [range(5, 1005)]
+
+
+@pytest.mark.parametrize(
+    "text", ["", "A:put", "key,skew=1", "key,item=0", "key A:put,r=x", "key,atomic A:put", "key reset:11", "key 0>7"]
+)
+def test_a_malformed_schedule_is_refused(text):
+    with pytest.raises(ConfigError, match="invalid schedule at"):
+        Schedule.parse(text)
+
+
+@pytest.mark.parametrize("words", ["--explore --nodes 5", "--explore --feed", "--replay key --seed 1"])
+def test_an_option_that_would_be_ignored_is_refused(words):
+    assert "does not apply" in CliRunner().invoke(sim, words.split()).output
