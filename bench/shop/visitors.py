@@ -40,7 +40,7 @@ class Page(NamedTuple):
 
     @property
     def cart(self) -> dict[str, int]:
-        return {product: int(quantity) for product, quantity in re.findall(r"<li>(\w+): (\d+)</li>", self.text)}
+        return {product: int(quantity) for product, quantity in re.findall(r"<span>(\w+): (\d+)</span>", self.text)}
 
 
 @dataclass

@@ -211,6 +211,9 @@ def get(
 @bound_options
 @click.option("--prefix", metavar="P", help="Delete all keys, or with --items all items, that begin with P.")
 @click.option("--yes", is_flag=True, help="With --prefix or --items: do not ask.")
+@click.option(
+    "--overwrite", is_flag=True, help="Of items, also delete earlier values that are out of reach, as for keys."
+)
 @_context_option
 @_r_option
 @_pr_option
@@ -228,6 +231,7 @@ def delete(
     stop: bytes | None,
     prefix: str | None,
     yes: bool,
+    overwrite: bool,
     atomic: bool,
     if_version: int | None,
     context: str | None,
@@ -250,6 +254,10 @@ def delete(
     if (items or prefix is not None) and if_version is not None:
         raise click.UsageError("--if-version is for one KEY, not for --prefix or --items")
     _check_atomic_options(atomic=atomic, if_version=if_version, context=context, **needs)
+    if overwrite and context is not None:
+        raise click.UsageError("give --context or --overwrite, not both")
+    if overwrite and not atomic and (items or item is not None):  # any other delete is an overwrite already
+        needs["overwrite"] = True
     seen = parse_context(context)
     with open_client(at, timeout) as client:
         if key is None or items:

@@ -512,13 +512,16 @@ class AsyncClient(AsyncLifecycle):
 
         return (await self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
 
-    def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> AsyncSortedMap:
+    def sorted_map(
+        self, key: bytes | str, *, ttl: float | timedelta | None = None, overwrite: bool = False
+    ) -> AsyncSortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.
 
         The items of a key are separate from its own value: `get`, `put`, `delete` and `scan` do not touch them.
-        *ttl* is the default for each write through this map, and for its `renew`.
+        *ttl* is the default for each write through this map, and for its `renew`. *overwrite* is the default for each
+        put and delete that has no context: with it, the last change of an item wins, even if that is a delete.
         """
-        return AsyncSortedMap(key, self._run, ttl)
+        return AsyncSortedMap(key, self._run, ttl, overwrite=overwrite)
 
     def scan_items(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

@@ -508,13 +508,16 @@ class Client(Lifecycle):
 
         return (self._run(Consumer(b"", None, existing=False, timeout=self._core.timeout_s).page)).cursor
 
-    def sorted_map(self, key: bytes | str, *, ttl: float | timedelta | None = None) -> SortedMap:
+    def sorted_map(
+        self, key: bytes | str, *, ttl: float | timedelta | None = None, overwrite: bool = False
+    ) -> SortedMap:
         """Return the ordinary items of *key* as a sorted map. This sends no request.
 
         The items of a key are separate from its own value: `get`, `put`, `delete` and `scan` do not touch them.
-        *ttl* is the default for each write through this map, and for its `renew`.
+        *ttl* is the default for each write through this map, and for its `renew`. *overwrite* is the default for each
+        put and delete that has no context: with it, the last change of an item wins, even if that is a delete.
         """
-        return SortedMap(key, self._run, ttl)
+        return SortedMap(key, self._run, ttl, overwrite=overwrite)
 
     def scan_items(
         self, prefix: bytes | str = b"", *, r: int | None = None, timeout: float | timedelta | None = None

@@ -64,6 +64,17 @@ def test_the_shop_checks_and_escapes_its_input(shop):
     assert browser.request("/products/gold").status == 404
 
 
+def test_the_form_shows_the_quantity_in_the_cart_and_a_removal_leaves_no_item(shop):
+    browser = Browser(shop)
+    browser.request("/login", {"user": "eve"})
+    browser.request("/cart", {"product": "tea", "quantity": 7})
+    assert 'max="99" value="7"' in browser.request("/products/tea").text
+    assert 'max="99" value="1"' in browser.request("/products/milk").text
+    for _ in range(2):
+        assert browser.request("/cart", {"product": "tea", "quantity": 0}).status == 302
+    assert browser.request("/").cart == {}
+
+
 def row(outage, *pages):
     visitor = Visitor("bob", "", "")
     visitor.pages = [Page(began, seconds, status, "") for began, seconds, status in pages]

@@ -34,7 +34,8 @@ def home(request: HttpRequest) -> HttpResponse:
     """Show the products, and the cart or the login form."""
     user = request.session.get("user")
     cart = Cart(user).quantities() if user else {}
-    page = {"user": user, "cart": cart, "products": PRODUCTS, "chosen": request.session.get("chosen")}
+    chosen = request.session.get("chosen")
+    page = {"user": user, "cart": cart, "products": PRODUCTS, "chosen": chosen, "in_cart": cart.get(chosen, 0)}
     return render(request, "shop.html", page)
 
 

@@ -144,11 +144,15 @@ class ItemCalls(BulkCalls, ScanCalls):
         names: Sequence[bytes],
         failed: dict[bytes, DynafastError],
         *,
+        overwrite: bool = False,
         timeout: float | timedelta | None = None,
         **quorum: Any,
     ) -> Generator[Step, Any, None]:
         """Delete several items at the same time, and add to *failed* the error of each that failed."""
         items.check_options(**quorum)
+        if overwrite and not items.atomic:
+            yield from self._delete_like_keys(items, names, failed, timeout=timeout, **quorum)
+            return
         reads, options = self._change_options(**quorum)
         if not self._may_write(names, failed):
             return
@@ -169,6 +173,20 @@ class ItemCalls(BulkCalls, ScanCalls):
             failed, [item for item, _ in removals], (yield from self._remove(items, removals, options, timeout))
         )
 
+    def _delete_like_keys(
+        self, items: Items, names: Sequence[bytes], failed: dict[bytes, DynafastError], **options: Any
+    ) -> Generator[Step, Any, None]:
+        """Delete ordinary items by overwrites."""
+        by_key: dict[bytes, bytes] = {}
+        for name in names:
+            try:
+                by_key[items.wire_key(name)] = name
+            except TooLargeError as error:
+                failed[name] = error
+        failed_keys: dict[bytes, DynafastError] = {}
+        yield from self.delete_many(list(by_key), failed_keys, **options)
+        failed.update((by_key[key], error) for key, error in failed_keys.items())
+
     def delete_page(
         self,
         items: Items,
@@ -177,6 +195,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         start: bytes | str | None = None,
         stop: bytes | str | None = None,
         prefix: bytes | str = b"",
+        overwrite: bool = False,
         r: int | None = None,
         pr: int | None = None,
         timeout: float | timedelta | None = None,
@@ -189,6 +208,8 @@ class ItemCalls(BulkCalls, ScanCalls):
         reads: dict[str, Any] = {"r": r, "pr": pr}
         if not items.atomic:
             reads |= {"sloppy": False, "degrade": False}  # an item that the read misses would pass for deleted
+            if overwrite:
+                options["overwrite"] = True
         found, cursor = yield from self.range_page(
             items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout, **reads
         )
@@ -277,7 +298,7 @@ class ItemCalls(BulkCalls, ScanCalls):
         options: dict[str, object],
         timeout: float | timedelta | None,
     ) -> Generator[Step, Any, list[Any]]:
-        """Delete items; of an ordinary one only what its context covers, so that a concurrent write survives."""
+        """Delete items; of an ordinary one only what its context covers, unless *options* make it an overwrite."""
 
         def begin(item: bytes, context: bytes | None) -> Exchange[Any]:
             if items.atomic:

@@ -1,7 +1,7 @@
 """What a delete without a context does when its read shows no value.
 
-The delete of a key is an overwrite, so its tombstone also hides a value that the read has missed. The delete of an item
-removes only what it has seen, so it can only report that it saw too little.
+The delete of a key is an overwrite, so its tombstone also hides a value that the read has missed. By default, the
+delete of an item removes only what it has seen, so it can only report that it saw too little.
 """
 
 from collections.abc import Generator, Mapping
@@ -46,5 +46,5 @@ def unproven_miss(found: GetResult) -> UnavailableError | None:
         f"the item was not found, but only {receipt.primaries} of its replicas responded: nothing was deleted",
         {"needed": max(receipt.needed, receipt.primaries + 1), "reachable": receipt.primaries},
     )
-    error.advice = "Retry when more nodes are up, or pass the context of a read that showed the item"
+    error.advice = "Retry when more nodes are up, or pass overwrite, or the context of a read that showed the item"
     return error

@@ -16,6 +16,7 @@ from dynafast.client.maps.options import (
     AtomicPutOptions,
     ChangeOptions,
     Conditions,
+    DeleteOptions,
     DeleteRangeOptions,
     PutOptions,
     RangeOptions,
@@ -39,9 +40,11 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
     ``len(m)``: see `count`. Those of an `AsyncClient` support only ``async for``.
     """
 
-    def __init__(self, items: Items, run: Runs, ttl: float | timedelta | None = None) -> None:
+    def __init__(
+        self, items: Items, run: Runs, ttl: float | timedelta | None = None, *, overwrite: bool = False
+    ) -> None:
         self._items, self._run, self._atomic = items, run, items.atomic
-        self._ttl = ttl
+        self._ttl, self._overwrite = ttl, overwrite
         if ttl is not None:
             ttl_ms(ttl)  # raises for a bad one
 
@@ -110,6 +113,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         Each item is a write of its own. Atomic items take only *ttl* and *timeout*, and are always replaced.
         """
         check_names("put_many()", options, PutOptions)
+        options.setdefault("overwrite", self._overwrite)
         options["ttl"] = self._or_default(options.get("ttl"))
         failed: dict[bytes, DynafastError] = {}
         for batch, size in pair_batches(pairs, "the name of an item"):
@@ -117,9 +121,10 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
             self._run(begin, size=size)
         return failed
 
-    def delete_many(self, names: Iterable[bytes | str], **options: Unpack[ChangeOptions]) -> dict[bytes, DynafastError]:
+    def delete_many(self, names: Iterable[bytes | str], **options: Unpack[DeleteOptions]) -> dict[bytes, DynafastError]:
         """Delete many items, each as `delete` does. Return the error of each item that failed."""
-        check_names("delete_many()", options, ChangeOptions)
+        check_names("delete_many()", options, DeleteOptions)
+        options.setdefault("overwrite", self._overwrite)
         failed: dict[bytes, DynafastError] = {}
         for batch, _ in key_batches(names, "the name of an item"):
             self._run(partial(Call.delete_items, items=self._items, names=batch, failed=failed, **options))
@@ -133,6 +138,7 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         fallbacks nor degrades, since it could then miss items.
         """
         check_names("delete_range()", options, DeleteRangeOptions)
+        options.setdefault("overwrite", self._overwrite)
         return length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
 
     def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
@@ -168,8 +174,10 @@ class SortedMap(BaseMap[GetResult]):
     other operators, the ranges and the bulk writes.
     """
 
-    def __init__(self, key: bytes | str, run: Runs, ttl: float | timedelta | None = None) -> None:
-        super().__init__(Items(key, atomic=False), run, ttl)
+    def __init__(
+        self, key: bytes | str, run: Runs, ttl: float | timedelta | None = None, *, overwrite: bool = False
+    ) -> None:
+        super().__init__(Items(key, atomic=False), run, ttl, overwrite=overwrite)
 
     def get(self, item: bytes | str, **options: Unpack[ReadOptions]) -> GetResult:
         """Read an item, as `Client.get` reads a key."""
@@ -182,19 +190,26 @@ class SortedMap(BaseMap[GetResult]):
         """Write an item, as `Client.put` writes a key. Without *context* or *overwrite*, it keeps its other values."""
         key = self._items.wire_key(item)
         options["ttl"] = self._or_default(options.get("ttl"))
+        options.setdefault("overwrite", self._overwrite and context is None)
         return self._run(lambda call: call.put(key, value, context=context, **options), size=check_value(value))
 
     def delete(
-        self, item: bytes | str, *, context: bytes | None = None, **options: Unpack[ChangeOptions]
+        self, item: bytes | str, *, context: bytes | None = None, **options: Unpack[DeleteOptions]
     ) -> PutResult | None:
-        """Delete what *context* covers, or else what a read finds now. Return None if nothing was deleted.
+        """Delete what *context* covers, or else what a read finds now. Return None if no value was found.
 
         A write of the item that the read has not seen survives. So if it finds no trace of the item on fewer than R of
-        its replicas, this raises `UnavailableError`. The options are those of `Client.delete`.
+        its replicas, this raises `UnavailableError`.
+
+        With *overwrite*, the item is deleted as `Client.delete` deletes a key: earlier writes are removed too, even
+        if they are out of reach. The other options are those of `Client.delete`.
         """
-        check_names("delete()", options, ChangeOptions)
+        check_names("delete()", options, DeleteOptions)
+        if context is not None and options.get("overwrite"):
+            raise BadRequestError("pass context or overwrite, not both: a context limits the delete to what was read")
+        options.setdefault("overwrite", self._overwrite and context is None)
         key = self._items.wire_key(item)
-        return self._run(lambda call: call.delete(key, context=context, overwrite=False, **options))
+        return self._run(lambda call: call.delete(key, context=context, **options))
 
     def update(
         self, item: bytes | str, function: Callable[[bytes | None], bytes | str], **options: Unpack[UpdateOptions]

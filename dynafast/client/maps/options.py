@@ -42,6 +42,12 @@ class ChangeOptions(Quorums, Timeout, total=False):
     """Those of a call that reads and then writes."""
 
 
+class DeleteOptions(ChangeOptions, total=False):
+    """Those of the deletion of items."""
+
+    overwrite: bool
+
+
 class UpdateOptions(ChangeOptions, total=False):
     """Those of `Client.update`."""
 
@@ -98,7 +104,7 @@ class RangeOptions(Bounds, ReadOptions, total=False):
     limit: int | None
 
 
-class DeleteRangeOptions(Bounds, ChangeOptions, total=False):
+class DeleteRangeOptions(Bounds, DeleteOptions, total=False):
     """Those of the deletion of a range."""
 
 

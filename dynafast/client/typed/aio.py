@@ -15,6 +15,7 @@ from dynafast.client.maps.options import (
     AtomicPutOptions,
     ChangeOptions,
     Conditions,
+    DeleteOptions,
     DeleteRangeOptions,
     FeedOptions,
     PutOptions,
@@ -56,10 +57,10 @@ class _Keys(_View[_T]):
     _client: Any
     _atomic = False
 
-    def _items_of(self, key: str, ttl: float | timedelta | None) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
+    def _items_of(self, key: str, **defaults: object) -> tuple[Callable[[Resolver | None], Any], Coder[_T]]:
         """Return the arguments for a view of the items of *key*."""
         stored = self._coder.stored(key)
-        return lambda resolver: self._untyped(resolver).sorted_map(stored, ttl=ttl), self._coder.for_items(key)
+        return lambda resolver: self._untyped(resolver).sorted_map(stored, **defaults), self._coder.for_items(key)
 
     async def _scan_items(
         self, result: Callable[[Coder[_T], bytes, Any], _Found], prefix: str, options: Mapping[str, object]
@@ -241,6 +242,16 @@ class AsyncTypedMap(_Ordinary[_T], _Map[_T, TypedResult[_T]]):
 
     _result, _atomic = TypedResult, False
 
+    async def delete(
+        self, key: str, *, context: bytes | None = None, **options: Unpack[DeleteOptions]
+    ) -> PutResult | None:
+        """Delete an item, as `SortedMap.delete` does. Return None if no value was found."""
+        return await super().delete(key, context=context, **cast("ChangeOptions", options))
+
+    async def delete_many(self, keys: Iterable[str], **options: Unpack[DeleteOptions]) -> dict[str, DynafastError]:
+        """Delete many items. Return the error of each item that failed."""
+        return await super().delete_many(keys, **cast("ChangeOptions", options))
+
 
 class AsyncTypedAtomicMap(_Atomic[_T], _Map[_T, TypedAtomicValue[_T]]):
     """An `AtomicSortedMap` with text names and decoded values, from `TypedAtomic.sorted_map`."""
@@ -268,7 +279,7 @@ class AsyncTypedAtomic(_Atomic[_T], _Keys[_T]):
 
     def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> AsyncTypedAtomicMap[_T]:
         """Return the atomic items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
-        return AsyncTypedAtomicMap(*self._items_of(key, ttl))
+        return AsyncTypedAtomicMap(*self._items_of(key, ttl=ttl))
 
     def scan_items(
         self, prefix: str = "", **options: Unpack[Timeout]
@@ -333,9 +344,11 @@ class AsyncTypedView(_Ordinary[_T], _Keys[_T]):
         async for page, rest in self._raw.pages(self._coder.stored(prefix), cursor=cursor, **options):
             yield [self._entry(*entry) for entry in page], rest
 
-    def sorted_map(self, key: str, *, ttl: float | timedelta | None = None) -> AsyncTypedMap[_T]:
-        """Return the ordinary items of *key* as a sorted map, with *ttl* as their default. This sends no request."""
-        return AsyncTypedMap(*self._items_of(key, ttl))
+    def sorted_map(
+        self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = False
+    ) -> AsyncTypedMap[_T]:
+        """Return the ordinary items of *key* as a sorted map, with the defaults that `Client.sorted_map` takes."""
+        return AsyncTypedMap(*self._items_of(key, ttl=ttl, overwrite=overwrite))
 
     def scan_items(
         self, prefix: str = "", **options: Unpack[ScanOptions]
