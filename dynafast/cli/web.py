@@ -7,6 +7,7 @@ import click
 from dynafast.address import Address
 from dynafast.cli.addresses import check_nodes
 from dynafast.cli.http import announce, needing, server_options
+from dynafast.cli.options import renewable_token
 
 LISTEN = "127.0.0.1:7480"
 CONNECTIONS_MAX = 256
@@ -14,7 +15,16 @@ CONNECTIONS_MAX = 256
 
 @click.command()
 @server_options(LISTEN)
-def web(*, at: tuple[str, ...], listen: Address, ca: Path | None, certs: Path | None, trusted_network: bool) -> None:
+@click.option("--token", metavar="TOKEN|@FILE", help="With TLS: a read token, used only to find the other nodes.")
+def web(
+    *,
+    at: tuple[str, ...],
+    listen: Address,
+    ca: Path | None,
+    certs: Path | None,
+    trusted_network: bool,
+    token: str | None,
+) -> None:
     """Serve the dashboard, until SIGTERM or Ctrl-C.
 
     The page shows the ring, the nodes, their latencies, and pending work. The same address has /metrics for
@@ -26,6 +36,8 @@ def web(*, at: tuple[str, ...], listen: Address, ca: Path | None, certs: Path | 
         from dynafast.web.app import make_app
 
     with AsgiListener(listen, ca=ca, certs=certs, trusted=trusted_network) as listener:
-        app = make_app(at, ca, loopback=listener.loopback, is_stopping=listener.is_stopping)
+        app = make_app(
+            at, ca, loopback=listener.loopback, is_stopping=listener.is_stopping, token=renewable_token(token)
+        )
         # Left to itself, uvicorn would pick httptools where that is installed, which does not bound headers.
         listener.serve(app, announce, http="h11", limit_concurrency=CONNECTIONS_MAX)

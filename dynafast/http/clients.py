@@ -12,7 +12,7 @@ from anyio.abc import TaskGroup
 
 from dynafast import AsyncClient
 from dynafast.client.secure import SCHEME
-from dynafast.errors import OverloadedError
+from dynafast.errors import AccessDeniedError, DynafastError, OverloadedError, RefusedError
 
 CLIENTS_MAX = 64  # tokens in use at the same time; each has connections to all nodes
 IDLE_S = 60.0  # a client that was not used for so long is closed
@@ -98,6 +98,25 @@ class Clients(Generic[_T]):
         """Give new clients the addresses of these members too, so that they connect while the seed nodes are down."""
         scheme = "" if self._ca is None else SCHEME
         self._addresses = list(dict.fromkeys([*self._seeds, *(scheme + address for address in members)]))
+
+    async def discover(self, own_token: str | Callable[[], str] | None = None) -> bool:
+        """Ask any node for the members, and `learn` them. Return whether one has responded.
+
+        With TLS that takes a token: *own_token*, or else one that requests have used lately.
+        """
+        tokens = [None] if self._ca is None else [token for token in (own_token, *self._entries) if token]
+        for token in tokens:
+            try:
+                async with AsyncClient(self._addresses, timeout=TIMEOUT_S, ca=self._ca, token=token) as client:
+                    self.learn(node["address"] for node in (await client.ring())["nodes"])
+                    return True
+            except AccessDeniedError:
+                continue
+            except DynafastError as error:
+                if isinstance(error, RefusedError) and error.code == "wrong-cluster":
+                    self.learn([])  # another cluster has taken a former member's address
+                break
+        return False
 
     async def _keep(self, entry: _Entry[_T]) -> None:
         """Hold a client open: the task that has entered it must also leave it."""

@@ -26,6 +26,8 @@ PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
 STREAMS_MAX = 32  # streams of the change feed; each holds a page of changes, and what it has delivered
 KEYS_S = 60.0  # for one of them, with its value on the way in and out
+DISCOVERY_S = 15.0  # between two requests for the cluster's members,
+DISCOVERY_RETRY_S = 2.0  # or after one that failed. The start waits as long for the first one
 STALLED_S = 60.0  # a stream whose reader takes nothing for so long is closed
 
 _HEADERS = {
@@ -156,19 +158,37 @@ def _key_route(path: str, endpoint: Callable[[Request], Awaitable[Response]]) ->
     return route
 
 
+async def _follow_members(visitors: Visitors, token: str | Callable[[], str] | None, tried: anyio.Event) -> None:
+    """Keep the addresses of all members, so that no request depends on the nodes that the operator has named."""
+    while True:
+        found = await visitors.discover(token)
+        tried.set()
+        await anyio.sleep(DISCOVERY_S if found else DISCOVERY_RETRY_S)
+
+
 def make_app(
-    addresses: Sequence[str], ca: Path | None, *, loopback: bool, is_stopping: Callable[[], bool] = lambda: False
+    addresses: Sequence[str],
+    ca: Path | None,
+    *,
+    loopback: bool,
+    is_stopping: Callable[[], bool] = lambda: False,
+    token: str | Callable[[], str] | None = None,
 ) -> Starlette:
     """Return the application for a cluster. *loopback*: it can be reached from this machine alone.
 
-    `Visitors` tells what *addresses* and *ca* are. Streams end once *is_stopping* returns true.
+    `Visitors` tells what *addresses* and *ca* are. Streams end once *is_stopping* returns true. The *token* serves
+    only to list the members.
     """
 
     @asynccontextmanager
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
-        async with Visitors(addresses, ca) as visitors:
-            app.state.visitors = visitors
+        async with Visitors(addresses, ca) as visitors, anyio.create_task_group() as tasks:
+            app.state.visitors, tried = visitors, anyio.Event()
+            tasks.start_soon(_follow_members, visitors, token, tried)
+            with anyio.move_on_after(DISCOVERY_RETRY_S):
+                await tried.wait()
             yield
+            tasks.cancel_scope.cancel()
 
     app = Starlette(
         routes=[
