@@ -7,8 +7,10 @@ raises `ConfigError`, which names the setting, the allowed values and the value 
 May not: read any file but the TOML file that it is told to read.
 """
 
+import codecs
 import json
 import re
+import unicodedata
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
@@ -504,6 +506,16 @@ def _plain(value: object) -> Plain:
     return cast(Plain, value)
 
 
+def _lookalike(text: str, error: str) -> str:
+    """Name the character at which parsing has failed, unless it is ASCII. It may look like a space or a quote."""
+    place = re.search(r"line (\d+), column (\d+)\)$", error)
+    letter = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1] if place else ""
+    if letter.isascii():
+        return ""
+    name = unicodedata.name(letter, "unnamed character").lower()
+    return f". The character there is U+{ord(letter):04X} ({name}): delete it, or retype it in ASCII"
+
+
 def read_file(path: Path) -> dict[str, object]:
     """Return the settings in the TOML file *path* by name, as they stand there.
 
@@ -513,12 +525,15 @@ def read_file(path: Path) -> dict[str, object]:
     import tomllib  # here: most nodes have no config file and need no parser
 
     try:
-        with path.open("rb") as file:
-            found = tomllib.load(file)
+        data = path.read_bytes()
+        text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+        found = tomllib.loads(text)
     except OSError as error:
         raise ConfigError(f"config file {path} cannot be read: {error.strerror}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise ConfigError(f"config file {path} is not valid TOML: {error}") from error
+    except UnicodeDecodeError as error:
+        raise ConfigError(f"config file {path} is not valid TOML: {error}. Save it as UTF-8") from error
+    except tomllib.TOMLDecodeError as error:
+        raise ConfigError(f"config file {path} is not valid TOML: {error}{_lookalike(text, str(error))}") from error
     for setting, preferred in _PREFERRED.items():
         if preferred in found:
             found[setting] = found.pop(preferred)

@@ -235,3 +235,25 @@ def test_the_certificate_directory_has_two_names(tmp_path: Path, name: str) -> N
         "from-env"
     )
     assert serve.make_context("serve", [f"--{name}", "from-flag"]).params["keys"] == "from-flag"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_file_may_have_a_byte_order_mark_and_any_space_in_texts_and_comments(tmp_path, encoding):
+    file = tmp_path / "node.toml"
+    file.write_text('\ufeffdata = "a\xa0b" #\xa0here\r\n', encoding)
+    assert load({}, environ={}, file=file).node.data == Path("a\xa0b")
+
+
+@pytest.mark.parametrize(
+    ("line", "ending"),
+    [
+        *((line, r"U\+00A0 \(no-break space\).*") for line in ("\xa0w = 2", "w\xa0= 2", "w =\xa02", "w = 2\xa0")),
+        ("name = \u201cn1\u201d", "left double quotation mark.*"),
+        ("name = n1 #\xa0", r"column 8\)"),
+    ],
+)
+def test_a_pasted_character_is_named_if_it_is_the_mistake(tmp_path, line, ending):
+    file = tmp_path / "node.toml"
+    file.write_text(f'data = "d"\r\n{line}\r\n', "utf-8")
+    with pytest.raises(ConfigError, match=f"line 2.*{ending}$"):
+        load({}, environ={}, file=file)
