@@ -1,12 +1,28 @@
 """Keys, sizes, durations, progress and availability as text, for the command line and the dashboard."""
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
+
+# The keys of the DynamoDB gateway: see `dynafast.dynamodb.layout`.
+_JANITOR = b"\0dynamodb janitor"
+_SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[0-9a-f]{12})/([0-9]{1,4})")
+_SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
 
 def count_text(count: int, thing: str) -> str:
     """Return how many there are of a thing, for example "1 key" or "1,200 keys"."""
     return f"{count:,} {thing}" if count == 1 else f"{count:,} {thing}s"
+
+
+def estimate_text(count: int) -> str:
+    """Return a rough count with at most two significant digits, for example "~2.7k"."""
+    number = float(f"{count:.2g}")
+    for unit in ("", "k", "M"):
+        if number < 1000:
+            return f"~{number:g}{unit}"
+        number /= 1000
+    return f"~{number:g}G"
 
 
 def size_text(size: int) -> str:
@@ -43,6 +59,16 @@ def key_text(key: bytes) -> str:
         letter if letter.isprintable() and letter != "\\" else _escaped(letter)
         for letter in key.decode(errors="surrogateescape")
     )
+
+
+def key_label(kind: str, key: bytes) -> str:
+    """Do as `key_text`, but say what a key of the DynamoDB gateway holds, for example "orders table #17"."""
+    text = key_text(key)
+    if kind != "atomic items":
+        return text
+    if shard := _SHARD.fullmatch(text):
+        return f"{shard[1]} {_SHARD_KINDS.get(shard[2], 'index/stream')} #{int(shard[3])}"
+    return {_JANITOR: "gateway janitor", b"": "list of tables"}.get(key, text)
 
 
 def _escaped(letter: str) -> str:

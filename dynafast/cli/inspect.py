@@ -11,10 +11,10 @@ from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.config import OPTIONS, default_of
-from dynafast.wording import availability_lines, duration_text, size_text, streaming_text
+from dynafast.wording import availability_lines, duration_text, estimate_text, size_text, streaming_text
 
 # The columns of the two tables of members. The second table is shown only if the members differ in it.
-_MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size")
+_MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size", "free")
 _PLACE_FIELDS = ("name", "id", "weight", "zone", "host")
 
 # Work that a node has still to do: key in its answer to STATUS -> title and columns of the table.
@@ -103,11 +103,14 @@ def _show_members(members: list[dict[str, Any]]) -> None:
             **member,
             "id": member["id"][:length],
             "state": member["status"] if member["alive"] else "down",
+            "keys": None if member["keys"] is None else estimate_text(member["keys"]),
             "size": _size(member),
+            "free": size_text(member["disk"]["free"]) if member.get("disk") else None,
         }
         for member in members
     ]
     print_table(_MEMBER_FIELDS, [[row[name] for name in _MEMBER_FIELDS] for row in rows])
+    print_text("keys are rough estimates: dynafast usage --all counts them")
     places = {(row["weight"], row["zone"]) for row in rows}
     if len(places) > 1 or any(row["host"] != row["name"] for row in rows):
         click.echo("")

@@ -1,4 +1,4 @@
-"""Points to the other kinds of key when ``get`` or ``count`` finds nothing: each kind has its own namespace."""
+"""Points to the other kinds of key when ``get``, ``scan`` or ``count`` finds nothing: each has its own namespace."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -29,14 +29,16 @@ def mention_other_key(client: Client, key: bytes, *, atomic: bool) -> None:
     _mention(probes)
 
 
-def mention_other_kinds(client: Client, prefix: bytes) -> None:
-    """Say what else has a prefix that no ordinary key has."""
-    starts = {
-        "there are atomic keys: add --atomic": ATOMIC_PREFIX + prefix,
-        "there are items: add --items": items_prefix(prefix),
-        "there are atomic items: add --atomic --items": ATOMIC_PREFIX + items_prefix(prefix),
+def mention_other_kinds(client: Client, prefix: bytes, *, atomic: bool, items: bool) -> None:
+    """Say what else has a prefix for which a listing with the flags *atomic* and *items* has found nothing."""
+    kinds = {
+        (False, False): ("there are ordinary keys: use neither --atomic nor --items", prefix),
+        (True, False): ("there are atomic keys: use only --atomic", ATOMIC_PREFIX + prefix),
+        (False, True): ("there are items: use only --items", items_prefix(prefix)),
+        (True, True): ("there are atomic items: use --atomic --items", ATOMIC_PREFIX + items_prefix(prefix)),
     }
-    _mention({hint: partial(_has_any, client, start) for hint, start in starts.items()})
+    del kinds[atomic, items]
+    _mention({hint: partial(_has_any, client, start) for hint, start in kinds.values()})
 
 
 def _mention(probes: Mapping[str, Callable[[], object]]) -> None:

@@ -4,6 +4,7 @@ import base64
 import json
 import sys
 from collections.abc import Iterator
+from itertools import chain
 
 import click
 
@@ -44,7 +45,10 @@ def scan(*, prefix: str, atomic: bool, items: bool, values: bool, at: tuple[str,
             lines = (_values_line(found, key=key) for key, found in (client.atomic if atomic else client).items(start))
         else:
             lines = scan_keys(client, prefix, atomic=atomic)
-        out.writelines(line + b"\n" for line in lines)
+        if (first := next(lines, None)) is None:
+            mention_other_kinds(client, prefix.encode(errors="surrogateescape"), atomic=atomic, items=items)
+        else:
+            out.writelines(line + b"\n" for line in chain([first], lines))
 
 
 def scan_keys(client: Client, prefix: str, *, atomic: bool, r: int | None = None) -> Iterator[bytes]:
@@ -67,8 +71,8 @@ def count(*, prefix: str, atomic: bool, items: bool, as_json: bool, at: tuple[st
         for number, _ in enumerate((_scan_items if items else scan_keys)(client, prefix, atomic=atomic), 1):
             if shown and number % 10_000 == 0:
                 click.echo(f"\r{number}", nl=False, err=True)
-        if not (number or atomic or items or as_json):
-            mention_other_kinds(client, prefix.encode(errors="surrogateescape"))
+        if not (number or as_json):
+            mention_other_kinds(client, prefix.encode(errors="surrogateescape"), atomic=atomic, items=items)
     if shown and number >= 10_000:
         click.echo("\r", nl=False, err=True)
     if as_json:

@@ -53,43 +53,34 @@ class Exit(IntEnum):
 # The errors of an output that cannot be written any more. Any other OSError that reaches `main` is a bug.
 _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 
-# Command -> the module that defines it under its own name; in dynafast.cli unless it has a full name.
-_COMMANDS = {
-    "serve": "serve",
-    "init": "serve",
-    "worker": "worker",  # hidden from users: `serve --workers` starts it
-    "put": "data",
-    "get": "data",
-    "delete": "data",
-    "items": "items",
-    "scan": "listing",
-    "count": "listing",
-    "watch": "watch",
-    "backup": "dynafast.cli.backups.commands",
-    "restore": "dynafast.cli.backups.restore",
-    "export": "exporting",
-    "import": "importing",
-    "mirror": "standby",
-    "promote": "standby",
-    "demote": "standby",
-    "status": "inspect",
-    "top": "top",
-    "usage": "usage",
-    "ring": "inspect",
-    "upgrade": "upgrade",
-    "leave": "members",
-    "remove": "members",
-    "weight": "members",
-    "plan": "members",
-    "check": "members",
-    "compact": "compact",
-    "reset-clock": "clock",
-    "certs": "keys",
-    "web": "web",
-    "dynamodb": "dynamodb",
-    "demo": "dynafast.demo.command",
-    "sim": "sim",
+# Heading in --help -> command -> the module that defines it under its name; in dynafast.cli unless it has a full name.
+_TASKS = {
+    "Run servers": {"serve": "serve", "init": "serve", "web": "web", "dynamodb": "dynamodb", "certs": "keys"},
+    "Read and write": {
+        "put": "data",
+        "get": "data",
+        "delete": "data",
+        "items": "items",
+        "scan": "listing",
+        "count": "listing",
+        "watch": "watch",
+    },
+    "Inspect the cluster": {"status": "inspect", "top": "top", "usage": "usage", "ring": "inspect", "check": "members"},
+    "Change the members": {"plan": "members", "leave": "members", "remove": "members", "weight": "members"},
+    "Back up and copy": {
+        "backup": "dynafast.cli.backups.commands",
+        "restore": "dynafast.cli.backups.restore",
+        "export": "exporting",
+        "import": "importing",
+        "mirror": "standby",
+        "promote": "standby",
+        "demote": "standby",
+    },
+    "Maintain": {"upgrade": "upgrade", "compact": "compact", "reset-clock": "clock"},
+    "Try it out": {"demo": "dynafast.demo.command", "sim": "sim"},
 }
+_COMMANDS = {name: module for commands in _TASKS.values() for name, module in commands.items()}
+_COMMANDS["worker"] = "worker"  # hidden from users: `serve --workers` starts it
 
 
 # Older names, which keep working but are not listed.
@@ -142,6 +133,18 @@ class _LazyGroup(CommandGroup):
         """Return the names of all commands, in the order in which a new user needs them."""
         return [name for name in _COMMANDS if name != "worker"]
 
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands by task."""
+        width = max(map(len, _COMMANDS))
+        for task, names in _TASKS.items():
+            rows = [
+                (name.ljust(width), command.get_short_help_str(formatter.width - width - 6))  # as click does
+                for name in names
+                if (command := self.get_command(ctx, name))
+            ]
+            with formatter.section(task):
+                formatter.write_dl(rows)
+
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002
         """Return the command of that name, or None."""
         if cmd_name not in _COMMANDS:
@@ -155,7 +158,7 @@ class _LazyGroup(CommandGroup):
 @click.group(cls=_LazyGroup)
 @click.version_option(__version__, message="dynafast %(version)s")
 def cli() -> None:
-    """Run and use dynafast, an always-writeable key-value store.
+    """Run and use dynafast, a highly available key-value store.
 
     Exit status: 0 done, 1 not found, 2 usage, 3 several versions, 4 refused, 5 outcome unknown,
     6 not reached.

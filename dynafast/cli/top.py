@@ -3,6 +3,7 @@
 import os
 import shutil
 import sys
+import textwrap
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -15,10 +16,10 @@ from dynafast import Client
 from dynafast.cli.listing import prefix_option
 from dynafast.cli.main import Exit
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import print_json, table_lines
+from dynafast.cli.output import print_json, screen_width, table_lines
 from dynafast.client.top import read_top
 from dynafast.errors import NotReachedError, RequestTimeoutError
-from dynafast.wording import count_text, duration_text, latency_text
+from dynafast.wording import count_text, duration_text, latency_text, waits_text
 
 REFRESH_S = 1.0
 DEFAULT_ROWS = 10
@@ -37,7 +38,8 @@ def top(*, prefix: str, once: bool, limit: int | None, as_json: bool, at: tuple[
     """Show hot keys, busy clients, and why requests are slow.
 
     Rates are estimated from a sample of the last 10 seconds. On a terminal, the report is refreshed until you press
-    Ctrl-C. If a single report lacks some nodes, it says so, and the exit status is 6.
+    Ctrl-C. If a single report lacks some nodes, it says so, and the exit status is 6. Long names are shortened to fit
+    the screen, and --json shows them in full.
     """
     start = os.fsencode(prefix)
     with open_client(at, timeout) as client:
@@ -67,7 +69,7 @@ def _show_live(client: Client, prefix: bytes, limit: int | None, timeout: float)
             time.sleep(REFRESH_S)
 
 
-def _lines(report: dict[str, Any]) -> Iterator[str]:
+def _summary(report: dict[str, Any]) -> Iterator[str]:
     yield f"{report['requests_per_s']:,.1f} requests/s on {count_text(len(report['nodes']), 'node')}"
     for node, reason in report["missing"].items():
         yield f"warning: {node} is left out, since {reason}"
@@ -75,17 +77,22 @@ def _lines(report: dict[str, Any]) -> Iterator[str]:
         yield "slow in the last minute: " + ", ".join(f"{it['cause']} {it['node']} {it['share']:.0%}" for it in causes)
     else:
         yield "no slow requests in the last minute"
+
+
+def _lines(report: dict[str, Any]) -> Iterator[str]:
+    for sentence in _summary(report):
+        yield from textwrap.wrap(sentence, screen_width(), subsequent_indent="  ", break_on_hyphens=False)
     tables = {
-        ("hot key", "kind", *_RATES): [(row["key"], row["kind"], *_rates(row)) for row in report["keys"]],
+        ("hot key", "kind", *_RATES): [(row["label"], row["kind"], *_rates(row)) for row in report["keys"]],
         ("client", "token", "name", *_RATES): [
             (row["host"], row["token"] or None, row["name"] or None, *_rates(row)) for row in report["clients"]
         ],
-        ("slow request", "node", "age", "took", "waited for"): [_slow_row(row) for row in report["slow"]],
+        ("slowest request", "node", "age", "took", "longest wait"): [_slow_row(row) for row in report["slow"]],
     }
     for header, rows in tables.items():
         if rows:
             yield ""
-            yield from table_lines(header, rows, whole=not sys.stdout.isatty())
+            yield from table_lines(header, rows)
 
 
 def _rates(row: dict[str, Any]) -> tuple[str, ...]:
@@ -93,5 +100,7 @@ def _rates(row: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _slow_row(row: dict[str, Any]) -> tuple[str, ...]:
-    request = f"{row['op']} {row['key']}" if row["key"] else row["op"]
-    return request, row["node"], duration_text(round(row["age_s"])), latency_text(row["ms"]), row["summary"]
+    request = f"{row['op']} {row['label']}" if row["label"] else row["op"]
+    longest = sorted(row["waits"], key=lambda wait: wait["ms"])[-1:]
+    waited = waits_text([(wait["cause"], wait["nodes"], 1000 * wait["ms"]) for wait in longest], row["error"])
+    return request, row["node"], duration_text(round(row["age_s"])), latency_text(row["ms"]), waited

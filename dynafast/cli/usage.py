@@ -53,7 +53,7 @@ def usage(
 
 
 def _show(report: dict[str, Any]) -> None:
-    total = f"{count_text(report['keys'], 'key')}, {size_text(report['bytes'])}, {report['ttl_share']:.0%} with a TTL"
+    total = f"{count_text(report['keys'], 'key')}, {size_text(report['bytes'])}"
     if report["sampled"]:
         sample = f"{report['partitions_read']} of {report['partitions']} partitions"
         print_text(
@@ -61,12 +61,15 @@ def _show(report: dict[str, Any]) -> None:
         )
     else:
         print_text(f"{total}, in all partitions")
+    print_text(
+        f"{report['ttl_share']:.1%} of the values have a TTL, and hold {report['ttl_bytes_share']:.1%} of the bytes"
+    )
     tables: dict[tuple[str, ...], list[tuple[object, ...]]] = {
-        ("prefix", "kind", "keys", "items", "size", "share", "with TTL"): [
+        ("prefix", "kind", "keys", "items", "size", "share", "with TTL", "by bytes"): [
             _prefix_row(row) for row in report["prefixes"]
         ],
         ("largest key", "kind", "size"): [
-            (row["key"], row["kind"], size_text(row["bytes"])) for row in report["largest"]
+            (row["label"], row["kind"], size_text(row["bytes"])) for row in report["largest"]
         ],
         ("key", "kind", "siblings"): [(row["key"], row["kind"], row["siblings"]) for row in report["most_siblings"]],
     }
@@ -78,5 +81,5 @@ def _show(report: dict[str, Any]) -> None:
 
 def _prefix_row(row: dict[str, Any]) -> tuple[object, ...]:
     items = row["records"] if row["kind"].endswith("items") else None
-    shares = f"{row['share']:.0%}", f"{row['ttl_share']:.0%}"
+    shares = f"{row['share']:.0%}", f"{row['ttl_share']:.0%}", f"{row['ttl_bytes_share']:.0%}"
     return row["prefix"] or "(none)", row["kind"], row["keys"], items, size_text(row["bytes"]), *shares

@@ -9,9 +9,9 @@ from typing import Any
 
 from dynafast.client.calls import Call, Step
 from dynafast.errors import AccessDeniedError, DynafastError, RequestError
-from dynafast.wording import key_text, waits_text
+from dynafast.wording import key_label, key_text, waits_text
 
-RECENT_S = 60  # the causes are those of the slow requests in this time
+RECENT_S = 60  # the causes are those of the slow requests in this time, which are also listed first
 
 Json = dict[str, Any]
 
@@ -38,11 +38,13 @@ def merge(responses: Mapping[str, Json], limit: int) -> Json:
     total = sum(1000 * response["requests"] / response["window_ms"] for response in responses.values())
     keys, clients = (_rates(responses, table, total)[:limit] for table in ("keys", "clients"))
     slow = [_slow_request(node, entry) for node, response in responses.items() for entry in response["slow"]]
-    slow.sort(key=lambda request: request["age_s"])
+    slow.sort(key=lambda request: (request["age_s"] > RECENT_S, -request["ms"]))
     return {
         "nodes": sorted(responses),
         "requests_per_s": round(total, 1),
-        "keys": [{"key": key_text(key), "kind": kind, **rates} for (kind, key), rates in keys],
+        "keys": [
+            {"key": key_text(key), "label": key_label(kind, key), "kind": kind, **rates} for (kind, key), rates in keys
+        ],
         "clients": [
             {"host": host, "token": key_text(token.encode()), "name": name, **rates}
             for (host, token, name), rates in clients
@@ -73,6 +75,7 @@ def _slow_request(node: str, entry: Json) -> Json:
         "ms": entry["took_us"] / 1000,
         "op": entry["op"],
         "key": key_text(entry["key"]) or None,
+        "label": key_label(entry["kind"], entry["key"]) or None,
         "kind": entry["kind"] or None,
         "client": entry["client"],
         "error": entry["error"],

@@ -1,26 +1,28 @@
 """Measures the data by prefix, for ``dynafast usage``.
 
 Keys are hashed evenly over the partitions, so the first partitions are a fair sample of all. Each is read from one
-replica. The memory that this takes does not grow with the number of keys.
+replica, several at a time. The memory that this takes does not grow with the number of keys.
 """
 
 import heapq
 import re
+from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby
 from typing import Any
 
 from dynafast.client.calls import Call
 from dynafast.client.paging import Runs
 from dynafast.errors import AccessDeniedError, DynafastError, RequestError, UnavailableError
 from dynafast.protocol import NO_NODE
-from dynafast.wording import key_text
+from dynafast.wording import key_label, key_text
 
 SAMPLE_PARTITIONS = 16  # at least, so that one huge key does not decide the result
-SAMPLE_RECORDS = 20_000  # a sample ends with the partition in which it reaches this or `SAMPLE_BYTES`
+SAMPLE_RECORDS = 20_000  # a sample begins no further partition once it has reached this or `SAMPLE_BYTES`
 SAMPLE_BYTES = 256 * 1024 * 1024
+READS_MAX = 16  # partitions that are read at the same time,
+READS_PER_NODE = 4  # and from one node, which would refuse more
 GROUPS_MAX = 100_000  # keys with further prefixes count under the prefix of the whole survey
 
 
@@ -32,6 +34,7 @@ class Totals:
     records: int = 0
     size: int = 0
     expiring: int = 0  # records
+    expiring_size: int = 0
 
     def add(self, other: "Totals") -> None:
         """Include *other*."""
@@ -39,6 +42,7 @@ class Totals:
         self.records += other.records
         self.size += other.size
         self.expiring += other.expiring
+        self.expiring_size += other.expiring_size
 
     def scaled(self, factor: float) -> dict[str, float]:
         """Return the estimate for *factor* times as many partitions."""
@@ -47,7 +51,28 @@ class Totals:
             "records": round(self.records * factor),
             "bytes": round(self.size * factor),
             "ttl_share": self.expiring / max(1, self.records),
+            "ttl_bytes_share": self.expiring_size / max(1, self.size),
         }
+
+
+@dataclass(slots=True)
+class _Key:
+    """A key whose records are being added up. They can span several pages."""
+
+    kind: str
+    name: bytes
+    totals: Totals = field(default_factory=lambda: Totals(keys=1))
+    siblings: int = 0
+
+
+@dataclass(slots=True)
+class _Read:
+    """The reading of one partition. All its replicas understand the same cursor."""
+
+    partition: int
+    cursor: bytes | None = None
+    key: _Key | None = None
+    errors: dict[str, str] = field(default_factory=dict)  # address -> why it has failed to return the next page
 
 
 class Survey:
@@ -73,12 +98,24 @@ class Survey:
         self.total = Totals()
 
     def read(self, *, whole: bool) -> Iterator[float]:
-        """Read a sample, or the *whole* ring. After each partition, yield the share of the ring that has been read."""
-        partitions = self._ring["partitions"]
-        while self._partitions_read < partitions and (whole or not self._has_sample()):
-            for (kind, key), rows in groupby(self._rows(self._partitions_read), key=lambda row: row[:2]):
-                self._add(kind, key, rows)
-            self._partitions_read += 1
+        """Read a sample, or the *whole* ring. After each step, yield the share of the ring that has been read."""
+        partitions, begun = self._ring["partitions"], 0
+        reads: list[_Read] = []
+        while True:
+            while len(reads) < READS_MAX and begun < partitions and (whole or not self._is_sample(begun)):
+                reads.append(_Read(begun))
+                begun += 1
+            if not reads:  # all that were begun are finished, or the sample would favour small partitions
+                return
+            asked = self._assign(reads)
+            pages = [(address, read.partition, read.cursor) for address, read in asked]
+            results = self._run(partial(Call.usage, prefix=self._prefix, pages=pages))
+            for (address, read), result in zip(asked, results, strict=True):
+                if isinstance(result, DynafastError):
+                    self._note_error(read, address, result)
+                elif self._add_page(read, result):
+                    reads.remove(read)
+                    self._partitions_read += 1
             yield self._partitions_read / partitions
 
     def report(self) -> dict[str, Any]:
@@ -99,16 +136,27 @@ class Survey:
             "most_siblings": _ranking(self._most_siblings, "siblings"),
         }
 
-    def _has_sample(self) -> bool:
+    def _is_sample(self, partitions: int) -> bool:
         enough = self.total.records >= SAMPLE_RECORDS or self.total.size >= SAMPLE_BYTES
-        return enough and self._partitions_read >= SAMPLE_PARTITIONS
+        return enough and partitions >= SAMPLE_PARTITIONS
 
-    def _add(self, kind: str, key: bytes, rows: Iterator[list[Any]]) -> None:
-        """Count one key, which has a row for each of its records."""
-        totals, siblings = Totals(keys=1), 0
-        for _, _, size, values, expires in rows:
-            totals.add(Totals(records=1, size=size, expiring=expires))
-            siblings = max(siblings, values)
+    def _add_page(self, read: _Read, page: dict[str, Any]) -> bool:
+        """Count a page, which has a row for each record. Return whether it is the last of its partition."""
+        for kind, name, size, values, expires in page["rows"]:
+            if read.key is None or (read.key.kind, read.key.name) != (kind, name):
+                self._add(read.key)
+                read.key = _Key(kind, name)
+            read.key.totals.add(Totals(records=1, size=size, expiring=expires, expiring_size=size if expires else 0))
+            read.key.siblings = max(read.key.siblings, values)
+        read.cursor, read.errors = page["cursor"], {}
+        if read.cursor is None:
+            self._add(read.key)
+        return read.cursor is None
+
+    def _add(self, complete: _Key | None) -> None:
+        if complete is None:
+            return
+        kind, key, totals, siblings = complete.kind, complete.name, complete.totals, complete.siblings
         rest = self._separator.split(key[len(self._prefix) :], self._depth)[-1]
         group = kind, key.removesuffix(rest)
         if group not in self._groups and len(self._groups) >= GROUPS_MAX:
@@ -124,29 +172,27 @@ class Survey:
         if len(heap) > self._limit:
             heapq.heappop(heap)
 
-    def _rows(self, partition: int) -> Iterator[list[Any]]:
-        cursor = None
-        while True:
-            page = self._page(partition, cursor)
-            yield from page["rows"]
-            if (cursor := page["cursor"]) is None:
-                return
+    def _assign(self, reads: list[_Read]) -> list[tuple[str, _Read]]:
+        """Choose the least busy replica for as many reads as the nodes take. Those that have failed come last."""
+        load: Counter[str] = Counter()
+        asked = []
+        for read in reads:
+            untried = [address for address in self._replicas(read.partition) if address not in read.errors]
+            if not untried:
+                reason = next(reversed(read.errors.values()), "it has no replica")
+                raise UnavailableError(f"partition {read.partition} cannot be measured: {reason}")
+            address = min(untried, key=lambda address: (address in self._failed, load[address]))
+            if load[address] < READS_PER_NODE:
+                load[address] += 1
+                asked.append((address, read))
+        return asked
 
-    def _page(self, partition: int, cursor: bytes | None) -> dict[str, Any]:
-        """Ask the replicas in turn, and those last that have failed before. All of them understand the same cursor."""
-        reason = "it has no replica"
-        for address in sorted(self._replicas(partition), key=lambda address: address in self._failed):
-            try:
-                return self._run(
-                    partial(Call.usage, at=address, prefix=self._prefix, partition=partition, cursor=cursor)
-                )
-            except AccessDeniedError:
-                raise
-            except DynafastError as error:
-                self._failed.add(address)
-                is_old = isinstance(error, RequestError) and error.code == "unknown-op"
-                reason = f"{address} runs an earlier release" if is_old else str(error)
-        raise UnavailableError(f"partition {partition} cannot be measured: {reason}")
+    def _note_error(self, read: _Read, address: str, error: DynafastError) -> None:
+        if isinstance(error, AccessDeniedError):
+            raise error
+        self._failed.add(address)
+        is_old = isinstance(error, RequestError) and error.code == "unknown-op"
+        read.errors[address] = f"{address} runs an earlier release" if is_old else str(error)
 
     def _replicas(self, partition: int) -> list[str]:
         table, width = self._ring["table"], 2 * self._ring["replicas"]
@@ -157,4 +203,7 @@ class Survey:
 
 
 def _ranking(heap: list[tuple[int, str, bytes]], field: str) -> list[dict[str, object]]:
-    return [{"key": key_text(key), "kind": kind, field: number} for number, kind, key in sorted(heap, reverse=True)]
+    return [
+        {"key": key_text(key), "label": key_label(kind, key), "kind": kind, field: number}
+        for number, kind, key in sorted(heap, reverse=True)
+    ]

@@ -21,6 +21,13 @@ def _own(field: str) -> Callable[[Told], float | None]:
     return lambda told: next((row[field] for row in told["members"] if row["name"] == told["node"]), None)
 
 
+def _disk(field: str) -> Callable[[Told], float | None]:
+    """Return how to find *field* in what a node reports of its disk."""
+    return lambda told: next(
+        (row["disk"][field] for row in told["members"] if row["name"] == told["node"] and row.get("disk")), None
+    )
+
+
 def _storage(field: str, scale: float = 1) -> Callable[[Told], float | None]:
     """Return how to find *field* in a node's storage metrics."""
     return lambda told: told["storage"][field] * scale if field in told.get("storage", ()) else None
@@ -33,8 +40,16 @@ def _feed(field: str) -> Callable[[Told], float | None]:
 
 # Name, help, and the value in a node's answer to STATUS; None: the node does not tell it.
 GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
-    ("dynafast_keys", "Keys that the node stores, tombstones included.", _own("keys")),
+    ("dynafast_keys", "Estimated keys of the node, including tombstones and recent overwrites.", _own("keys")),
     ("dynafast_stored_bytes", "Size of the node's data.", _own("bytes")),
+    ("dynafast_disk_size_bytes", "Size of the node's disk.", _disk("size")),
+    ("dynafast_disk_free_bytes", "Free space on that disk.", _disk("free")),
+    ("dynafast_disk_spare_bytes", "The part of the free space that streams may fill.", _disk("spare")),
+    (
+        "dynafast_streaming_paused",
+        "Whether streams to the node wait for disk space.",
+        lambda told: bool((told.get("streaming") or {}).get("paused")),
+    ),
     ("dynafast_seats", "Partitions that the node serves, counted once for each replica.", _own("seats")),
     ("dynafast_transfers", "Partitions being streamed to the node.", lambda told: told.get("moving")),
     (

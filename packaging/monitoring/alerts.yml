@@ -39,6 +39,13 @@ groups:
           description: >-
             Other nodes keep its writes meanwhile. If it is permanently lost, start a new one with
             `dynafast serve --replace {{ $labels.node }}`.
+      - alert: DynafastDiskFillsUp
+        expr: dynafast_disk_spare_bytes / dynafast_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} has only {{ $value | humanizePercentage }} of its disk to spare."
+          description: At zero, streams to the node pause, and soon it rejects writes. Enlarge the disk, delete data, or add a node.
       - alert: DynafastWarning
         expr: dynafast_warnings > 0
         for: 5m

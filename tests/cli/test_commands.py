@@ -353,9 +353,10 @@ def test_status_json_is_what_the_node_says(node: Node, run: Command) -> None:
 def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(node: Node, run: Command) -> None:
     assert run("status").out.decode().splitlines() == [
         f"cluster {CLUSTER['id']}  partitions=1024  replicas=3  r=2  w=2",
-        "name  id         address     state  partitions  keys    size",
-        "n1    00010203c  [::1]:7411  up           1024    12  3.5 kB",
-        "n2    00010203d  [::1]:7411  down            -     -       -",
+        "name  id         address     state  partitions  keys    size  free",
+        "n1    00010203c  [::1]:7411  up           1024   ~12  3.5 kB     -",
+        "n2    00010203d  [::1]:7411  down            -     -       -     -",
+        "keys are rough estimates: dynafast usage --all counts them",
         "",
         "name  id         weight  zone     host",
         "n1    00010203c       1  default  n1",
@@ -397,6 +398,7 @@ def test_status_fits_80_columns_whatever_the_names_and_addresses(
             "partitions": partitions,
             "keys": 10**9,
             "bytes": 10**12,
+            "disk": {"size": 10**14, "free": 10**13, "spare": 0},
             "warnings": ["the disk is full"],
         }
         for number in range(5)
@@ -416,6 +418,7 @@ def test_status_fits_80_columns_whatever_the_names_and_addresses(
     assert max(map(len, lines)) <= 80
     rows = [line for line in lines if line.startswith("0-")]
     assert rows[0].split()[1] == "0000"
+    assert rows[0].endswith("~1G  1.0 TB  10.0 TB")
     assert any(names[4] in line for line in lines[len(lines) // 2 :])
 
 
@@ -471,7 +474,7 @@ def test_ring_shows_position_partition_and_preference(node: Node, run: Command) 
 
 def test_help_is_there_for_every_command(run: Command) -> None:
     overview = run("--help").out.decode()
-    assert "..." not in overview.partition("Commands:")[2], "a summary is too long for its line"
+    assert "..." not in overview[overview.index("Run servers:\n  serve ") :], "a summary is too long for its line"
     for command in (
         "serve",
         "put",

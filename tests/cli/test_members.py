@@ -179,7 +179,7 @@ def test_status_shows_hints_transfers_and_what_differs(node: StatusNode, run: Co
             "tombstones": {"waiting": 2, "reason": "n2 cannot be reached"},
         }
     ]
-    assert run("status").out.decode().splitlines()[8:-2] == [
+    assert run("status").out.decode().splitlines()[9:-2] == [
         "",
         "writes kept for other nodes (hints):",
         "target  count   size  reason",
@@ -216,3 +216,13 @@ def test_json_of_a_refused_request_has_its_code_and_numbers(node: StatusNode, ru
             "details": {"needed": 2, "reachable": 1},
         }
     }
+
+
+def test_leave_wait_fails_if_somebody_cancels_the_departure(node, run, monkeypatch):
+    monkeypatch.setattr("dynafast.cli.members.SPREAD_S", 0)
+    up, leaving = status(address=node.address), status(status="leaving")
+    node.statuses = [up, leaving, status(status="left")]  # the first node had not heard of it yet
+    assert run("leave", "n1", "--wait").status == 0
+    node.statuses = [leaving, up, up]
+    done = run("leave", "n1", "--wait")
+    assert (done.status, done.err) == (4, "dynafast: conflict: the departure of n1 was cancelled\n")

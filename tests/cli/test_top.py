@@ -11,8 +11,11 @@ from contextlib import suppress
 import pytest
 import redis
 
+from dynafast.client.calls import Call
+from dynafast.dynamodb.layout import JANITOR_KEY, shard_of
 from dynafast.errors import DynafastError
 from dynafast.testing import Cluster
+from dynafast.wording import key_label
 
 ODD, ODD_TEXT = b"odd:\x1b[2J[red]\xff\n", r"odd:\x1b[2J[red]\xff\x0a"
 
@@ -45,6 +48,7 @@ def test_usage_names_the_prefix_with_half_of_the_bytes_among_all_kinds_of_key(ru
     first = found["prefixes"][0]
     assert (first["prefix"], first["keys"], first["ttl_share"]) == ("page:", 400, 1)
     assert first["share"] == pytest.approx(0.5, abs=0.01)
+    assert (found["ttl_share"], found["ttl_bytes_share"]) == (400 / 2404, first["share"])
     others = {(row["prefix"], row["kind"], row["records"]) for row in found["prefixes"] if row["keys"] == 1}
     assert others == {
         ("cart:", "items", 600),
@@ -53,8 +57,8 @@ def test_usage_names_the_prefix_with_half_of_the_bytes_among_all_kinds_of_key(ru
         ("seats:", "atomic items", 1),
         ("user:", "database 3", 1),
     }
-    assert found["largest"][0] == {"key": "cart:ada", "kind": "items", "bytes": 48_000}
-    assert found["most_siblings"] == [{"key": ODD_TEXT, "kind": "ordinary", "siblings": 3}]
+    assert found["largest"][0] == {"key": "cart:ada", "label": "cart:ada", "kind": "items", "bytes": 48_000}
+    assert found["most_siblings"] == [{"key": ODD_TEXT, "label": ODD_TEXT, "kind": "ordinary", "siblings": 3}]
     inside = run("usage", "--json", "--prefix", "page:").object["prefixes"]
     assert {row["prefix"]: row["keys"] for row in inside} == {"page:0:": 200, "page:1:": 200}
 
@@ -74,15 +78,18 @@ def test_usage_samples_by_default_and_says_so(run, monkeypatch):
         ("get seats:1", "dynafast items --atomic KEY"),
         ("get --atomic page:0:0", "leave out --atomic"),
         ("get gone:1", "not found"),
-        ("count --prefix stock:", "add --atomic"),
-        ("count --prefix cart:", "add --items"),
-        ("count --prefix seats:", "add --atomic --items"),
+        ("count --prefix stock:", "only --atomic"),
+        ("count --prefix cart:", "only --items"),
+        ("count --prefix seats:", "use --atomic --items"),
+        ("scan --prefix stock:", "only --atomic"),
+        ("scan --values --prefix cart:", "only --items"),
+        ("scan --atomic --prefix page:", "neither --atomic nor --items"),
     ],
 )
 def test_a_miss_mentions_other_kinds_of_key(run, words, hint, monkeypatch):
     monkeypatch.setattr("dynafast.cli.kinds.LOOK_S", 30)
     done = run(*words.split())
-    assert (done.status, done.out) in ((1, b""), (0, b"0\n"))
+    assert (done.status, done.out) in ((1, b""), (0, b"0\n" if "count" in words else b""))
     assert done.err.endswith(f"{hint}\n")
 
 
@@ -105,6 +112,33 @@ def test_top_is_live_on_a_terminal_and_keys_stay_text(cluster):
     os.close(far)
     assert (top.returncode, shown.count(b"hot key") >= 2) == (0, True)
     assert ODD_TEXT.encode() in shown
+
+
+def test_usage_asks_for_many_partitions_at_once(run, monkeypatch):
+    steps, usage = [], Call.usage
+    monkeypatch.setattr(Call, "usage", lambda call, **given: steps.append(len(given["pages"])) or usage(call, **given))
+    assert run("usage", "--all", "--json").object["keys"] == 1805
+    assert max(steps) > 4
+
+
+def test_top_fits_80_columns_and_names_the_keys_of_the_gateway(cluster, run, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    shard = b"orders/0123456789ab/items/17"
+    assert shard_of(shard)
+    with cluster.client() as client:
+        for _ in range(100):
+            client.atomic.sorted_map(shard).get("a")
+            client.get("orders" * 30)
+    shown = run("top", "--prefix", "orders").out.decode()
+    assert "orders table #17" in shown
+    assert max(map(len, shown.splitlines())) <= 80
+    assert (key_label("atomic items", JANITOR_KEY), key_label("items", shard)) == ("gateway janitor", shard.decode())
+
+
+def test_plan_shows_each_disk_and_a_node_that_stays_can_be_told_so(run):
+    rows = run("plan", "join").out.decode().partition("free after\n")[2].splitlines()
+    assert [(row.split()[0], row[-1]) for row in rows] == [("n1", "B"), ("n2", "B"), ("n3", "B"), ("(new)", "-")]
+    assert run("leave", "n2", "--cancel", "--wait").out == b"cancel leave n2: done\n"
 
 
 def test_redis_py_reads_the_client_list(cluster):

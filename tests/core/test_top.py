@@ -201,3 +201,10 @@ def test_a_token_sees_only_names_within_its_prefix():
 @pytest.mark.parametrize("fields", [("", 0, None), (b"", 16, None), (b"", -1, None), (b"", 0, 1), (b"", 1, bytes(9))])
 def test_a_malformed_usage_request_is_refused(fields):
     assert Cluster(1).client(0).ask(Op.USAGE, *fields)[2] == "bad-request"
+
+
+def test_the_slowest_requests_of_the_last_minute_come_first():
+    entry = {"op": "get", "key": b"k", "kind": "ordinary", "client": None, "error": None, "waits": []}
+    slow = [entry | {"age_ms": age, "took_us": ms * 1000} for age, ms in [(90_000, 900), (9000, 500), (5, 11), (1, 10)]]
+    response = {"requests": 0, "window_ms": 1, "keys": [], "clients": [], "slow": slow}
+    assert [row["ms"] for row in merge({"n1": response}, 2)["slow"]] == [500, 11]

@@ -45,6 +45,8 @@ def tab(browser: Browser, page: str) -> Iterator[Page]:
 def test_the_page_shows_every_node_and_fits_on_a_phone(tab: Page) -> None:
     expect(tab.locator("#health")).to_have_text("All nodes are up", timeout=WAIT_MS)
     assert tab.locator("#nodes h3").all_inner_texts() == [f"n{number}\nup" for number in (1, 2, 3, 4)]
+    expect(tab.locator("#nodes .stored").first).to_contain_text("B free")
+    expect(tab.locator("#rate .hint")).to_contain_text(" s, peak")
     assert tab.locator("#ring .node.up").count() == 4
     assert tab.locator("#ring .bands path").count() == 4
     assert tab.evaluate("document.documentElement.scrollWidth") == 360

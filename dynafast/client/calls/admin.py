@@ -53,10 +53,19 @@ class AdminCalls(ScanCalls):
         return [response if isinstance(response, DynafastError) else response.result for response in responses]
 
     def usage(
-        self, *, at: str, prefix: bytes, partition: int, cursor: bytes | None
-    ) -> Generator[Step, Any, dict[str, Any]]:
-        """Return the sizes of the next keys of a partition, from its replica at the address *at*."""
-        return (yield from self._done(at, Request(Op.USAGE, (prefix, partition, cursor))))
+        self, *, prefix: bytes, pages: Sequence[tuple[str, int, bytes | None]]
+    ) -> Generator[Step, Any, list[Any | DynafastError]]:
+        """Ask for the sizes of the next keys of several partitions at once. Return the response or the error of each.
+
+        Each of *pages* has the address of a replica, the partition, and the cursor.
+        """
+
+        def begin(address: str, partition: int, cursor: bytes | None) -> Exchange[Done]:
+            request = Request(Op.USAGE, (prefix, partition, cursor))
+            return Exchange(self._core, request, self._deadline, self._owner, only=address)
+
+        responses = yield from self._together(begin, pages)
+        return [response if isinstance(response, DynafastError) else response.result for response in responses]
 
     def leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
         """Tell a member to hand over its data and leave the cluster."""

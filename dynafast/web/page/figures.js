@@ -37,20 +37,25 @@ export function duration(seconds) {
 }
 
 export function size(bytes) {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  const units = ["B", "kB", "MB", "GB", "TB"]; // as on the command line
   let i = 0;
-  for (; bytes >= 1024 && i < units.length - 1; i++) bytes /= 1024;
+  for (; bytes >= 999.5 && i < units.length - 1; i++) bytes /= 1000;
   return `${i && bytes < 10 ? bytes.toFixed(1) : Math.round(bytes)} ${units[i]}`;
 }
 
+export const elapsed = (seconds) => (seconds < 100 ? `${Math.round(seconds)} s` : `${Math.round(seconds / 60)} min`);
+
+/** Return how many seconds a chart of points at these times spans. */
+export const span = (times) => Math.max(10, times.length ? times.at(-1) - times[0] : 0);
+
 /** Return a chart of one or two rows of numbers, null where there is none. The first row is filled to the ground. */
-export function chart(rows, label) {
-  const length = Math.max(12, rows[0].length);
+export function chart(times, rows, name) {
+  const label = `${name} in the last ${elapsed(span(times))}`;
   const top = Math.max(1e-9, ...rows.flat().filter((value) => value !== null)) * 1.08;
   const svg = make("svg", { class: "chart", viewBox: "0 0 100 30", preserveAspectRatio: "none", role: "img", "aria-label": label });
   rows.forEach((row, number) => {
     const points = row.flatMap((value, i) =>
-      value === null ? [] : [`${(100 - ((row.length - 1 - i) * 100) / (length - 1)).toFixed(1)},${(29 - (28 * value) / top).toFixed(1)}`],
+      value === null ? [] : [`${(100 - ((times.at(-1) - times[i]) * 100) / span(times)).toFixed(1)},${(29 - (28 * value) / top).toFixed(1)}`],
     );
     if (points.length < 2) return;
     if (number === 0) {

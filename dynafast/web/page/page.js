@@ -1,12 +1,12 @@
 // The live page: asks the web process once a second, and shows what has changed.
 
-import { chart, duration, gained, plus, quantile, rate, size, total } from "./figures.js";
+import { chart, duration, elapsed, gained, plus, quantile, rate, size, span, total } from "./figures.js";
 import { Ring, colour, fill, make } from "./ring.js";
 import { hideTop, showTop } from "./top.js";
 
 const PERIOD_MS = 1000;
 const ANSWER_MS = 8000;
-const POINTS = 300; // of each chart: about five minutes
+const SPAN_MAX_S = 300; // of each chart
 const WINDOW = 5; // latencies are those of the last so many answers
 const VALUE_SHOWN = 200;
 const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "range"];
@@ -14,7 +14,7 @@ const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "r
 const $ = (id) => document.getElementById(id);
 const ring = new Ring($("ring"));
 const history = []; // the last answers, the oldest first
-const newTrend = () => ({ rates: [], p50s: [], p99s: [] });
+const newTrend = () => ({ times: [], rates: [], p50s: [], p99s: [] });
 const overall = newTrend();
 const charts = new Map(); // node name -> its trend
 let asked = null; // the key that is shown
@@ -86,10 +86,12 @@ function show(state) {
 
 /** Add a point to a trend: a rate, and the latencies of a histogram. */
 function extend(trend, perSecond, buckets) {
+  const now = performance.now() / 1000;
+  trend.times.push(now);
   trend.rates.push(perSecond);
   trend.p50s.push(quantile(buckets, 0.5));
   trend.p99s.push(quantile(buckets, 0.99));
-  for (const row of Object.values(trend)) if (row.length > POINTS) row.shift();
+  while (now - trend.times[0] > SPAN_MAX_S) for (const row of Object.values(trend)) row.shift();
 }
 
 const latest = (trend) => [trend.rates, trend.p50s, trend.p99s].map((row) => row.at(-1) ?? null);
@@ -102,10 +104,10 @@ function showOverview({ available_partitions: available, cluster }) {
   fill($("available").tBodies[0], ...["ordinary", "atomic"].map((kind) =>
     make("tr", {}, make("th", { scope: "row" }, kind), share(available[kind]?.read), share(available[kind]?.write))));
   const [requests, p50, p99] = latest(overall);
-  const peak = (row, format) => make("p", { class: "hint" }, `Peak in this chart: ${format(Math.max(0, ...row) || null)}`);
-  fill($("rate"), make("b", {}, rate(requests)), chart([overall.rates], "Requests per second over time"), peak(overall.rates, rate));
+  const peak = (row, format) => make("p", { class: "hint" }, `Last ${elapsed(span(overall.times))}, peak ${format(Math.max(0, ...row) || null)}`);
+  fill($("rate"), make("b", {}, rate(requests)), chart(overall.times, [overall.rates], "Requests per second"), peak(overall.rates, rate));
   fill($("latency"), make("b", {}, `${duration(p50)} / ${duration(p99)}`),
-    chart([overall.p99s, overall.p50s], "Latencies over time"), peak(overall.p99s, duration));
+    chart(overall.times, [overall.p99s, overall.p50s], "Latencies"), peak(overall.p99s, duration));
 }
 
 function word(node) {
@@ -155,18 +157,20 @@ function showNodes(state, last, first, seconds) {
       const [requests, p50, p99] = latest(rows);
       const dot = make("span", { class: "dot" });
       dot.style.setProperty("--colour", colour(number));
-      const stored = `${node.partitions} partitions · ${size(node.bytes)}`;
+      const free = node.disk ? ` · ${size(node.disk.free)} free` : ""; // earlier releases do not tell
+      const stored = `${node.partitions} partitions · ${size(node.bytes)}${free}`;
+      const charted = node.answers ? ` · last ${elapsed(span(rows.times))}` : "";
       const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hint.target === node.name);
       const waiting = kept.reduce((sum, hint) => sum + hint.count, 0).toLocaleString("en");
       const card = make("li", { class: up(node) ? "up" : node.answers ? "busy" : "down" },
         make("h3", {}, dot, node.name, make("em", {}, word(node))),
-        make("p", { class: "where" }, node.address));
+        make("p", { class: "where" }, node.address + charted));
       if (node.answers) {
         card.append(
           make("dl", {},
-            make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart([rows.rates], "Requests per second over time")),
-            make("div", {}, make("dt", {}, "p50 / p99"), make("dd", {}, `${duration(p50)} / ${duration(p99)}`), chart([rows.p99s, rows.p50s], "Latencies over time"))),
-          make("p", { class: "stored", title: "Partitions whose first replica it is, and the size of all its replicas" }, stored));
+            make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart(rows.times, [rows.rates], "Requests per second")),
+            make("div", {}, make("dt", {}, "p50 / p99"), make("dd", {}, `${duration(p50)} / ${duration(p99)}`), chart(rows.times, [rows.p99s, rows.p50s], "Latencies"))),
+          make("p", { class: "stored", title: "Partitions whose first replica it is, the size of all its replicas, and the free space on its disk" }, stored));
       } else card.append(make("p", { class: "stored" }, `Other nodes hold ${waiting} hints for it.`));
       return card;
     }),

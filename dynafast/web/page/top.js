@@ -1,6 +1,6 @@
 // Shows the hot keys and the slow requests: the report of `dynafast top --json`.
 
-import { duration, rate } from "./figures.js";
+import { duration, elapsed, rate } from "./figures.js";
 import { fill, make } from "./ring.js";
 
 const CAUSES_SHOWN = 3;
@@ -8,7 +8,6 @@ const CAUSES_SHOWN = 3;
 const $ = (id) => document.getElementById(id);
 const say = (id, text) => fill($(id), new Text(text));
 const percent = (share) => `${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`;
-const age = (seconds) => (seconds < 100 ? `${Math.round(seconds)} s` : `${Math.round(seconds / 60)} min`);
 
 function row(key, note, ...cells) {
   const name = make("th", { scope: "row", title: key }, make("small", {}, note), " ", make("code", {}, key ?? ""));
@@ -17,10 +16,10 @@ function row(key, note, ...cells) {
 
 export function showTop({ keys, slow, causes, missing }) {
   fill($("hot").tBodies[0], ...keys.map((it) =>
-    row(it.key, it.kind === "ordinary" ? "" : it.kind, rate(it.requests_per_s), percent(it.share))));
+    row(it.label, it.kind === "ordinary" || it.label !== it.key ? "" : it.kind, rate(it.requests_per_s), percent(it.share))));
   const without = Object.keys(missing).join(", ");
   say("hot-note", `${keys.length ? "Sampled over" : "None in"} the last 10 s${without && `, without ${without}`}.`);
-  fill($("slow").tBodies[0], ...slow.map((it) => row(it.key, it.op, it.node, age(it.age_s), duration(it.ms / 1000), it.summary)));
+  fill($("slow").tBodies[0], ...slow.map((it) => row(it.label, it.op, it.node, elapsed(it.age_s), duration(it.ms / 1000), it.summary)));
   const blamed = causes.slice(0, CAUSES_SHOWN).map((it) => `${it.cause} ${it.node} ${percent(it.share)}`).join(", ");
   say("causes", blamed ? `In the last minute: ${blamed}` : "None in the last minute.");
 }
