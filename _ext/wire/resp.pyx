@@ -35,13 +35,15 @@ cdef enum Progress:                 # of the present command
 
 cdef Py_ssize_t _COMMAND_MAX = FRAME_MAX
 
-__all__ = ["ALTERNATIVE", "BEATEN", "TRIES_MAX", "RespConnection", "Typed", "run_directly"]
+__all__ = ["ALTERNATIVE", "BEATEN", "TRIES_MAX", "WINDOW_MAX", "RespConnection", "Typed", "run_directly"]
 
 include "resp_encoder.pxi"          # replies as bytes
 include "resp_order.pxi"            # the order of replies, and of commands on one key
 include "resp_keys.pxi"             # operations on one key, atomic or last-write-wins
 include "resp_direct.pxi"           # commands that are just such operations
 include "resp_steps.pxi"            # commands that are generators
+
+WINDOW_MAX = WINDOW
 
 
 cdef inline bint _named(const Argument *argument, const char *name, Py_ssize_t size) noexcept:
@@ -79,6 +81,9 @@ cdef class RespConnection(Connection):
     cdef public bytes key_prefix    # what its keys begin with at the nodes
     cdef public object session      # the node keeps the other state of the connection here
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
+    cdef public int window          # how many requests may be in flight, up to `WINDOW_MAX`
+    cdef bint draining              # see `drain`
+    cdef bint discarding            # see `discard_input`
     cdef readonly uint64_t number
     cdef uint64_t writes            # number of the last write
     cdef uint64_t time              # the latest timestamp in responses of other coordinators
@@ -107,6 +112,7 @@ cdef class RespConnection(Connection):
         self.reader = CommandReader()
         self.role_code = CLIENT
         self.protocol = 2
+        self.window = WINDOW
         self.key_prefix = b""
 
     # ---- what the shell calls
@@ -120,6 +126,28 @@ cdef class RespConnection(Connection):
     def commands(self):
         """How many commands the client has sent."""
         return self.tail
+
+    @property
+    def in_flight(self):
+        """How many commands have begun, and have no reply yet."""
+        return self.tail - self.head
+
+    def drain(self):
+        """Keep serving, and close as soon as the client is between two pipelines, and outside a transaction."""
+        self.draining = True
+        self._close_if_drained()
+
+    def discard_input(self):
+        """Begin no more commands, but keep reading until `close`.
+
+        Closing a socket with unread input resets the connection, which can destroy replies that are on their way.
+        """
+        self.draining, self.discarding = False, True
+
+    cdef inline int _close_if_drained(self) except -1:
+        if self.draining and self.head == self.tail and not (self.rest.size or self.reader.skipping or self.in_multi):
+            self.finish()
+        return 0
 
     def quit(self):
         """Handle no input after the present command, and close the connection once that has its reply."""
@@ -140,7 +168,7 @@ cdef class RespConnection(Connection):
         cdef Py_ssize_t used
         if self.closing or self.lost or self.ending:
             return 0
-        if self.rest.size == 0 and not self.full:
+        if self.rest.size == 0 and not self.full and not self.draining:     # a drain looks for input in `rest`
             used = self._run(data, size)
             if used < size:
                 put_raw(self.rest, data + used, size - used)
@@ -168,6 +196,7 @@ cdef class RespConnection(Connection):
 
     cdef int _run_rest(self) except -1:
         self.rest.drop(self._run(self.rest.data, self.rest.size))
+        self._close_if_drained()
         return self._count_rest()
 
     cdef int _count_rest(self) except -1:
@@ -177,7 +206,7 @@ cdef class RespConnection(Connection):
         return (id & SLOT_MASK) == (self.head & SLOT_MASK)
 
     cdef inline bint _may_send(self) noexcept:
-        return self.outstanding < WINDOW and not self.crowded()
+        return self.outstanding < self.window and not self.crowded()
 
     cdef inline bint _may_begin(self) noexcept:
         return self.tail - self.head < WINDOW and self.ready_bytes < READ_BELOW and self._may_send()
@@ -190,11 +219,11 @@ cdef class RespConnection(Connection):
         cdef int parsed
         self.full = False
         self.reader.most = _COMMAND_MAX if self.level else EARLY_MAX
-        while not self.ending:
+        while True:
             if self.batch is not None and not _continue_batch(self):
                 self.full = True
                 break
-            if at == end:
+            if at == end or self.ending or self.discarding:
                 break
             if not self._may_begin():
                 self.full = True
@@ -213,7 +242,7 @@ cdef class RespConnection(Connection):
                 self._lose(self.reader.problem)
         self.full = self.full or self.queued or bool(self.deferred)
         self.reader.release()
-        return size if self.ending else at - data
+        return size if self.ending or self.discarding else at - data
 
     cdef int _lose(self, str why) except -1:
         """Reply that the framing is lost, and close once all earlier commands have their replies."""

@@ -98,6 +98,7 @@ cdef int _close(RespConnection conn, Py_ssize_t slot, Buffer out) except -1:
         conn.head += 1
     if conn.ending and conn.head == conn.tail:
         conn.closing = True
+    conn._close_if_drained()
     if conn.out.size >= LARGE:
         conn.count_output()
     return conn.touch()

@@ -118,6 +118,12 @@ APART: dict[str, Kind] = {
         {"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "sick": ({"sick": 1}, BUSY | {"keys": 40}, {"think_ms": 300, "timeout_ms": 5000}),  # one machine, all the time
+    "overload": (  # a batch job keeps one node busy, and no request may fail
+        {"overload": 1},
+        BUSY | {"keys": 120, "only_busy": True},
+        # Only the job has atomic keys. On a shared one, the busy node can lose races until its outcome is unknown.
+        {"think_ms": 300, "timeout_ms": 5000, "odd_quorum": 0.0, "particular": 0.0, "atomic": 0.0},
+    ),
 }
 # One run in ten is of each of these kinds, or else one in so many.
 ONE_IN = {
@@ -188,6 +194,8 @@ def draw(
     build_count = swarm.choice([BUILD_COUNT] * 5 + [2])
     tour = swarm.choice([0] * 5 + [3])
     rare = _draw_kind(world) if faults is None and nodes > 2 else None
+    if rare is APART["overload"] and workloads:  # that fault does not strike beside them
+        rare = None
     if "dynamodb" in workloads:
         rare = _for_gateways(nodes, faults, is_alone=len(workloads) == 1)
     seldom = {"mute": swarm, **{name: world.random(name) for name in SELDOM - {"mute"}}}

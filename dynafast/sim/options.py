@@ -50,6 +50,7 @@ class Options:
     build_count: int  # records that a node reads in a tick to build its trees after a start
     blind: bool = False  # whether every key is of a kind with writes that have no context
     sessions: bool = False  # whether every key is a session
+    only_busy: bool = False  # whether overload is the only fault, and the clients' timeouts and quorums allow for it
     cold_copies: bool = False  # whether a machine that is stopped leaves a copy of its disk
     cache_bytes: int  # of the records that a node keeps in memory
     digest_bytes: int  # of its digest cache, which it uses once the records do not fit
@@ -61,6 +62,11 @@ class Options:
     workloads: tuple[str, ...] = ()  # that run beside the clients
     feed: FeedLimits | None = None  # None: the change feed is off
     weights: dict[str, int] = field(default_factory=dict)  # fault -> how often it strikes, relative to the others
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether no call may fail."""
+        return not self.weights or self.only_busy
 
     def lines(self) -> list[str]:
         """Return one line per option."""

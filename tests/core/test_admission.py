@@ -131,3 +131,22 @@ def test_refused_write_is_reported_and_the_next_piece_runs() -> None:
 
 def test_p99_is_the_smallest_sample_that_99_of_100_do_not_exceed() -> None:
     assert [p99(range(1, count + 1)) for count in (1, 100, 101, 200)] == [1, 99, 100, 198]
+
+
+@pytest.mark.parametrize(
+    ("gap_ms", "running", "starved", "is_busy"),
+    [
+        pytest.param(200, 1, 0, True, id="long turns"),
+        pytest.param(200, 0.2, 0.8, True, id="long turns on a shared core"),
+        pytest.param(25, 1, 0, False, id="full load in short turns"),
+        pytest.param(400, 0.2, 0, False, id="mostly frozen"),
+        pytest.param(400, 0.03, 0.97, False, id="hardly given a core"),
+    ],
+)
+def test_a_node_is_busy_only_if_its_requests_delay_its_ticks(gap_ms, running, starved, is_busy):
+    loop = Loop(load=running, starved=starved)
+    for _ in range(20):
+        loop.now_ns += gap_ms * MS
+        loop.cpu_ns += round(running * gap_ms * MS)
+        loop.admission.tick(loop.now_ns)
+    assert loop.admission.busy_ns == (loop.now_ns if is_busy else 0)

@@ -4,9 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from dynafast._ext.wire.resp import WINDOW_MAX
 from dynafast.core.members.health import Fault, Health
 from dynafast.core.members.outliers import WINDOW, Outliers
 from dynafast.core.members.readiness import Readiness
+from dynafast.core.redis import backpressure, draining
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import MS, Cluster, ColdStore
@@ -210,6 +212,110 @@ def test_a_port_that_needs_no_other_node_keeps_its_clients():
     run_ms(cluster, 5_000)
     assert (master(cluster.members[0]), master(cluster.members[0], all_atomic=False)) == (None, 0)
     assert pipe.ask(b"SET", b"key", b"value") == "OK"
+
+
+def test_a_short_loss_of_the_network_moves_no_client():
+    cluster = with_ports(3)
+    pipe = RedisPipe(cluster.members[0])
+    cut(cluster, 0, [1, 2])
+    run_ms(cluster, 1_800)
+    heal(cluster)
+    run_ms(cluster, 3_000)
+    assert (master(cluster.members[0]), pipe.connection.lost) == (0, False)
+
+
+def test_one_broken_link_moves_no_client():
+    cluster = with_ports(3)
+    cut(cluster, 0, [1])
+    run_ms(cluster, 6_000)
+    assert [master(member) for member in cluster.members] == [0, 1, 2]
+
+
+@pytest.fixture
+def leaving():
+    """A Sentinel client's connection to a node that steps down within half a second. A write takes 20 ms there."""
+    cluster = with_ports(3)
+    cluster.delays = {("n0", "n1"): 20 * MS, ("n0", "n2"): 20 * MS}
+    member = cluster.members[0]
+    assert master(member) == 0
+    member.node.runner.task(Health)._diagnose = lambda **_: Fault.SLOW
+    return RedisPipe(member, all_atomic=True)
+
+
+def last_replies(pipe, limit_ms):
+    pipe.member.cluster.run_until(lambda: pipe.connection.lost, limit_ms=limit_ms)
+    return pipe.answers()
+
+
+def test_a_node_that_steps_down_finishes_the_pipeline(leaving):
+    leaving.send_raw(resp.command(b"INCR", b"key") * 60)
+    assert last_replies(leaving, 2_500) == list(range(1, 61))
+
+
+def test_a_node_that_steps_down_waits_for_the_rest_of_a_transaction_and_of_a_command(leaving):
+    for piece in b"MULTI\r\n", b"INCR key\r\nEXEC\r\nPI":
+        leaving.send_raw(piece)
+        run_ms(leaving.member.cluster, 800)
+    leaving.send_raw(b"NG\r\nPING\r\n")
+    assert last_replies(leaving, 100) == ["OK", "QUEUED", [1], "PONG", "PONG"]
+
+
+def test_an_endless_pipeline_is_cut_with_a_reply_for_each_command_that_was_applied(leaving):
+    leaving.send_raw(resp.command(b"INCR", b"key") * 5_000)
+    replies = last_replies(leaving, 4_500)
+    applied = int(RedisPipe(leaving.member.cluster.members[1], all_atomic=True).ask(b"GET", b"key"))
+    assert replies == list(range(1, applied + 1))
+
+
+def test_a_command_that_does_not_end_keeps_no_connection_open(leaving):
+    leaving.connection.window = 1
+    leaving.send(b"DEL", *(b"%d" % number for number in range(2_000)))
+    assert last_replies(leaving, draining.LIMIT_NS // MS + 1_000) == []
+
+
+def test_a_closing_connection_finishes_a_command_on_more_keys_than_its_window():
+    pipe = RedisPipe(Cluster(1).members[0])
+    pipe.send(b"MSET", *(b"%d" % number for number in range(4 * WINDOW_MAX)))
+    pipe.connection.finish()
+    assert last_replies(pipe, 1_000) == ["OK"]
+
+
+# ---- busy nodes
+
+
+def test_a_busy_node_begins_fewer_commands_until_it_has_recovered():
+    cluster = Cluster(1)
+    member = cluster.members[0]
+    pipe = RedisPipe(member, all_atomic=True)
+
+    def begun_at_once(pipe):
+        pipe.send(b"MSET", *(b"%d" % number for number in range(80)))
+        begun = pipe.connection.outstanding
+        assert pipe.wait(1) == ["OK"]
+        return begun
+
+    usual = begun_at_once(pipe)
+    for _ in range(10):
+        member.node.runner.admission.busy_ns += 100 * MS
+        run_ms(cluster, 100)
+    assert begun_at_once(pipe) == begun_at_once(RedisPipe(member, all_atomic=True)) == backpressure.WINDOW_MIN < usual
+    run_ms(cluster, 5_500)
+    assert pipe.connection.window == WINDOW_MAX
+
+
+@pytest.mark.parametrize(
+    ("busy_ms", "is_slow"),
+    [([300, 0, 0, 0], False), ([0, 300, 0, 0], False), ([0, 0, 300, 0], True), ([20] * 4, True)],
+    ids=["busy then", "reported with the next", "busy at other times", "hardly busy"],
+)
+def test_a_delay_counts_unless_the_peer_was_busy_meanwhile(busy_ms, is_slow):
+    entry, outliers, total_ms = Cluster(1).members[0].node.cluster.own, Outliers(), 5_000
+    for took_ms, more_ms in zip([300, 1, 1, 1] * 8, busy_ms * 8, strict=True):
+        total_ms += more_ms
+        outliers.record(b"a" * 8, MS)
+        outliers.record(b"b" * 8, took_ms * MS, total_ms * MS)
+    outliers.judge([replace(entry, id=name.encode() * 8, host=name) for name in "ab"], 0)
+    assert bool(outliers.slow) == is_slow
 
 
 # ---- slow nodes

@@ -11,6 +11,9 @@ Time that the event loop spends waiting for a core is not idle. Where processes 
 seem to need less, the more they are starved, and background work would take even more. While a node has no clients,
 there is nobody to protect, and that time does not count.
 
+The same measurement tells when the node is *busy*: its requests leave no idle time, and delay its ticks. A node that is
+frozen, swapping or hardly given a core has late ticks too, but spends little CPU time, so it is not busy.
+
 The shell provides the stopwatch, so the simulator can provide a deterministic one.
 """
 
@@ -31,6 +34,8 @@ PAUSE_MAX_NS = 250_000_000  # the longest wait that one piece causes, such as on
 GUARANTEED = 0.2  # of the event loop's time
 HEADROOM = 1.5  # times the CPU time that requests use is kept for them, so that their load can grow
 LOAD_WINDOW_NS = 100_000_000
+BUSY_GAP_NS = 50_000_000  # between two ticks of a busy node
+BUSY_CPU = 0.1  # the part of a core that its requests get at least, however long they wait for it
 WINDOW_NS = 500_000_000  # of the latencies and the time used that ``status`` shows
 SAMPLES_MIN_COUNT = 20  # a window with fewer requests has no meaningful p99
 
@@ -59,6 +64,7 @@ class Admission:
     Attributes:
         share: the part of the event loop's time that background work may have at present, 0 to 1.
         alone: whether the last window had next to no requests.
+        busy_ns: for how long the node has been busy since its start.
     """
 
     def __init__(
@@ -77,6 +83,7 @@ class Admission:
         self._refused = refused
         self.share = min(self._limit, GUARANTEED)
         self.alone = False
+        self.busy_ns = 0
         self._queues: deque[deque[Piece]] = deque([deque(), deque()])  # they take turns
         self._bulk, self._awaited = self._queues
         self._armed = False  # whether the shell will call `_slice`
@@ -86,6 +93,7 @@ class Admission:
         self._used_ns = self._used_cpu_ns = 0  # by all pieces so far
         self._load_mark = (self._credited_ns, cpu_ns, starved_ns())  # the CPU time is that of everything but pieces
         self._window_mark = (self._credited_ns, 0)  # the time, and `_used_ns`
+        self._ticked_ns, self._has_late_tick = self._credited_ns, False
         self._used_share = self._p99_ns = 0.0
 
     @property
@@ -131,12 +139,18 @@ class Admission:
     def tick(self, _now_ns: int) -> None:
         """Set the share from the recent load."""
         now_ns, cpu_ns = self._stopwatch()
+        if now_ns - self._ticked_ns >= BUSY_GAP_NS:
+            self._has_late_tick = True
+        self._ticked_ns = now_ns
         since_ns, before_ns, starved_ns = self._load_mark
         if now_ns - since_ns >= LOAD_WINDOW_NS:
             self._load_mark = (now_ns, cpu_ns - self._used_cpu_ns, self._starved_ns())
-            waited_ns = 0 if self.alone else max(0, self._load_mark[2] - starved_ns)
-            load = (self._load_mark[1] - before_ns + waited_ns) / (now_ns - since_ns)
-            self.share = min(self._limit, max(GUARANTEED, 1 - HEADROOM * load))
+            running = (self._load_mark[1] - before_ns) / (now_ns - since_ns)
+            load = running + max(0, self._load_mark[2] - starved_ns) / (now_ns - since_ns)
+            self.share = min(self._limit, max(GUARANTEED, 1 - HEADROOM * (running if self.alone else load)))
+            if self._has_late_tick and HEADROOM * load >= 1 and running >= BUSY_CPU:
+                self.busy_ns += now_ns - since_ns
+            self._has_late_tick = False
         since_ns, before_ns = self._window_mark
         if now_ns - since_ns >= WINDOW_NS:
             self._window_mark = (now_ns, self._used_ns)

@@ -1,6 +1,7 @@
 """Decides whether clients are better off at another node, and which members are slow.
 
 * A node whose store refuses writes keeps its clients, and relays their writes (`relays_writes` in ``relay.pyx``).
+* A node that is busy with requests keeps its clients, and slows them down (`dynafast.core.redis.backpressure`).
 * A node with a lasting `Fault` *steps down*: it sends Redis clients elsewhere (`dynafast.core.redis.failover`).
 
 Only a fault of the node's own counts. With two of four nodes down, the other two stay, and serve the keys that they
@@ -25,8 +26,7 @@ CHECK_NS = 500_000_000
 LASTING_NS = 2_000_000_000  # a node steps down once a fault has lasted this long
 RETURN_NS = 10_000_000_000  # and returns after this long without one, so that a flapping link attracts no clients
 RELAY_NS = 5_000_000_000  # writes are relayed for this long after the store has last refused one
-MISSED_HOSTS = 2  # one broken link is the fault of neither end
-VOTES_MIN = 2  # likewise, one slow link
+BAD_LINKS_MIN = 2  # one broken or slow link is the fault of neither end
 REDIS_SETTINGS = ("redis", "resp")
 
 
@@ -71,15 +71,16 @@ class Health(BackgroundTask):
     # ---- what peers exchange in responses to heartbeats
 
     def report(self) -> list[object]:
-        """Return how many hosts this node reaches, which peers it finds slow, and its ports that take Redis clients."""
+        """Return this node's reached hosts, slow peers, ports that take Redis clients, and total time as busy."""
         requests = self.runner.requests
         serves = self.cluster.own.status is Status.UP and not (requests.starting or requests.draining)
         ports = self.redis_ports() if serves and not self.stepped_down else {}
-        return [self.reached_hosts, list(self.outliers.slow), ports]
+        return [self.reached_hosts, list(self.outliers.slow), ports, self.runner.admission.busy_ns]
 
     def hear(self, peer: Peer, report: Any, took_ns: int) -> None:
         """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
-        self.outliers.record(peer.id, took_ns)
+        tells_load = isinstance(report, list) and len(report) > 3 and is_uint(report[3])
+        self.outliers.record(peer.id, took_ns, report[3] if tells_load else 0)
         match report:
             case [int(hosts), list(slow), dict(ports), *_] if all(map(is_uint, ports.values())):
                 self._reports[peer.id] = _Report(hosts, frozenset(filter(is_node_id, slow)), ports)
@@ -131,7 +132,8 @@ class Health(BackgroundTask):
         return {
             entry.id
             for entry in members
-            if votes[entry.id] >= VOTES_MIN and 2 * votes[entry.id] > sum(voter.host != entry.host for voter in voters)
+            if votes[entry.id] >= BAD_LINKS_MIN
+            and 2 * votes[entry.id] > sum(voter.host != entry.host for voter in voters)
         }
 
     def _diagnose(self, *, hosts: int) -> Fault | None:
@@ -141,7 +143,7 @@ class Health(BackgroundTask):
         if self.reached_hosts < majority(self.cluster.view.most) <= hosts - self.reached_hosts:
             return Fault.CUT_OFF
         most_hosts = max((report.hosts for id, report in self._reports.items() if self._is_usable(id)), default=0)
-        if most_hosts >= self.reached_hosts + MISSED_HOSTS:
+        if most_hosts >= self.reached_hosts + BAD_LINKS_MIN:
             return Fault.PARTLY_CUT_OFF
         return Fault.SLOW if self.cluster.me.slow else None
 

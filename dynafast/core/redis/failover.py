@@ -14,6 +14,7 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.health import REDIS_SETTINGS, Fault, Health
+from dynafast.core.redis.draining import Draining
 
 # A load balancer keeps sending clients back until its probes have failed, so connections are closed repeatedly.
 CLOSE_AGAIN_NS = 3_000_000_000
@@ -36,6 +37,7 @@ class Failover:
 
     def __init__(self, cluster: ClusterState, health: Health) -> None:
         self._cluster, self._health = cluster, health
+        self._draining = Draining()
         self._named_ns: dict[str, int] = {}  # port -> when this node last named itself to a Sentinel client
         self._closed_ns: dict[str, int] = {}  # port with another master -> when its connections were last closed
 
@@ -64,6 +66,7 @@ class Failover:
 
     def tick(self, now_ns: int, connections: Collection[RespConnection]) -> None:
         """Close those of the open *connections* that should move. Their commands in flight still get replies."""
+        self._draining.tick(now_ns)
         if not self._health.stepped_down:
             self._closed_ns.clear()
             return
@@ -75,7 +78,7 @@ class Failover:
                 self._closed_ns[setting] = now_ns
                 for connection in connections:  # subscribers that have come back would only lose messages
                     if connection.session.setting == setting and not (repeated and connection.subscriptions):
-                        connection.finish()
+                        self._draining.add(connection, now_ns)
 
     def _is_due(self, setting: str, now_ns: int) -> bool:
         fault, closed_ns = self._health.fault, self._closed_ns.get(setting)

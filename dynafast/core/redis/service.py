@@ -20,6 +20,7 @@ from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.access import CHECK_MS, Access
 from dynafast.core.members.health import Health
 from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.redis.backpressure import Backpressure
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_single, shaped
@@ -64,6 +65,7 @@ class Redis:
         self._script_runner = script_runner
         self._check_ns = 0
         self._turns = Turns()
+        self._backpressure = Backpressure()
         self._node = Services(
             cluster=cluster,
             runner=runner,
@@ -85,6 +87,7 @@ class Redis:
         node = self._node
         node.started_ns = node.started_ns or now_ns
         node.failover.tick(now_ns, node.connections)
+        self._backpressure.tick(now_ns, node.runner.admission.busy_ns, node.connections)
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
             self._turns.expire(now_ns)
@@ -97,6 +100,7 @@ class Redis:
         node = self._node
         connection = RespConnection(node.runner.requests, self, node.runner.random64())
         connection.session = Session(node, connection, all_atomic=all_atomic)
+        connection.window = self._backpressure.window
         node.access.welcome(connection)
         node.connections[connection] = None
         node.accepted += 1

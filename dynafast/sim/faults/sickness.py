@@ -11,6 +11,7 @@ from dynafast.sim.faults.registry import assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.world import MS
+from dynafast.sim.workloads.overload import BatchJob
 from dynafast.sim.workloads.sickness import Cure, Sickness, SickRun
 
 TURN_NS = 10 * MS  # how long a starved process runs at a time
@@ -84,3 +85,12 @@ def sick(sim: SimulatedCluster, rng: Random) -> str:
     else:
         sim.heal_later(NEVER, sickness(sim, host, rng))
     return f"{host.name} {sickness.__name__}"
+
+
+@fault("sickness")
+def overload(sim: SimulatedCluster, rng: Random) -> str:
+    """Overload one machine with a batch job, which looks like a sickness from outside."""
+    assume(not sim.faults["overload"] and not sim.options.workloads)  # workloads would not know the job's keys
+    host = a_host(sim, rng)
+    sim.lasting.append(BatchJob(sim, host, checked=sim.options.is_healthy).unrest)
+    return host.name

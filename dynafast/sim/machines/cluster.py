@@ -235,7 +235,7 @@ class SimulatedCluster:
         name = f"{verb} {outcome}"
         self.outcomes[name] += 1
         self.world.trace(name)
-        if not self.options.weights and outcome not in HEALTHY:
+        if self.options.is_healthy and outcome not in HEALTHY:
             raise ViolationError("healthy-serves", f"without any fault, a call has ended as {name!r}")
 
     def overdue(self, end: End, asked_ns: int, text: str) -> None:

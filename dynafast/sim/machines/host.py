@@ -248,7 +248,8 @@ class Process:
         self._stopped: Callable[[], None] | None = None  # called when the process has ended in good order
         self._work_rng = host.world.random(f"work/{host.name}/{host.lives}")
         self._worked_ns = 0
-        self._load = self._work_rng.choice([0.0, 0.5, 1.0])  # of the event loop, as the throttle sees it
+        self._load = self._work_rng.choice([0.0, 0.5, 0.65])  # of the event loop; with more, a pause would look busy
+        self._computed_ns = 0  # in `compute`
         self.node = Node(
             identity=who,
             own=own,
@@ -480,7 +481,13 @@ class Process:
     def _stopwatch(self) -> tuple[int, int]:
         if not self.host.starved:
             self._worked_ns += self._work_rng.randrange(PIECE_NS)
-        return self.world.now + self._worked_ns, int(self.world.now * self._load)
+        return self.world.now + self._worked_ns, int(self.world.now * self._load + self._computed_ns * (1 - self._load))
+
+    def compute(self, ns: int) -> None:
+        """Spend *ns* of CPU time on requests. Meanwhile the process handles no event."""
+        self.pause()
+        self._computed_ns += ns
+        self.world.after(ns, self.resume)
 
     # ---- ends
 

@@ -1,4 +1,4 @@
-"""Scenarios in which one of three machines stays sick. `SickRun` has their clients and their checks."""
+"""Scenarios in which one of three machines stays sick, or seems to. `SickRun` has their clients and their checks."""
 
 from random import Random
 
@@ -6,6 +6,7 @@ from dynafast.sim.faults.sickness import NARROW_RATES, narrowed, starved, unwrit
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.workloads.overload import BatchJob
 from dynafast.sim.workloads.sickness import Cure, SickRun
 
 
@@ -25,6 +26,12 @@ def one_link_narrow(stage: Stage) -> None:
 def one_disk_refuses_writes(stage: Stage) -> None:
     """A disk refuses writes. All clients are served, including the Redis client that stays with its node."""
     stage.sim.wait(SickRun(stage.sim, stage.hosts[0], unwritable, behind=False).unrest)
+
+
+@shaped(nodes=3)
+def one_node_busy(stage: Stage) -> None:
+    """A batch job delays a node's heartbeats. The node keeps its clients, and each command is applied once."""
+    stage.sim.wait(BatchJob(stage.sim, stage.hosts[0], checked=True).unrest)
 
 
 def _narrowest(sim: SimulatedCluster, host: Host, rng: Random) -> Cure:

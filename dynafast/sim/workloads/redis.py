@@ -1,5 +1,8 @@
 """A connection of a Redis client to the port of ``--resp``, in virtual time."""
 
+import re
+from collections.abc import Sequence
+
 from dynafast._ext.sim.wires import End
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import REDIS_CLIENTS, Owner
@@ -9,9 +12,15 @@ from dynafast.sim.workloads.programs import Script, Sleep
 TIMEOUT_NS = 5 * SECOND
 POLL_NS = 5 * MS
 
+_REPLY = re.compile(rb"^(?:[-+:]|\$-|\$\d+\r\n).*\r\n", re.MULTILINE)
+
+
+def _encoded(words: Sequence[bytes]) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+
 
 class RedisConnection(Owner):
-    """Sends one command at a time to a machine. Replies must be single values without line breaks."""
+    """Sends one command or pipeline at a time to a machine. Replies must be single values without line breaks."""
 
     def __init__(self, host: Host) -> None:
         self.place = REDIS_CLIENTS
@@ -23,7 +32,12 @@ class RedisConnection(Owner):
 
     def command(self, *words: bytes) -> Script[bytes | None]:
         """Return the reply to a command. After a timeout or the end of the connection, return None."""
-        request = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+        replies = yield from self.pipeline([words])
+        return None if replies is None else replies[0]
+
+    def pipeline(self, commands: Sequence[Sequence[bytes]]) -> Script[list[bytes] | None]:
+        """Send several commands at once, and return their replies, or None as `command` does."""
+        request = b"".join(map(_encoded, commands))
         deadline_ns = self._world.now + TIMEOUT_NS
         self._input = b""
         while self.is_open and self._world.now < deadline_ns:
@@ -31,9 +45,8 @@ class RedisConnection(Owner):
                 self._network.send(self._end, request)
                 request = b""
             yield Sleep(POLL_NS)
-            is_bulk = self._input.startswith(b"$") and not self._input.startswith(b"$-1")
-            if self._input.count(b"\r\n") == (2 if is_bulk else 1):
-                return self._input
+            if len(replies := _REPLY.findall(self._input)) == len(commands):
+                return replies
         self.close()
         return None
 
