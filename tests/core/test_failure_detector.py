@@ -1,7 +1,10 @@
 """Who is suspected, when, and for how long."""
 
+import pytest
+
 from dynafast.core.members.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, Watch
 from tests.core.harness import MS, Cluster, Member
+from tests.core.redis import RedisPipe
 from tests.core.stories import pause, resume, run_ms
 
 
@@ -20,6 +23,32 @@ def test_nobody_is_suspected_while_all_answer() -> None:
     cluster = Cluster(5)
     run_ms(cluster, 30_000)
     assert seen(cluster, "peer.suspected") == []
+
+
+def test_a_short_pause_and_a_slow_fsync_raise_no_suspicion():
+    cluster = Cluster(3)
+    member = cluster.members[0]
+    for _ in range(3):  # at different times between two heartbeats
+        pause(cluster, member)
+        run_ms(cluster, 550)
+        resume(cluster, member)
+        member.flushing = False
+        member.node.runner.after_flush(lambda: None)
+        run_ms(cluster, 950)
+        member.flushing = True
+        run_ms(cluster, 100)
+    assert seen(cluster, "peer.suspected") == []
+
+
+@pytest.mark.parametrize(("pause_ms", "in_doubt"), [(400, False), (1_500, True)])
+def test_writes_and_a_short_pause_raise_no_doubt(pause_ms, in_doubt):
+    cluster = Cluster(4)
+    run_ms(cluster, 3_000)
+    pipe, requests = RedisPipe(cluster.members[0]), cluster.members[0].node.coordinator
+    pause(cluster, cluster.members[1])
+    pipe.send(b"MSET", *(b"%d" % number for number in range(40)))
+    run_ms(cluster, pause_ms)
+    assert (requests.certain_until_ns <= requests.now_ns) == in_doubt
 
 
 def test_a_paused_node_is_suspected_within_a_second_and_trusted_at_its_first_answer() -> None:

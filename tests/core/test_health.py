@@ -117,6 +117,19 @@ def test_a_write_that_a_later_command_has_overtaken_is_not_relayed():
     assert value == pipe.ask(b"GET", b"key") == b"old"
 
 
+def test_a_short_write_stall_is_waited_out():
+    cluster = with_ports(3)
+    stalled = cluster.members[0]
+    pipe = RedisPipe(stalled)
+    assert pipe.ask(b"SET", b"key", b"old") == "OK"
+    break_store(stalled, StoreBusyError, pauses=True)
+    pipe.send(b"SET", b"key", b"new")
+    run_ms(cluster, 3_000)
+    assert not any(peer.full for member in cluster.members for peer in member.node.cluster.peers.values())
+    stalled.store.__class__ = ColdStore
+    assert pipe.wait(1) == ["OK"]
+
+
 def test_a_native_put_does_not_wait_for_a_store_that_stays_stalled():
     cluster = Cluster(3)
     break_store(cluster.members[0], StoreBusyError, pauses=True)
