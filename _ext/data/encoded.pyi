@@ -5,7 +5,7 @@ from typing_extensions import disjoint_base
 
 __all__ = ["CorruptCollectionError", "Encoded", "EncodedHash", "EncodedList", "EncodedSet", "EncodedSortedSet"]
 
-class CorruptCollectionError(ValueError): ...
+class CorruptCollectionError(Exception): ...
 
 @disjoint_base
 class Encoded:

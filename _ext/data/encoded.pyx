@@ -44,7 +44,7 @@ cdef struct Run:                    # consecutive members, or the place between 
 __all__ = ["CorruptCollectionError", "Encoded", "EncodedHash", "EncodedList", "EncodedSet", "EncodedSortedSet"]
 
 
-class CorruptCollectionError(ValueError):
+cdef class CorruptCollectionError(Exception):
     """The bytes are not an encoded collection."""
 
 

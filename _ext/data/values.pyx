@@ -8,7 +8,6 @@ node (``_ext/wire/resp_keys.pxi``).
 May not: know nodes, or read a clock.
 """
 
-from dynafast._ext.data.encoded import CorruptCollectionError, Encoded
 from dynafast.errors import RefusedError, without_tokens
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT, VALUE_MAX
 
@@ -19,6 +18,7 @@ cimport cython
 from dynafast._ext.clock cimport time_to_ms
 from dynafast._ext.codec cimport Buffer, decode_item, encode_item
 from dynafast._ext.data.atomic cimport Register
+from dynafast._ext.data.encoded cimport CorruptCollectionError
 
 cdef enum:
     WORK_MAX = 64 * 1024 * 1024     # bytes that the operations of one change may read and write
@@ -164,7 +164,7 @@ cdef class Value:
 
     def save(self, kind, members):
         """Store a collection; an empty one deletes the key. Raises CommandError beyond the size limit."""
-        cdef bint is_encoded = isinstance(members, Encoded)
+        cdef bint is_encoded = isinstance(members, kind.encoded)
         cdef bytes data = None
         if not members:
             return self.delete()

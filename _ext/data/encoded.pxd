@@ -1,0 +1,5 @@
+"""Redis collections in their stored form. See ``_ext/data/encoded.pyx``."""
+
+
+cdef class CorruptCollectionError(Exception):
+    pass
