@@ -5,8 +5,8 @@ creates, and a program that does not call it pays nothing. It needs the extra ``
 """
 
 import inspect
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial, wraps
 from typing import Any, get_origin
 
@@ -86,12 +86,13 @@ def _traced(method: Callable[..., Any], operation: str, tracer: trace.Tracer, *,
             return _checked(span, await method(*args, **options))
 
     def lazy_call(*args: Any, **options: Any) -> Any:
-        result, span = method(*args, **options), span_of(args, options)
+        result, span = method(*args, **options), partial(span_of, args, options)
         if isinstance(result, Iterator):
-            return _iterate(result, span)
-        if isinstance(result, AsyncIterator):
-            return _async_iterate(result, span)
-        return _enter(result, span) if isinstance(result, AbstractContextManager) else _async_enter(result, span)
+            return _iterate(result, span())
+        if isinstance(result, AsyncGenerator):
+            return _async_iterate(result, span())
+        enter = _enter if isinstance(result, AbstractContextManager) else _async_enter
+        return enter(partial(method, *args, **options), span)
 
     if get_origin(signature.return_annotation) in (Iterator, AsyncIterator):  # a lock is annotated like that too
         return wraps(method)(lazy_call)
@@ -152,26 +153,28 @@ def _iterate(entries: Iterator[Any], begin: _Span) -> Iterator[Any]:
             yield _checked(span, entry)
 
 
-async def _async_iterate(entries: AsyncIterator[Any], begin: _Span) -> AsyncIterator[Any]:
+async def _async_iterate(entries: AsyncGenerator[Any, None], begin: _Span) -> AsyncIterator[Any]:
     with begin as span:
-        async for entry in entries:
-            yield _checked(span, entry)
+        async with aclosing(entries):  # trio warns of a generator that is left to the garbage collector
+            async for entry in entries:
+                yield _checked(span, entry)
 
 
-# The span of a lock covers the wait for it, not the block that holds it.
+# The span of a lock covers the wait for it, not the block that holds it. A lock that decorates a function is entered
+# for each call, and needs a new context manager and a new span each time.
 
 
 @contextmanager
-def _enter(lock: Any, span: _Span) -> Iterator[int]:
+def _enter(lock: Callable[[], Any], span: Callable[[], _Span]) -> Iterator[int]:
     with ExitStack() as held:
-        with span:
-            fence = held.enter_context(lock)
+        with span():
+            fence = held.enter_context(lock())
         yield fence
 
 
 @asynccontextmanager
-async def _async_enter(lock: Any, span: _Span) -> AsyncIterator[int]:
+async def _async_enter(lock: Callable[[], Any], span: Callable[[], _Span]) -> AsyncIterator[int]:
     async with AsyncExitStack() as held:
-        with span:
-            fence = await held.enter_async_context(lock)
+        with span():
+            fence = await held.enter_async_context(lock())
         yield fence

@@ -1,5 +1,10 @@
 """The spans of both clients, as OpenTelemetry's SDK exports them."""
 
+import subprocess
+import sys
+from contextlib import aclosing
+from pathlib import Path
+
 import anyio
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
@@ -90,6 +95,37 @@ def test_keys_are_recorded_on_request(cluster, provider, spans):
     assert [span.name for span in spans()] == NAMES
     assert (spans()[2].attributes["dynafast.key"], spans()[2].attributes["dynafast.item"]) == ("secret", "a")
     assert spans()[-1].attributes["dynafast.prefix"] == "secret"
+
+
+def test_a_lock_decorates_a_function_for_any_number_of_calls(cluster, spans):
+    with cluster.client() as client:
+        locked = client.atomic.lock("report", 60)(abs)
+        assert (locked(-1), locked(-2)) == (1, 2)
+
+    async def main():
+        async with AsyncClient(cluster.addresses) as client:
+            locked = client.atomic.lock("report", 60)(anyio.sleep)
+            await locked(0)
+            await locked(0)
+
+    anyio.run(main)
+    assert [span.name for span in spans()] == ["atomic.lock"] * 4
+
+
+def test_an_iterator_that_is_closed_early_ends_its_span_and_causes_no_warning(cluster, spans):
+    async def main():
+        async with AsyncClient(cluster.addresses) as client, aclosing(client.get_many(["a", "b"])) as found:
+            await anext(found)
+
+    anyio.run(main, backend="trio")
+    assert [span.name for span in spans()] == ["get_many"]
+
+
+def test_the_tests_of_the_clients_methods_pass_with_tracing_on():
+    names = "blocking", "cancelled_locks", "maps", "methods", "python_habits", "typed"
+    files = [f"tests/client/test_{name}.py" for name in names]
+    command = [sys.executable, "-m", "pytest", "-p", "tests.client.traced", "-m", "not alone", *files]
+    subprocess.run(command, cwd=Path(__file__).parents[2], timeout=500, check=True)
 
 
 def test_nothing_is_left_after_uninstrument(provider):
