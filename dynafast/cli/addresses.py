@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from dynafast.address import parse_address, split_addresses
 from dynafast.cli.output import warn
@@ -14,9 +15,15 @@ from dynafast.errors import NotReachedError, RequestTimeoutError
 Function = TypeVar("Function", bound=Callable[..., object])
 _T = TypeVar("_T")
 
+# Keys of `click.Context.meta`, each followed by the name of a repeated option.
+LAST = "dynafast.last"  # the addresses in its last value
+CHOSEN = "dynafast.chosen"  # those of all its addresses that belong to the same cluster
 
-def all_addresses(_ctx: click.Context, _param: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:
+
+def all_addresses(ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:
     """Return the addresses of a repeatable option, each of whose values may list several."""
+    if len(texts) > 1 and ctx.get_parameter_source(param.name or "") is ParameterSource.COMMANDLINE:
+        ctx.meta[LAST + param.opts[0]] = split_addresses(texts[-1])
     return tuple(dict.fromkeys(address for text in texts for address in split_addresses(text)))
 
 
@@ -36,7 +43,7 @@ def nodes_option(name: str, cluster: str, **settings: Any) -> Callable[[Function
         envvar=variable,
         multiple=True,
         callback=all_addresses,
-        help=f"A node of {cluster}. For several, repeat this or use commas. {variable} also sets it.",
+        help=f"A node of {cluster}. For several, use commas. {variable} also sets it.",
         **settings,
     )
 
@@ -57,7 +64,9 @@ def first_response(addresses: Sequence[str], ask: Callable[..., _T], **arguments
 
     A node that fails is reported once. For the rest of the command, it is asked last.
     """
-    failed: set[str] = click.get_current_context().meta.setdefault("dynafast.failed", set())
+    meta = click.get_current_context().meta
+    addresses = meta.get(CHOSEN + "--at", addresses)
+    failed: set[str] = meta.setdefault("dynafast.failed", set())
     *others, last = sorted(addresses, key=lambda address: address in failed)
     for address in others:
         try:

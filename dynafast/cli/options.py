@@ -5,15 +5,16 @@ import binascii
 import math
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import click
 
 from dynafast import Client
+from dynafast.cli.addresses import CHOSEN, LAST, at_option, check_nodes
 from dynafast.cli.addresses import Function as Function
-from dynafast.cli.addresses import at_option, check_nodes
 from dynafast.cli.output import JSON
 from dynafast.client.secure import Token
 from dynafast.errors import BadContextError, NotReachedError, TooLargeError
@@ -21,6 +22,8 @@ from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS, VALUE_MAX
 
 TIMEOUT_MAX_S = TIMEOUT_MAX_MS // 1000
 QUORUM = click.IntRange(1, REPLICAS_MAX_COUNT)
+# These commands change neither a cluster nor a file.
+READ_ONLY = frozenset({"check", "count", "get", "items", "plan", "ring", "scan", "status", "top", "usage", "watch"})
 
 
 def as_bytes(_ctx: click.Context, _param: click.Parameter, value: str | None) -> bytes | None:
@@ -120,6 +123,20 @@ def renewable_token(text: str | None) -> Token:
     return current
 
 
+def cluster_nodes(option: str, nodes: Sequence[str], timeout: float, ca: str | None, token: Token) -> Sequence[str]:
+    """Check the addresses of an option, and return those to use. If it is repeated, this asks the nodes."""
+    ctx = click.get_current_context()
+    last = ctx.meta.get(LAST + option, nodes)
+    check_nodes(option, last)
+    if earlier := [address for address in nodes if address not in last]:
+        from dynafast.cli.clusters import choose_nodes  # here: few commands need it
+
+        connect = partial(Client, timeout=timeout, ca=ca, token=token)
+        read_only = ctx.find_root().invoked_subcommand in READ_ONLY
+        nodes = ctx.meta[CHOSEN + option] = choose_nodes(option, earlier, last, connect, timeout, read_only=read_only)
+    return nodes
+
+
 @contextmanager
 def open_client(at: tuple[str, ...], timeout: float) -> Iterator[Client]:
     """Open a client of the nodes *at* for the length of a ``with`` statement.
@@ -128,13 +145,13 @@ def open_client(at: tuple[str, ...], timeout: float) -> Iterator[Client]:
         ConfigError: one of them is not an address.
         NotReachedError: no node answers there. The message says what the user can do.
     """
-    check_nodes("--at", at)
     ca, token = secrets()
-    with Client(at, timeout=timeout, ca=ca, token=token) as client:
+    nodes = cluster_nodes("--at", at, timeout, ca, token)
+    with Client(nodes, timeout=timeout, ca=ca, token=token) as client:
         try:
             yield client
         except NotReachedError as error:
-            tried = f" of {', '.join(at)}" if len(at) > 1 else ""
+            tried = f" of {', '.join(nodes)}" if len(nodes) > 1 else ""
             raise NotReachedError(
                 f"no node reached{tried}: {error}. Start one with dynafast serve, or name another with --at HOST:PORT"
             ) from error

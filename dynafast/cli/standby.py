@@ -8,9 +8,9 @@ import click
 
 from dynafast import Client
 from dynafast._ext.clock import to_seconds
-from dynafast.cli.addresses import check_nodes, nodes_option
+from dynafast.cli.addresses import nodes_option
 from dynafast.cli.http import needing
-from dynafast.cli.options import node_options, open_client, rate_option, renewable_token, secrets
+from dynafast.cli.options import cluster_nodes, node_options, open_client, rate_option, renewable_token, secrets
 from dynafast.cli.output import LINE_S, count_text, note, print_text, reporting, warn
 from dynafast.client.calls import Call
 from dynafast.client.secure import SCHEME, Token
@@ -52,7 +52,7 @@ def mirror(
     """
     if not once:  # there, status 0 means that the standby has caught up
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    if to[0].startswith(SCHEME) and to_ca is None:
+    if to[-1].startswith(SCHEME) and to_ca is None:
         raise ConfigError(f"--to-ca must be given for {SCHEME} addresses: the file authority.crt of the standby's CA")
     shown_at = time.monotonic()
 
@@ -83,9 +83,9 @@ def _say(text: str) -> None:
 
 
 def _client(option: str, nodes: tuple[str, ...], timeout: float, ca: str | None, token: Token) -> Client:
-    check_nodes(option, nodes)
+    chosen = cluster_nodes(option, nodes, timeout, ca, token)
     try:
-        return Client(nodes, timeout=timeout, ca=ca, token=token)
+        return Client(chosen, timeout=timeout, ca=ca, token=token)
     except ConfigError as error:
         raise ConfigError(f"{option}: {error}") from error
 

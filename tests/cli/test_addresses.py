@@ -5,6 +5,7 @@ import socket
 import click
 import pytest
 
+from dynafast.cli import clusters
 from dynafast.cli.main import cli
 from dynafast.config import load
 from tests.client.server import Server
@@ -21,6 +22,11 @@ def commands(group=cli):
 
 def parsed(command, *words):
     return command.make_context(command.name, list(words), resilient_parsing=True).params
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch):
+    monkeypatch.setattr(clusters, "STRAGGLER_S", 30)
 
 
 @pytest.fixture
@@ -58,18 +64,57 @@ def test_a_command_that_asks_one_node_says_which_it_has_skipped(run, node, down,
 
 
 def test_any_address_that_responds_serves_keys(run, node, down):
-    assert run("put", "key", "value", "--at", node.address, "--at", down).status == 0
+    assert run("put", "key", "value", "--at", f"{node.address},{down}").status == 0
     assert run("get", "key", "--at", f"{down},{node.address}").out == b"value"
 
 
 @pytest.mark.parametrize("wrong", ["", ",", "no-port", "tls://127.0.0.1:1", "user:secret,more@127.0.0.1:1"])
-def test_a_bad_address_is_refused_beside_a_good_one(run, node, wrong):
-    done = run("status", "--at", wrong, "--at", node.address, "--json")
+def test_a_bad_address_is_refused_unless_a_later_one_overrides_it(run, node, wrong):
+    done = run("status", "--at", node.address, "--at", wrong, "--json")
     assert (done.status, done.object["error"]["code"], "secret" in done.err) == (2, "usage", False)
+    done = run("status", "--at", wrong, "--at", node.address)
+    assert (done.status, "secret" in done.err) == (0, False)
 
 
-def test_addresses_of_two_clusters_are_refused(run, node):
-    with Server() as other:
-        other.nodes[other.addresses[0]].cluster = bytes(len(node.cluster))
-        done = run("put", "key", "value", "--at", node.address, "--at", other.addresses[0])
-    assert (done.status, "different clusters" in done.err) == (4, True)
+@pytest.fixture
+def other(node):
+    """A node of another cluster."""
+    with Server() as server:
+        (found,) = server.nodes.values()
+        found.cluster = bytes(len(node.cluster))
+        yield found
+
+
+def test_a_list_with_two_clusters_is_refused(run, node, other, monkeypatch):
+    monkeypatch.setenv("DYNAFAST_AT", f"{node.address} {other.address}")
+    for options in ([], ["--at", f"{node.address},{other.address}"]):
+        done = run("put", "key", "value", *options)
+        assert (done.status, "different clusters" in done.err) == (4, True)
+
+
+def test_the_last_address_names_the_cluster(run, node, other):
+    other.peers = [other.address, node.address]  # even if another cluster has a member there
+    both = "--at", other.address, "--at", node.address
+    done = run("put", "key", "value", *both)
+    assert (done.status, f"{other.address} is left out" in done.err) == (0, True)
+    assert [run("get", "key", "--at", one.address).status for one in (node, other)] == [0, 1]
+    assert run("status", "--json", *both).object["node"] == "n1"
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_while_it_is_down_the_cluster_that_lists_it_serves(run, node, other, down, host):
+    node.peers = [node.address, down]
+    options = "--at", node.address, "--at", other.address, "--at", down.replace("127.0.0.1", host)
+    assert run("put", "key", "value", *options).status == 0
+    assert [run("get", "key", "--at", one.address).status for one in (node, other)] == [0, 1]
+    other.peers = [other.address, down]
+    assert "different clusters" in run("put", "key", "value", *options).err
+
+
+@pytest.mark.parametrize("words", ["delete key", "leave n1", "compact", "demote --yes", "mirror --to 127.0.0.1:1"])
+def test_if_none_lists_it_only_reads_are_served(run, node, down, words):
+    run("put", "key", "value")
+    done = run(*words.split(), "--at", node.address, "--at", down, "--timeout", "2")
+    assert (done.status, f"the last --at, {down}, does not respond" in done.err) == (6, True)
+    done = run("get", "key", "--at", node.address, "--at", down)
+    assert (done.out, "may be from another cluster" in done.err) == (b"value", True)
