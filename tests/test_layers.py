@@ -30,6 +30,7 @@ NATIVE_ROOMS = {
         "exchange",
         "caller",
         "limiter",
+        "comparison",
     ],
     "data": ["record", "change", "atomic", "encoded", "values", "cache", "merkle", "placement", "ring", *REPLICA],
     "wire": ["commands", "connection", "resp"],

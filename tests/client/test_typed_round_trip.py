@@ -1,8 +1,9 @@
-"""A typed view returns what was put, or refuses the put."""
+"""A typed view refuses a value that would lose data, and no other."""
 
 import math
 import threading
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
@@ -33,7 +34,8 @@ LEAVES = {
     Size: list(Size),
     Any: [None, {"a": [1]}],
 }
-STRAYS = [math.inf, math.nan, b"\xff", "\ud800", (1,), {1}, {1: 2}, {}, [], pydantic.SecretStr("quince"), PROFILE]
+FRAGILE = [math.inf, math.nan, b"\xff", "\ud800", pydantic.SecretStr("quince")]  # no conversion keeps these
+STRAYS = [*FRAGILE * 4, (1,), {1}, {1: 2}, {}, [], PROFILE]
 STRAYS += [value for values in LEAVES.values() for value in values]
 NAMES = ["id", "name", "login", "first_name"]
 
@@ -85,6 +87,10 @@ class Drawer:
         return model, draw
 
 
+def fragile_parts(value):
+    return [repr(value).replace("tzinfo", "").count(repr(part)) for part in FRAGILE]
+
+
 def round_trip(kind, value):
     codec = as_codec(kind)
     return codec.decode(codec.encode(value))
@@ -107,7 +113,8 @@ def test_drawn_values_come_back_and_only_those_with_strays_are_refused(library):
                     assert share, (seed, value)
                     outcomes["refused"] += 1
                 else:
-                    assert codec.decode(data) == value, seed
+                    read = codec.decode(data)
+                    assert read == value or (share and fragile_parts(read) == fragile_parts(value)), seed
                     outcomes["returned"] += 1
     assert min(outcomes["refused"], outcomes["returned"]) > 300
 
@@ -147,6 +154,12 @@ class WithInit(pydantic.BaseModel):
         super().__init__(**fields)
 
 
+class Swapped(WithInit):
+    left: int = pydantic.Field(alias="right")
+    right: int = pydantic.Field(alias="left")
+    first_name: None = None
+
+
 class Revealed(Login):
     @pydantic.field_serializer("password", when_used="json")
     def reveal(self, secret):
@@ -176,6 +189,7 @@ class Autumn(tzinfo):
     [
         (Account, ACCOUNT),
         (list[WithInit], [WithInit(firstName="Ada")]),
+        (Swapped, Swapped(left=1, right=2)),
         (Revealed, Revealed(password="quince")),
         (list[Cat | Kitten], [Cat("Tom"), Kitten("Tim")]),
         (list[Kitten | Cat], [Cat("Tom"), Kitten("Tim")]),
@@ -196,19 +210,101 @@ def test_so_do_values_that_equal_no_copy_of_themselves():
     assert round_trip(datetime, repeated).isoformat() == "2025-10-26T02:30:00+01:00"
 
 
+class Open(pydantic.BaseModel, extra="allow"):
+    email: Annotated[str, pydantic.AfterValidator(str.lower)] = pydantic.Field("", alias="eMail", deprecated=True)
+
+
+class Lazy(WithInit):
+    tags: Iterable[str]
+
+
+@dataclass
+class Litter:
+    cats: list[Cat]
+
+    def __post_init__(self):
+        self.cats = self.cats[::-1]
+
+
+@dataclass
+class Job:
+    pet: Cat | Kitten | None = None
+    state: str = field(init=False, default="new")
+
+
+@pydantic.dataclasses.dataclass
+class Strict:
+    state: str = field(init=False, default="new")
+
+
+def done(job):
+    job.state = "done"
+    return job
+
+
+Reversed = pydantic.RootModel[Annotated[list[Card | Cash], pydantic.AfterValidator(lambda ways: ways[::-1])]]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "expected"),
+    [
+        (Open, Open().model_copy(update={"email": "ADA"}), Open(eMail="ada")),
+        (Open, Cat("Tom"), Open(name="Tom")),
+        (Reversed, [Card(), Cash()], Reversed([Card(), Cash()])),
+        (Cat, Dog("Rex"), Cat("Rex")),
+        (Cat, {"name": "Tom", "ignored": 1}, Cat("Tom")),
+        (Job, done(Job()), done(Job())),
+        (Strict, Strict(), Strict()),
+        (Login, {"password": "quince"}, Login(password="quince")),
+        (Login, Login(password=""), Login(password="")),
+        (set[int], [1, 1], {1}),
+        (dict, {1: (date(2025, 3, 1), Cat("Tom"))}, {"1": ["2025-03-01", {"name": "Tom"}]}),
+        (None, {1: (2,), "2": 3}, {"1": [2], "2": 3}),
+    ],
+)
+def test_what_a_model_or_json_does_by_design_is_accepted(kind, value, expected):
+    before = repr(value)
+    assert round_trip(kind, value) == expected
+    assert repr(value) == before
+
+
+class Looped(pydantic.BaseModel):
+    me: Annotated[Any, pydantic.PlainSerializer(lambda _: None)] = None
+
+    def model_post_init(self, _):
+        self.me = [self, self]
+
+
+def test_the_check_ends_for_cycles_and_deep_values():
+    assert as_codec(Looped).encode(Looped()) == b'{"me":null}'
+    deep = math.inf
+    for _ in range(100):
+        deep = [deep]
+    with pytest.raises(TypeError, match="no infinity"):
+        as_codec(list).encode(deep)
+
+
 @pytest.mark.parametrize(
     ("kind", "value", "cause"),
     [
         (list[Login], [Login(password="quince")], r"SecretStr at `\$\[0\].password`.*asterisks.*serializer"),
         (float | None, math.inf, "no infinity"),
-        (Reading, Reading(note="quince"), r"`\$.note`.*excluded"),
+        (Login, {"password": b"quince"}, "base64"),
+        (dict, Login(password="quince"), "asterisks"),
+        (Open, Open(token=pydantic.SecretStr("quince")), "asterisks"),
+        (set[float | None], {1.5, math.inf}, "no infinity"),
+        (pydantic.RootModel[list[float | None]], [math.inf], "no infinity"),
+        (Litter, Litter([Cat("Tom"), Kitten("Al")]), "Kitten at .* without its field 'weeks'"),
+        (float, 2**62 + 1, "rounded"),
+        (bytes, "test", "base64"),
+        (Lazy, Lazy(firstName="Ada", tags=["a"]), "first_name"),
+        (Strict, done(Strict()), "init=False"),
         (Uncompared, Uncompared(b"quince"), "bytes at .* as str"),
         (Cat, Kitten("Tim"), "Kitten at .* as Cat"),
         (Cat | Dog, Dog("Rex"), "Literal field"),
         (Cat | Dog, 7, "no alternative fits"),
-        (dict, {1: 2}, "other keys"),
-        (None, {1: 2}, "only str keys"),
-        (None, [(1, 2)], "no tuples"),
+        (dict, {1: 2, "1": 3}, "same in JSON"),
+        (None, [{"a": {1: 2, "1": 3}}], "same in JSON"),
     ],
 )
 def test_a_refusal_names_its_cause_and_no_value(kind, value, cause):

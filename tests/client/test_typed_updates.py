@@ -2,9 +2,11 @@
 
 import copy
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass, make_dataclass, replace
 from random import Random
-from typing import TypedDict
+from typing import Annotated, TypedDict
+from uuid import uuid4
 
 import msgspec
 import pydantic
@@ -85,13 +87,27 @@ def test_a_copied_element_is_recognised_by_what_tells_the_elements_apart():
     assert updated(list[shirt], stored, lambda old: [replace(old[1], count=2)]) == [stored[1] | {"count": 2}]
 
 
-def test_an_element_that_may_be_a_copy_or_a_replacement_is_refused_if_a_field_is_at_stake():
-    def change(old):
-        return [replace(old[0], product="bread")]
+def test_a_copy_with_another_identity_is_a_new_element():
+    assert updated(list[Line], [MILK], lambda old: [replace(old[0], product="rye")]) == [{"product": "rye", "count": 1}]
 
-    with pytest.raises(TypeError, match="stored Line has the field 'price'"):
-        updated(list[Line], [MILK], change)
-    assert updated(list[Line], [{"product": "milk"}], change) == [{"product": "bread", "count": 1}]
+
+def test_a_dict_and_a_tuple_inherit_from_the_model_and_the_list_that_they_replace():
+    stored = {"lines": [MILK, TEA], "coupon": "X"}
+    result = updated(Cart, stored, lambda old: {"lines": (old.lines[1], {"product": "milk", "count": 2})})
+    assert result == {"lines": [TEA, MILK | {"count": 2}], "coupon": "X"}
+
+
+class Post(pydantic.BaseModel):
+    name: str
+    tags: Iterable[str]
+    nonce: Annotated[str, pydantic.AfterValidator(lambda _: uuid4().hex)] = ""
+
+
+@pytest.mark.parametrize("kind", [Post, Cat | Post])
+def test_an_iterator_and_a_validator_with_varying_results_cost_no_field(kind):
+    stored = {"name": "draft", "tags": ["a", "b"], "x": 1}
+    result = updated(kind, stored, lambda post: post.model_copy(update={"name": "final"}))
+    assert result == stored | {"name": "final", "nonce": ""}
 
 
 def test_the_elements_of_a_set_keep_their_own_fields():

@@ -1,4 +1,7 @@
-"""The last release and this one serve together, whichever nodes run which of them, and no request fails."""
+"""The last release and this one serve together, whichever nodes run which of them, and no request fails.
+
+Programs that were written for a release behave the same with this one.
+"""
 
 import json
 import os
@@ -13,6 +16,7 @@ from typing import Any
 import pytest
 
 from dynafast.testing import COMMAND, Cluster
+from tests.cli.test_addresses import down  # noqa: F401 - a fixture
 from tests.cluster.load import Load
 from tests.upgrade import releases
 
@@ -21,6 +25,8 @@ LAST = list(releases.RELEASES)[-1]
 # one after the fifth restart, and all have the old one again at the end.
 RESTARTS = (0, 1, 0, 2, 0, 1, 0, 2)
 REPORT_S = 90.0
+# Each directory is named after a release. A program takes the addresses of two clusters, and one that is down.
+PROGRAMS = sorted(Path(__file__).parent.glob("programs/*/*.py"))
 
 
 @contextmanager
@@ -78,3 +84,16 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
         load.assert_nothing_lost()
         with cluster.client() as client:
             assert int(client.atomic.get(b"counted").value or b"0") == old["done"]["count"] + new["done"]["count"]
+
+
+@pytest.fixture(scope="module")
+def two_clusters():
+    with Cluster(1, partitions=8) as one, Cluster(1, partitions=8) as other:
+        yield *one.addresses, *other.addresses
+
+
+@pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: f"{path.parent.name}-{path.stem}")
+def test_a_program_runs_with_its_own_release_and_with_this_one(program, two_clusters, down):  # noqa: F811
+    for source in (releases.build(program.parent.name), releases.ROOT):
+        variables = {**os.environ, **releases.environment(source)}
+        subprocess.run([sys.executable, program, *two_clusters, down], env=variables, timeout=REPORT_S, check=True)

@@ -9,6 +9,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any, TypeVar
 
+from dynafast._ext.client.comparison import has_mixed_keys
 from dynafast.client.typed.formats import Format
 
 _T = TypeVar("_T")
@@ -35,14 +36,16 @@ def as_codec(codec: Any) -> Format[Any]:
         raise _no_codec(str(error)) from error
 
 
-def _dump_text(dump: Callable[[Any], str], load: Callable[[str], Any], value: Any) -> str:
+def _dump_text(dump: Callable[[Any], str], load: Callable[..., Any], value: Any) -> str:
     text = dump(value)
-    if load(text) != value:
-        raise TypeError(
-            "the value would be read back changed, since JSON has no tuples, and only str keys. Convert it, give the"
-            " view a type, or pass (json.dumps, json.loads) as the codec to accept the change"
-        )
+    if has_mixed_keys(value):
+        load(text, object_pairs_hook=_check_keys)
     return text
+
+
+def _check_keys(members: list[tuple[str, Any]]) -> None:
+    if len(dict(members)) < len(members):
+        raise TypeError("a dict would lose an entry, since two of its keys are the same in JSON. Use keys of one type")
 
 
 def _load_text(load: Callable[[str], Any], data: bytes) -> Any:

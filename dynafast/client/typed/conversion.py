@@ -17,12 +17,15 @@ from dynafast.client.typed.models import TYPES_MAX_COUNT, count_parts, is_pydant
 Reader = Callable[[bytes], Any]
 MISFITS = (ValueError, msgspec.DecodeError)  # what a reader raises. In msgspec 0.19, the second is no ValueError
 
+_BY_NAME = msgspec.json.Encoder(enc_hook=lambda part: msgspec.Raw(_dump_pydantic(part, by_alias=False)))
+_BY_ALIAS = msgspec.json.Encoder(enc_hook=lambda part: msgspec.Raw(_dump_pydantic(part, by_alias=True)))
+
 
 def dump(value: Any, *, by_alias: bool = False) -> bytes:
     """Return a value as JSON. *by_alias* applies to pydantic's models."""
     if is_pydantic(type(value)):
         return _dump_pydantic(value, by_alias=by_alias)
-    return msgspec.json.encode(value, enc_hook=lambda part: msgspec.Raw(_dump_pydantic(part, by_alias=by_alias)))
+    return (_BY_ALIAS if by_alias else _BY_NAME).encode(value)
 
 
 def reader(kind: Any) -> Reader:
@@ -68,39 +71,51 @@ def _composed_reader(kind: Any) -> Reader | None:
 def _field_readers(kind: Any) -> dict[str, Reader]:
     """They are made at the first read, since a dataclass may contain itself."""
     hints = get_type_hints(kind, include_extras=True)
-    return {field.name: reader(hints[field.name]) for field in dataclasses.fields(kind) if field.init}
+    return {field.name: reader(hints[field.name]) for field in dataclasses.fields(kind)}
 
 
 def _read_dataclass(kind: Any, data: bytes) -> Any:
     parts = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
     fields = {name: read(bytes(parts[name])) for name, read in _field_readers(kind).items() if name in parts}
+    later = [field for field in dataclasses.fields(kind) if not field.init and field.name in fields]
+    stored = {field.name: fields.pop(field.name) for field in later}
     try:
-        return kind(**fields)
+        value = kind(**fields)
     except TypeError as error:  # a field is missing
         raise ValueError(str(error)) from error
+    for field in later:
+        default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
+        is_derived = hasattr(kind, "__post_init__") and getattr(value, field.name, default) != default
+        if not is_derived:
+            object.__setattr__(value, field.name, stored[field.name])
+    return value
 
 
 def _read_closest(readers: list[Reader], data: bytes) -> Any:
-    """Return the reading that loses the least of *data*, and then adds the fewest defaults. The first wins a tie."""
-    values, errors = [], []
+    """Return the reading that loses the least of *data*, and then adds the fewest defaults. The first wins a tie.
+
+    A dump consumes the iterators in a value. So each dump gets a reading of its own, and so does the caller.
+    """
+    values, errors = {}, []
     for read in readers:
         try:
-            values.append(read(data))
+            values[read] = read(data)
         except MISFITS as error:
             errors.append(str(error))
     if not values:
         raise ValueError("no alternative fits: " + "; ".join(errors))
-    if len(values) > 1:
-        values = [value for value in values if dump(value) == data] or values
     if len(values) == 1:
-        return values[0]
+        return values.popitem()[1]
+    closest = [read for read, value in values.items() if dump(value) == data] or list(values)
+    if len(closest) == 1:
+        return closest[0](data)
     stored = set(_leaves(json.loads(data)))
 
-    def distance(value: Any) -> tuple[int, int]:
-        dumps = (json.loads(dump(value, by_alias=by_alias)) for by_alias in (False, True))
-        return min(len(stored.difference(_leaves(dumped))) for dumped in dumps), count_parts(value)
+    def distance(read: Reader) -> tuple[int, int]:
+        dumps = (json.loads(dump(read(data), by_alias=by_alias)) for by_alias in (False, True))
+        return min(len(stored.difference(_leaves(dumped))) for dumped in dumps), count_parts(values[read])
 
-    return min(values, key=distance)
+    return min(closest, key=distance)(data)
 
 
 def _leaves(document: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:

@@ -1,11 +1,12 @@
-"""The codec of a view that has a type. It reads back whatever it is about to store, and refuses what would change."""
+"""The codec of a view that has a type. It reads back whatever it is about to store, and refuses to lose data."""
 
+import json
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
-from dynafast.client.typed import conversion, unknown_fields
+from dynafast.client.typed import conversion, losses, unknown_fields
 from dynafast.client.typed.formats import Format
-from dynafast.client.typed.models import difference
 from dynafast.client.typed.unknown_fields import Part
 
 
@@ -13,40 +14,76 @@ class TypedJson(Format[Any]):
     """Converts between the values of one type and JSON. Raises `TypeError` if the type has no JSON form."""
 
     def __init__(self, kind: Any) -> None:
-        super().__init__(self._checked_dump, conversion.reader(kind))
+        super().__init__(self.encode, conversion.reader(kind))
         self._kind = kind
+        self._find_loss = losses.comparison(kind).find_loss
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self._kind,)
 
-    def _checked_dump(self, value: Any) -> bytes:
-        """Fields are stored by name, because an alias may hold in one direction only.
+    def encode(self, value: Any) -> bytes:
+        """See `Format`. Fields are stored by name, because an alias may hold in one direction only.
 
         Aliases are the second choice: pydantic accepts nothing else for a model that has its own ``__init__``.
         """
-        faults = []
-        for by_alias in (False, True):
-            try:
-                data = conversion.dump(value, by_alias=by_alias)
-            except (ValueError, OverflowError, RecursionError) as error:
-                raise TypeError(f"the value has no JSON form: {error}") from error
-            if (fault := self._fault(value, data)) is None:
+        data = _dump(value)
+        if (fault := self._fault(value, data)) is None:
+            return data
+        if len(_dump(value)) >= len(data):  # else the first dump has consumed an iterator
+            data = _dump(value, by_alias=True)
+            if self._fault(value, data) is None:
                 return data
-            faults.append(fault)
-        raise TypeError(f"the value does not match the view's type, {self._kind}: {faults[0]}")
+        raise TypeError(f"the value does not match the view's type, {self._kind}: {fault}")
 
     def _fault(self, value: Any, data: bytes) -> str | None:
-        """Say why *data* does not decode to *value*; None: it does."""
+        """Say why *data* does not decode, or what it loses of *value*; None: it can be stored."""
         try:
-            found = difference(value, self.decode(data))
+            loss = self._find_loss(value, self.decode(data))
         except conversion.MISFITS as error:
             return str(error)
-        return None if found is None else str(found)
+        if loss is None:
+            return None
+        path, part, outcome = loss
+        return f"the {type(part).__name__} at `${path}` would be read back {outcome}"
 
     def rewrite(self, stored: list[bytes], values: list[Any], change: Callable[[list[Any]], Any], /) -> bytes:
         """See `Format`. The result keeps the stored fields that the type lacks."""
-        if list(map(conversion.dump, values)) == stored:  # there are none
+        if list(map(self._as_read, stored)) == stored:  # there are none
             return self.encode(change(values))
         olds = list(map(Part.of, values, stored))
-        new = change(values)
-        return unknown_fields.keep(olds, Part.of(new, self.encode(new)), lambda data: self._fault(new, data) is None)
+        value = change(values)
+        data = self.encode(value)
+        new = Part.of(value, data)
+        new.take_classes(self.decode(data))
+        return unknown_fields.keep(olds, new, partial(self._reads_alike, data))
+
+    def _as_read(self, data: bytes) -> bytes:
+        """Return the JSON of what *data* decodes to. This dumps a copy of its own, since a dump consumes iterators."""
+        return conversion.dump(self.decode(data))
+
+    def _reads_alike(self, plain: bytes, extended: bytes) -> bool:
+        """Whether the further members of *extended* leave the decoded value as it is without them."""
+        try:
+            readings = [self._as_read(data) for data in (plain, extended, plain)]
+        except conversion.MISFITS:
+            return False
+        return readings[0] == readings[1] or _agrees(*(json.loads(data, parse_constant=str) for data in readings))
+
+
+def _dump(value: Any, *, by_alias: bool = False) -> bytes:
+    try:
+        return conversion.dump(value, by_alias=by_alias)
+    except (ValueError, OverflowError, RecursionError) as error:
+        raise TypeError(f"the value has no JSON form: {error}") from error
+
+
+def _agrees(before: Any, found: Any, after: Any) -> bool:
+    """Whether *found* equals two other documents wherever these are equal. They differ if a validator reads a clock."""
+    if before == after:
+        return bool(found == before)
+    match before, found, after:
+        case dict(), dict(), dict():
+            return all(_agrees(part, found.get(key), after.get(key)) for key, part in before.items())
+        case list(), list(), list():
+            return all(map(_agrees, before, found, after))
+    return True

@@ -13,7 +13,7 @@ from uuid import UUID
 
 import msgspec
 
-from dynafast.client.typed.models import SCALARS, SEQUENCES, derived_keys, fields_of, json_keys
+from dynafast.client.typed.models import COLLECTIONS, SCALARS, SEQUENCES, derived_keys, fields_of, json_keys
 
 
 class Part:
@@ -40,13 +40,21 @@ class Part:
                     self.fields[name] = Part(fields[name], member)
             for key in derived_keys(value):
                 self.unknown.pop(key, None)
-        elif isinstance(value, (*SEQUENCES, set, frozenset)) and isinstance(document, list):
+        elif isinstance(value, COLLECTIONS) and isinstance(document, list):
             self.elements = [Part(*pair) for pair in _aligned(list(value), document) if type(pair[0]) not in SCALARS]
 
     @classmethod
     def of(cls, value: Any, data: bytes) -> "Part":
         """Return a whole value. Its numbers stay text, so that they keep all their digits."""
         return cls(value, json.loads(data, parse_float=msgspec.Raw, parse_constant=msgspec.Raw))
+
+    def take_classes(self, decoded: Any) -> None:
+        """Treat each part as what it is *decoded* to, so that a dict can succeed a model, and a tuple a list."""
+        copies = {id(part.document): part.value for part in Part(decoded, self.document).walk()}
+        for part in self.walk():
+            copy = copies.get(id(part.document), part.value)
+            if type(copy) is not type(part.value):
+                part.value = copy
 
     def walk(self) -> Iterator["Part"]:
         """Yield this part and all within it."""
@@ -164,19 +172,6 @@ class _Lineage:
         for part, origin in _pair_copies(copies, [part for part in elements if part not in kept], elements).items():
             self._trace(part, origin)
 
-    def doubtful(self) -> Iterator[Part]:
-        """Yield the old elements of lists that may have been either changed or replaced."""
-        kept = set(self.origins.values())
-        for new, old in self.origins.items():
-            for before, after in zip(old.elements, new.elements, strict=False):
-                if before not in kept and after not in self.origins and _may_be_copy(_label(before), _label(after)):
-                    yield before
-
-
-def _may_be_copy(old: tuple[Any, ...], new: tuple[Any, ...]) -> bool:
-    """Whether two labels are of one class, and have a field in common or only one field."""
-    return old[0] is new[0] and (len(old) == 2 or not set(old[1:]).isdisjoint(new[1:]))
-
 
 class _Member(NamedTuple):
     """An unknown field, and the JSON object or array of the new value that is to get it."""
@@ -195,16 +190,10 @@ def keep(olds: list[Part], new: Part, reads_back: Callable[[bytes], bool]) -> by
         new: what an update or a resolver has made of them.
         reads_back: whether JSON still decodes to the new value. A member that changes the value was not unknown after
             all: a validator may read a field's former name. Such a member is dropped.
-
-    Raises:
-        TypeError: the origin of a list element is in doubt. A merge never fails, or the key would keep its siblings.
     """
     origins: list[tuple[Part, Part]] = []
     for old in reversed(olds):
-        lineage = _Lineage(old, new)
-        origins += lineage.origins.items()
-        if len(olds) == 1:
-            _check_doubts(lineage.doubtful())
+        origins += _Lineage(old, new).origins.items()
     groups = defaultdict[tuple[type, Any], list[_Member]](list)
     for part, origin in sorted(origins, key=lambda pair: pair[0].value is not pair[1].value):
         for key, value in origin.unknown.items():
@@ -213,16 +202,6 @@ def keep(olds: list[Part], new: Part, reads_back: Callable[[bytes], bool]) -> by
         for group in groups.values():
             _try_adding(group, new, reads_back)
     return msgspec.json.encode(new.document)
-
-
-def _check_doubts(elements: Iterator[Part]) -> None:
-    for element in elements:
-        if names := [key for part in element.walk() for key in part.unknown]:
-            raise TypeError(
-                f"a stored {type(element.value).__name__} has the field {names[0]!r}, which this program does not know,"
-                " and the update puts a similar element in its place. To keep the field, change the element in place."
-                " To drop it, remove the element in an update of its own, or use put"
-            )
 
 
 def _try_adding(members: list[_Member], new: Part, reads_back: Callable[[bytes], bool]) -> bool:
