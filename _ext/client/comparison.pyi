@@ -7,7 +7,6 @@ __all__ = ["Comparison", "Rule", "has_mixed_keys"]
 class Rule:
     def __init__(
         self,
-        *,
         check: Callable[[Any, Any], str | None] | None = None,
         fields: Iterable[tuple[str | int, str | int]] = (),
         parts: Callable[[Any, Any], Iterable[tuple[Any, Any, Any]]] | None = None,

@@ -27,7 +27,7 @@ cdef class Rule:
     cdef tuple fields
     cdef bint put_by_vars, read_by_vars
 
-    def __init__(self, *, check=None, fields=(), parts=None, by_vars=(False, False)):
+    def __init__(self, check=None, fields=(), parts=None, by_vars=(False, False)):
         self.check, self.fields, self.parts = check, tuple(fields), parts
         self.put_by_vars, self.read_by_vars = by_vars
 
