@@ -5,7 +5,7 @@ that had ended comes before those that began later (Herlihy and Wing, 1990). The
 users soon go on from one key to the next, which keeps each history short.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.history import ViolationError
@@ -13,7 +13,7 @@ from dynafast.sim.checks.orders import FOREVER, Event, State, explain
 from dynafast.sim.machines.world import MS
 
 OPERATIONS_MAX = 50  # on one key
-SEARCHED_MAX = 20_000  # states of a search; longer ones are given up
+SEARCHED_MAX = 2_000_000  # states of a search; longer ones are given up
 
 
 @dataclass(slots=True, eq=False)
@@ -107,12 +107,25 @@ class AtomicHistory:
 
 def linearizable(operations: list[Operation]) -> bool | None:
     """Whether an order of *operations* explains their outcomes; None: the search takes too long."""
-    events = [
-        Event("", one.effect, one.started_ns, one.ended_ns, reads=one.kind == "get" or one.outcome == "conflict")
-        for one in operations
-        if one.kind != "get" or one.outcome == "ok"
-    ]
+    events = [_event(one) for one in _without_unread_values(operations) if one.kind != "get" or one.outcome == "ok"]
     return explain(events, (None,), SEARCHED_MAX)
+
+
+def _event(one: Operation) -> Event:
+    event = Event("", one.effect, one.started_ns, one.ended_ns, reads=one.kind == "get" or one.outcome == "conflict")
+    if one.ended_ns == FOREVER:
+        event.alike = one.kind, None if one.kind == "delete" else one.value, one.expected
+    return event
+
+
+def _without_unread_values(operations: list[Operation]) -> list[Operation]:
+    """Give one common value to the sets whose values no other operation depends on."""
+    if any(one.kind in ("add", "insert", "remove") for one in operations):
+        return operations
+    read = {one.value for one in operations if one.kind in ("get", "end")}
+    read.update(value for one in operations for value in one.expected)
+    unread = [one for one in operations if one.kind == "set" and one.value not in read]
+    return [replace(one, value=unread[0].value) if one in unread else one for one in operations]
 
 
 def describe(one: Operation) -> str:

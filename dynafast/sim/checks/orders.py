@@ -1,7 +1,7 @@
 """Searches for an order of concurrent requests that explains their outcomes: the check of linearizability."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,6 +19,7 @@ class Event:
         began: in any unit, as is *ended*.
         reads: it changes nothing.
         optional: it may have had no effect, even once it has ended.
+        alike: events with the same one have the same effect, and differ only in when they began. None: it is unique.
     """
 
     text: str
@@ -27,14 +28,20 @@ class Event:
     ended: int = FOREVER
     reads: bool = False
     optional: bool = False
+    alike: Hashable = None
 
 
 def explain(events: list[Event], start: State, searched_max: int) -> bool | None:
     """Whether some order of events, consistent with real time, explains them; None: the search takes too long.
 
-    Source: Wing and Gong (1993), with the memory of Lowe (2017), and two shortcuts. A read that holds goes first, since
-    it changes nothing. And orders in which fewer unanswered requests count are tried first, so a state need not be
-    visited again with more of them.
+    Source: Wing and Gong (1993), with the memory of Lowe (2017), and these shortcuts:
+
+    * A read that holds goes first, since it changes nothing.
+    * Orders in which fewer unanswered requests count are tried first, so no state is visited again with more of them.
+    * Events that are alike count in the order in which they began. Of 30 unanswered increments, it only matters how
+      many took effect, which leaves 31 cases of a billion.
+
+    The search stays short if effects return equal states wherever no response could tell them apart.
     """
     events = sorted(events, key=lambda event: event.began)
     answered = sum(1 << at for at, event in enumerate(events) if event.ended != FOREVER)
@@ -52,7 +59,11 @@ def explain(events: list[Event], start: State, searched_max: int) -> bool | None
         visits.append(done)
         left = [(1 << at, event) for at, event in enumerate(events) if not done >> at & 1]
         end = min(event.ended for _, event in left)
-        moves = [(bit, event, event.effect(values)) for bit, event in left if event.began <= end]
+        first: dict[Hashable, tuple[int, Event]] = {}
+        for bit, event in left:
+            if event.began <= end:
+                first.setdefault(event.alike or event, (bit, event))
+        moves = [(bit, event, event.effect(values)) for bit, event in first.values()]
         if reads := sum(bit for bit, event, after in moves if event.reads and after is not None):
             queue.append((done | reads, values))
             continue

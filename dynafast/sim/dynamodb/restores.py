@@ -66,7 +66,7 @@ class Backup:
         for group, time in zip(groups, began, strict=True):
             for number in ITEMS:
                 value = workload.value_of(self.items.get(table.key.name_of(workload.key_of(group, number))))
-                group.observed(time, f"export {number}: {value}", partial(workload.has, {number: value}))
+                group.found(time, "export", {number: value})
 
     def restore(self, mode: Mode, context: Context) -> Operation[None]:
         """Restore the table as `COPY`, in two batches."""

@@ -8,7 +8,7 @@ from dynafast.dynamodb.streams import lifecycle, publisher
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import restores, streams, workload
 from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Outcome, Persistent
-from dynafast.sim.dynamodb.history import ITEMS
+from dynafast.sim.dynamodb.history import COLORS, ITEMS
 from dynafast.sim.dynamodb.workload import Request, Workload
 from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
 from dynafast.sim.machines.cluster import LIVENESS_NS
@@ -89,7 +89,7 @@ class User:
             "get": partial(workload.get, group, items[0]),
             "get together": partial(workload.get_together, group, items),
             "query": partial(workload.query, group),
-            "query index": partial(workload.query_index, group, random.choice(workload.COLORS)),
+            "query index": partial(workload.query_index, group, random.choice(COLORS)),
             "sweep": random.choice([janitor.sweep, janitor.rewrite]),
             "alter": random.choice([workload.add_index, workload.add_index, workload.delete_index]),
             "create table": Alter(group, create=True),

@@ -20,6 +20,7 @@ from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Table
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import workload
+from dynafast.sim.dynamodb.history import COLORS
 from dynafast.sim.dynamodb.workload import TABLE, Request, Workload
 from dynafast.sim.dynamodb.writes import Actions, Alter, Write
 
@@ -151,7 +152,7 @@ def resent_update(script: Script) -> None:
 
 def sweep_during_writes(script: Script) -> None:
     """The janitor sweeps the index while the creation of an item is stalled, and again during an update."""
-    for color in workload.COLORS:
+    for color in COLORS:
         with script.stalled(script.write({0: "append"})):
             script.do(janitor.sweep)
         script.do(partial(workload.query_index, script.group, color))
@@ -412,7 +413,7 @@ def index_deleted_during_a_query(script: Script) -> None:
 
 def item_moves_during_a_scan(script: Script) -> None:
     """An item changes its index key, back and forth, while the index is scanned."""
-    for _ in workload.COLORS:
+    for _ in COLORS:
         script.do(script.write({0: "append"}))
         with script.stalled(workload.scan_index):
             script.do(script.write({0: "append"}))

@@ -19,12 +19,11 @@ from dynafast.dynamodb.steps import Context, Operation, ReadRange
 from dynafast.dynamodb.tables import catalog, definitions
 from dynafast.dynamodb.tables.schema import Sized, Space, Table
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.dynamodb.history import DOOMED, ITEMS, Group, Values, exists, is_gone
+from dynafast.sim.dynamodb.history import COLORS, DOOMED, ITEMS, WRITES_PER_COLOR, Group, Values, exists, is_gone
 
 TABLE = "simulated"
 SHARDS = 2
 INDEX, LATE_INDEX = "first", "late"  # on the same attribute; the second one is added and deleted while users write
-COLORS = range(2)
 LIFETIME_S = 86_400  # of items, by their TTL attribute: longer than any run
 
 Request = Callable[[Context], Operation[object]]  # calling it again is a resend
@@ -39,7 +38,7 @@ def few_shards() -> AbstractContextManager[object]:
 
 def _color(value: str) -> int | None:
     """Return the index key of an item. Every second write changes it."""
-    return value.count(",") // 2 % len(COLORS) if value else None
+    return value.count(",") // WRITES_PER_COLOR % len(COLORS) if value else None
 
 
 def value_of(item: Sized | None) -> str:
@@ -121,11 +120,6 @@ def read_active_indexes(context: Context) -> Operation[None]:
                 raise ViolationError("active-is-readable", error.message) from error
 
 
-def has(found: dict[int, str], values: Values) -> bool:
-    """Whether the table exists, and items have these values."""
-    return exists(values) and all(values[item] == value for item, value in found.items())
-
-
 def _read(group: Group, context: Context, read: Callable[[Table], Operation[_T]]) -> Operation[_T | None]:
     """Read from the table of a group. If it is not found, report that, and return None."""
     began = group.now()
@@ -169,7 +163,7 @@ def get(group: Group, item: int, context: Context) -> Operation[None]:
 
     began = group.now()
     if found := (yield from _read(group, context, read)):
-        group.observed(began, f"get {found}", partial(has, found))
+        group.found(began, "get", found)
 
 
 def get_together(group: Group, items: list[int], context: Context) -> Operation[None]:
@@ -177,7 +171,7 @@ def get_together(group: Group, items: list[int], context: Context) -> Operation[
     began, keys = group.now(), [key_of(group, item) for item in items]
     if read := (yield from _read(group, context, lambda table: transactions.read(context, [(table, k) for k in keys]))):
         found = dict(zip(items, map(value_of, read), strict=True))
-        group.observed(began, f"get together {found}", partial(has, found))
+        group.found(began, "get together", found)
 
 
 def query(group: Group, context: Context) -> Operation[dict[int, str]]:
@@ -188,7 +182,7 @@ def query(group: Group, context: Context) -> Operation[dict[int, str]]:
         return {}
     found = _by_item(page)
     for item in ITEMS:
-        group.observed(began, f"query {item}: {found.get(item)}", partial(has, {item: found.get(item, "")}))
+        group.found(began, "query", {item: found.get(item, "")})
     return found
 
 
@@ -208,6 +202,7 @@ def query_index(group: Group, color: int, context: Context, index: str = INDEX) 
     began = group.now()
     found = yield from _read(group, context, partial(_colored, group, color, index, context))
     if found is not None:
+        group.note_shown(found.values())
         for item in ITEMS:
             group.observed(began, f"color {color} has {item}: {found.get(item)}", partial(holds, item, found.get(item)))
 

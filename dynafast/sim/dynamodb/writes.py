@@ -16,7 +16,7 @@ from dynafast.dynamodb.steps import Context, Operation
 from dynafast.dynamodb.tables.schema import Sized
 from dynafast.sim.checks.orders import Event
 from dynafast.sim.dynamodb import workload
-from dynafast.sim.dynamodb.history import DOOMED, GONE, ITEMS, Group, Values, exists, is_gone
+from dynafast.sim.dynamodb.history import DOOMED, GONE, ITEMS, Group, Values, exists, has, is_gone
 from dynafast.sim.dynamodb.workload import Made, Workload
 
 # By item: "append", "delete", "toggle" creates or deletes, "create" needs an absent item, "require" a present one.
@@ -146,15 +146,16 @@ class Write(Resendable):
             _after(self._actions[item], values[item], self.id) if item in self._actions else values[item]
             for item in ITEMS
         ]
-        return None if None in new or is_gone(values) else tuple(map(str, new))
+        return None if None in new or is_gone(values) else tuple(self.group.reduced(str(value)) for value in new)
 
     def _effect(self, values: Values) -> Values | None:
         new = self._changed(values)
-        return None if new is None or not workload.has(self._old, values) else (*new, values[-1])
+        return None if new is None or not has(self._old, values) else (*new, values[-1])
 
     def _applied(self, told: object) -> None:
         assert isinstance(told, dict)
         self._old = told
+        self.group.note_shown(told.values())
         self._load.acknowledged.add(self.id)
         for item, action in () if self.group.volatile else self._actions.items():
             old = told.get(item)
@@ -185,5 +186,5 @@ class Write(Resendable):
 
         if self.group.volatile:
             began = self._events[0].began
-            self._events.append(Event(f"{self.id}: a copy", doom, began, optional=True))
+            self._events.append(Event(f"{self.id}: a copy", doom, began, optional=True, alike=self))
             self.group.events.append(self._events[-1])
