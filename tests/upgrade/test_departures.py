@@ -1,0 +1,32 @@
+"""A departure can be cancelled while all other nodes run the last release."""
+
+from dynafast.testing import COMMAND, Cluster
+from tests.cluster.load import eventually
+from tests.upgrade import releases
+
+
+def test_nodes_of_the_last_release_follow_a_cancelled_departure(tmp_path):
+    variables = releases.environment(releases.build(list(releases.RELEASES)[-1]))
+    cluster = Cluster(4, folder=tmp_path, partitions=64)
+    cluster.command = ("env", *(f"{name}={value}" for name, value in variables.items()), *COMMAND)
+    with cluster, cluster.client(timeout=30) as client:
+        first, _, away, leaver = cluster.nodes
+        leaver.stop()
+        leaver.command = COMMAND
+        leaver.start()
+        cluster.wait_until_clean()
+        values = {b"%d" % number: b"value" for number in range(100)}
+        assert not client.put_many(values, w=3)
+
+        def seats():
+            return client.status(at=first.address)["members"][3]["seats"]
+
+        before = client.status(at=leaver.address)["members"][3]["seats"]
+        away.stop()  # it cannot take its share, so the departure cannot finish
+        client.leave("n4")
+        eventually(lambda: (seats() or before) < before, "seats have moved")
+        client.cancel_leave("n4")
+        away.start()
+        eventually(lambda: seats() == before, "they are back")
+        cluster.wait_until_clean()
+        assert set(client.scan()) == values.keys()
