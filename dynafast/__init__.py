@@ -1,4 +1,4 @@
-"""An always-writeable, eventually consistent key-value store after Amazon's Dynamo: the public names.
+"""A highly available, eventually consistent key-value store after Amazon's Dynamo: the public names.
 
 `Client` is the blocking client, `AsyncClient` the client for trio and asyncio. `dynafast.testing` starts a real cluster
 for tests. Importing this module loads neither trio nor anyio nor any part of the server.
