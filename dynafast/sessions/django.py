@@ -5,21 +5,27 @@ and under WSGI each async view has a loop of its own.
 """
 
 import atexit
+import secrets
 from functools import cache
+from importlib import import_module
 from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.contrib.sessions.exceptions import SessionInterrupted
+from django.core import signing
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, UnavailableError
+from dynafast.sessions.ids import ID_FORM, ID_SIZE
 from dynafast.sessions.rules import Session, SessionEndedError, State
 from dynafast.sessions.store import PREFIX, Sessions, lifetime_for
+from dynafast.sessions.values import log_undecodable
 
+_USER = "_auth_user_id"  # where django.contrib.auth keeps the login
 _GONE = (State.MISSING, State.ENDED)
 
 
@@ -54,49 +60,93 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
     def __init__(self, session_key: str | None = None) -> None:
         super().__init__(session_key)
         self._stored = Session()
+        self._flushed = Session()  # the session that ``flush`` has ended, until a new one replaces it
+        self._cleared = False
+        self._ended_key: str | None = None  # the browser's key, if another request had ended its session
 
     def load(self) -> dict[str, Any]:
         """Return the session's data. Drop the key, and so the cookie, only if the session is certainly gone."""
-        self._stored = self._sessions().load(self.session_key)
+        self._stored = self._find(self.session_key)
+        if self._stored.state is State.ENDED:
+            self._ended_key = self.session_key
         if self._stored.state in _GONE:
             self._session_key = None
         elif self._stored.state is State.LIVE and self._stored.id != self.session_key:
             self._adopt(self._stored)  # the cookie names a stand-in, and its original is back
-        return {} if self._stored.data is None else self.decode(self._stored.data.decode())
+        return self._values(self._stored)
+
+    def decode(self, session_data: str) -> Any:
+        """Decode as Django does, but log every failure, not just a bad signature."""
+        try:
+            return signing.loads(session_data, salt=self.key_salt, serializer=self.serializer)
+        except Exception as error:  # noqa: BLE001 - the application's serializer can raise anything
+            log_undecodable(type(error).__name__)
+        return super().decode(session_data)
 
     def exists(self, session_key: str | None) -> bool:
-        """Whether a session is live."""
-        return self._sessions().load(session_key).state is State.LIVE
+        """Whether a session is live. If an outage may be hiding it, raise `UnavailableError`.
+
+        This store's own session is taken to exist then, because views ask that before they `create` one in its place.
+        """
+        state = self._find(session_key).state
+        if state is State.UNKNOWN and session_key != self.session_key:
+            raise UnavailableError("cannot tell whether the session exists: try again when all nodes are in contact")
+        return state in (State.LIVE, State.UNKNOWN)
 
     def create(self) -> None:
         """Store the session under a new key."""
-        self._adopt(self._sessions().create(self._encoded(no_load=True), self.get_expiry_age()))
+        data, age = self._encoded(no_load=True), self.get_expiry_age()
+        # After a `flush`, this tells parallel requests with the old key to leave the new cookie alone.
+        self._adopt(self._sessions().rotate(self._flushed, data, age, logout=True, anonymous=_USER not in self))
+        self._flushed = Session()
 
     def save(self, must_create: bool = False) -> None:  # noqa: FBT001, FBT002 - Django's signature
         """Store the session. Raises `UpdateError` if another request has ended it, or changed its key."""
         data = self._encoded(no_load=must_create)
         if self.session_key is None:
             self.create()
+            if _USER not in self and self._has_been_replaced():
+                raise UpdateError
         elif must_create:
-            if self._sessions().load(self.session_key).state not in (State.MISSING, State.UNKNOWN):
+            if self._find(self.session_key).state not in (State.MISSING, State.UNKNOWN):
                 raise CreateError
             self._stored = self._sessions().create(data, self.get_expiry_age(), id=self.session_key)
         else:
-            self._update(data)
+            try:
+                self._stored = self._update(self._loaded(self.session_key), data)
+            except SessionEndedError as error:
+                raise UpdateError from error
+            self._session_key, self._cleared = self._stored.id, False
 
-    def _update(self, data: bytes) -> None:
-        stored = self._loaded(self.session_key)
+    def _update(self, stored: Session, data: bytes) -> Session:
         if stored.state in _GONE:
             raise UpdateError
+        before, age, anonymous = self._values(stored), self.get_expiry_age(), _USER not in self
+        if self._cleared and (stored.in_doubt or (_USER in before and anonymous)):
+            return self._sessions().rotate(stored, data, age, logout=True, anonymous=anonymous)
         if stored.state is State.UNKNOWN and not self._session:
-            return  # there is nothing to store, so the cookie can stay as it is
+            return stored  # there is nothing to store, so the cookie can stay as it is
         # A signature has a timestamp, so the bytes differ even if the values are the same.
-        renewal = stored.data is not None and self.decode(stored.data.decode()) == self._session
-        try:
-            self._stored = self._sessions().save(stored, data, self.get_expiry_age(), renewal=renewal)
-        except SessionEndedError as error:
-            raise UpdateError from error
-        self._session_key = self._stored.id
+        renewal = before == self._session and not self._cleared
+        if renewal and stored.data is not None and (not before or self._has_current_signature(stored.data)):
+            data = stored.data
+        return self._sessions().save(stored, data, age, renewal=renewal, anonymous=anonymous)
+
+    def is_empty(self) -> bool:
+        """Whether the middleware is to delete the cookie."""
+        return bool(super().is_empty()) and (self._cleared or not self._has_been_replaced())
+
+    def _has_been_replaced(self) -> bool:
+        """Whether what looked like a logout was the first half of a login, whose cookie must not be overwritten.
+
+        When another user logs in, Django ends the old session at once, but creates the new one only with the response.
+        """
+        return self._ended_key is not None and self._sessions().load(self._ended_key).state is State.REPLACED
+
+    def clear(self) -> None:
+        """Empty the session. If somebody is logged in, or an outage may be hiding that, the next save is a logout."""
+        super().clear()
+        self._cleared = True
 
     def delete(self, session_key: str | None = None) -> None:
         """End this session, or the one with the given key."""
@@ -106,9 +156,12 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
             stored = self._loaded(session_key)
         except UnavailableError:  # fallbacks can take a marker, even where they cannot serve a read
             stored = Session(session_key, State.UNKNOWN)
-        ended = self._sessions().end(stored)
+        is_flush = self._cleared and session_key == own_key  # Django's logout calls `clear`, and then this
+        ended = self._sessions().end(stored, successors=is_flush)
         if session_key == own_key:
             self._stored = ended
+        if is_flush:
+            self._flushed = stored
 
     def cycle_key(self) -> None:
         """Move the data to a new key, as a login does."""
@@ -133,12 +186,68 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
 
     def _loaded(self, session_key: str | None) -> Session:
         """Return the session as this request has seen it. Django's ``clear`` and ``flush`` do not load it."""
-        return self._stored if self._stored.id == session_key else self._sessions().load(session_key)
+        return self._stored if self._stored.id == session_key else self._find(session_key)
+
+    def _find(self, session_key: str | None) -> Session:
+        """Load a session from the cluster, or else move it there from the site's previous backend."""
+        found = self._sessions().load(session_key)
+        engine = getattr(settings, "DYNAFAST_SESSION_PREVIOUS_ENGINE", None)
+        if engine is None or found.id is None or found.state not in (State.MISSING, State.UNKNOWN):
+            return found
+        # If the previous backend lacks it too, a parallel request may have just moved it.
+        return self._move_in(_previous_store(engine, found.id)) or self._sessions().load(session_key)
+
+    def _move_in(self, previous: SessionBase) -> Session | None:
+        """Copy a session with its key. Delete the source, which could otherwise bring back an outdated session."""
+        key = previous.session_key
+        # Unlike `load`, `exists` does not take an unreachable cache for a missing session.
+        if not ID_FORM.fullmatch(key) or not previous.exists(key) or not (values := dict(previous.items())):
+            return None
+        age = previous.get_expiry_age()
+        if hasattr(previous, "model"):  # only a database tells how much time is left
+            for expiry in previous.model.objects.filter(session_key=key).values_list("expire_date", flat=True):
+                age = previous.get_expiry_age(expiry=expiry)
+        try:
+            moved = self._sessions().create(self.encode(values).encode(), age, id=key)
+        except SessionEndedError:
+            moved = None
+        previous.delete(key)
+        return moved
+
+    def _get_new_session_key(self) -> str:
+        """Return a key that is too random to be taken. Django would ask `exists`, which can fail in an outage."""
+        return secrets.token_hex(ID_SIZE)
+
+    async def _aget_new_session_key(self) -> str:
+        return self._get_new_session_key()
+
+    def _values(self, session: Session) -> dict[str, Any]:
+        return {} if session.data is None else self.decode(session.data.decode(errors="replace"))
+
+    def _has_current_signature(self, data: bytes) -> bool:
+        """Whether *data* stays readable once the site drops its ``SECRET_KEY_FALLBACKS``."""
+        if settings.SECRET_KEY_FALLBACKS:
+            try:
+                signing.TimestampSigner(salt=self.key_salt, fallback_keys=[]).unsign(data.decode())
+            except signing.BadSignature:
+                return False
+        return True
 
     def _adopt(self, session: Session) -> None:
-        self._stored, self._session_key = session, session.id
+        self._stored, self._session_key, self._cleared = session, session.id, False
         self.modified = True  # makes the middleware send the cookie
 
     def _encoded(self, *, no_load: bool = False) -> bytes:
         encoded: str = self.encode(self._get_session(no_load=no_load))
         return encoded.encode()
+
+
+def _previous_store(engine: str, session_key: str) -> SessionBase:
+    remedy = "DYNAFAST_SESSION_PREVIOUS_ENGINE must name the SESSION_ENGINE that the site had before"
+    try:
+        store = import_module(engine).SessionStore
+    except (ImportError, AttributeError) as error:
+        raise ImproperlyConfigured(f"{remedy}: {error}") from error
+    if issubclass(store, SessionStore):
+        raise ImproperlyConfigured(f"{remedy}, not {engine}")
+    return store(session_key)

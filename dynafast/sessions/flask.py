@@ -1,24 +1,105 @@
 """Sessions for Flask: ``app.session_interface = SessionInterface(client)``."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from importlib import import_module
 from typing import Any
 
+import flask
 from flask import Flask, Request, Response
 from flask import sessions as flask_sessions
 
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, DynafastError
-from dynafast.sessions.mapping import LOGIN_KEYS, Serializer, SessionDict, UnreadableSession, checked_keys
+from dynafast.sessions.cookies import Cookies
+from dynafast.sessions.identity import LOGIN_KEYS, LoginKey, checked_keys
+from dynafast.sessions.mapping import Serializer, SessionDict, UnreadableSession
 from dynafast.sessions.rules import SessionEndedError, State
 from dynafast.sessions.store import PREFIX, Seconds, Sessions, lifetime_for
 
+_REMEMBER = "_remember"  # Flask-Login looks for this key after every request, which is no use of the session
+_SOCKET_LOGIN = "dynafast.socket_login"  # in the WSGI environment, which all events of a Socket.IO connection share
+
 
 class _Session(SessionDict, flask_sessions.SecureCookieSession):
-    """Flask's class adds the attributes ``permanent`` and ``modified``."""
+    """Flask's class adds the attribute ``permanent``."""
+
+    cookies: Cookies
+    _remembered = False
+
+    def __contains__(self, key: object) -> bool:
+        if key != _REMEMBER:
+            self.mark_accessed()
+        return dict.__contains__(self, key)
+
+    def on_protected(self) -> None:
+        """Flask-Login's strong protection takes a stand-in for a stolen session. Do not let that end the original."""
+        if self._may_hide_a_login() and "_user_id" in self._popped and not self._logged_out:
+            self._popped.remove("_user_id")
+            self.pop(_REMEMBER, None)
+
+    def on_remembered(self) -> None:
+        """Flask-Login has found no user in the session, and has taken one from its "remember me" cookie."""
+        self._remembered = True
+
+    def drop_remembered_login(self) -> None:
+        """While the session is hidden, let "remember me" serve each request. A login would end the session."""
+        if self._remembered and self._may_hide_a_login() and not self._regenerate:
+            for key in {"_user_id", "_fresh"} & self.keys():
+                del self[key]
+
+    def detach_login(self, earlier: Collection[str]) -> dict[str, Any]:
+        """Take a login out of the session, with the keys of an *earlier* one, and return its values.
+
+        A Socket.IO event cannot send a new id, and under the old one the login would be open to session fixation.
+        """
+        before = self._as_loaded()
+        keys = set(earlier)
+        if self._regenerate:  # any change may be the login
+            keys |= {key for key in self if self[key] != before.get(key)}
+        elif self._is_login(before, self):
+            keys |= {path[0] for path in self._login_keys}
+        login = {key: self[key] for key in keys if key in self}
+        if not self._is_logout(before, self):
+            self._regenerate = False
+            for key in login:
+                if key in before:
+                    self[key] = before[key]
+                else:
+                    del self[key]
+        return login
 
 
 class _UnreadableSession(UnreadableSession, flask_sessions.SessionMixin):
-    pass
+    def __contains__(self, key: object) -> bool:
+        return key != _REMEMBER and super().__contains__(key)
+
+
+def _follow_flask_login() -> None:
+    """Learn of Flask-Login's acts from its signals, since they leave no trace in a session that an outage hides."""
+    try:
+        signals = import_module("flask_login.signals")
+    except ImportError:
+        return
+
+    def connect(signal: Any, method: Callable[[_Session], None]) -> None:
+        def receive(_app: Flask, **_details: object) -> None:
+            if isinstance(flask.session, _Session):
+                method(flask.session)
+
+        signal.connect(receive, weak=False)
+
+    connect(signals.user_logged_in, _Session.regenerate)
+    connect(signals.user_logged_out, _Session.mark_logged_out)
+    connect(signals.user_loaded_from_cookie, _Session.on_remembered)
+    connect(signals.session_protected, _Session.on_protected)
+
+
+_follow_flask_login()
+
+
+def _in_socket_event() -> bool:
+    """Whether Flask-SocketIO is handling an event. It discards the response, with its cookies."""
+    return flask.has_request_context() and hasattr(flask.request, "sid") and hasattr(flask.request, "namespace")
 
 
 class SessionInterface(flask_sessions.SessionInterface):
@@ -26,7 +107,7 @@ class SessionInterface(flask_sessions.SessionInterface):
 
     Args:
         client: a blocking client. It serves async views too, since Flask loads and saves sessions outside of them.
-        login_keys: the session gets a new id whenever the value of one of these keys changes.
+        login_keys: the session gets a new id when the user under one of these keys changes. A tuple is a nested key.
         prefix, lifetime: as for `Sessions`.
     """
 
@@ -36,7 +117,7 @@ class SessionInterface(flask_sessions.SessionInterface):
         self,
         client: Client,
         *,
-        login_keys: Collection[str] = LOGIN_KEYS,
+        login_keys: Collection[LoginKey] = LOGIN_KEYS,
         prefix: str = PREFIX,
         lifetime: Seconds | None = None,
     ) -> None:
@@ -47,35 +128,41 @@ class SessionInterface(flask_sessions.SessionInterface):
 
     def open_session(self, app: Flask, request: Request) -> flask_sessions.SessionMixin:
         """Load the session that the request's cookie names."""
-        cookie, sessions = request.cookies.get(self.get_cookie_name(app)), self._sessions(app)
+        cookies, sessions = Cookies(self.get_cookie_name(app), request.cookies), self._sessions(app)
         try:
-            loaded = sessions.load(cookie)
+            loaded = sessions.load(cookies.id)
+            if stand_in := cookies.stand_in_for(loaded):
+                loaded = sessions.load(stand_in)
         except DynafastError as error:
             return _UnreadableSession(error)
-        session = _Session(cookie, loaded, self.serializer, self._login_keys)
-        session.new = loaded.state is not State.LIVE
+        session = _Session(cookies.id, loaded, self.serializer, self._login_keys)
+        session.cookies, session.new = cookies, loaded.state is not State.LIVE
+        if loaded.state in (State.ENDED, State.REPLACED):
+            request.environ.pop(_SOCKET_LOGIN, None)
+        dict.update(session, request.environ.get(_SOCKET_LOGIN, {}))
         return session
 
     def save_session(self, app: Flask, session: flask_sessions.SessionMixin, response: Response) -> None:
         """Store what the request has done to its session, and set or delete the cookie."""
-        if session.accessed:
+        if session.accessed or session.modified:
             response.vary.add("Cookie")
-        if not isinstance(session, _Session):
+        if not isinstance(session, _Session) or not (session.used or session.modified):
             return
-        renew = self.should_set_cookie(app, session)
-        write = session.pending_write(app.permanent_session_lifetime, renew=renew)
-        if write is None:
-            return
+        session.drop_remembered_login()
+        if _in_socket_event():
+            environ = flask.request.environ
+            environ[_SOCKET_LOGIN] = session.detach_login(environ.get(_SOCKET_LOGIN, ()))
+        write = session.pending_write(app.permanent_session_lifetime, renew=self.should_set_cookie(app, session))
         try:
-            saved = write(self._sessions(app))
+            saved = None if write is None else write(self._sessions(app))
         except SessionEndedError:
             return
-        name, attributes = self.get_cookie_name(app), self._cookie_attributes(app)
-        if saved.state is State.LIVE:
-            response.set_cookie(name, saved.id, expires=self.get_expiration_time(app, session), **attributes)
-        else:
-            response.delete_cookie(name, **attributes)
-        response.vary.add("Cookie")
+        attributes = self._cookie_attributes(app)
+        for name, id in session.cookies.changes(session._loaded, saved).items():
+            if id is None:
+                response.delete_cookie(name, **attributes)
+            else:
+                response.set_cookie(name, id, expires=self.get_expiration_time(app, session), **attributes)
 
     def _sessions(self, app: Flask) -> Sessions:
         lifetime = lifetime_for(app.permanent_session_lifetime, self._lifetime)

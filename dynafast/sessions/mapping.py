@@ -1,22 +1,15 @@
 """The dictionary that Flask and Starlette give a view. They have no login of their own, so it has to notice one."""
 
-from collections.abc import Callable, Collection, Iterator, MutableMapping
+from collections.abc import Callable, Collection, Iterator, Mapping, MutableMapping
 from typing import Any, Protocol
 
-from dynafast.errors import ConfigError, DynafastError
-from dynafast.sessions.rules import Session
+from dynafast.errors import DynafastError
+from dynafast.sessions.identity import Path, logins
+from dynafast.sessions.rules import Session, State
 from dynafast.sessions.store import BaseSessions, Seconds
-
-LOGIN_KEYS = ("user", "user_id", "username", "_user_id")  # the last is Flask-Login's
+from dynafast.sessions.values import log_undecodable
 
 Operation = Callable[[BaseSessions[Any, Any]], Any]
-
-
-def checked_keys(login_keys: Collection[str]) -> tuple[str, ...]:
-    """Return the option *login_keys*. A single string would pass for its letters, and no login would be noticed."""
-    if isinstance(login_keys, str):
-        raise ConfigError(f"login_keys must be a list of keys, such as [{login_keys!r}]")
-    return tuple(login_keys)
 
 
 class Serializer(Protocol):
@@ -29,61 +22,136 @@ class Serializer(Protocol):
         """Return the value."""
 
 
-class SessionDict(dict[str, Any]):
-    """A session during one request, for which the browser has sent *cookie*."""
+def _tracked(method: Callable[..., Any]) -> Any:
+    """Wrap a method of `dict`, so that calling it counts as a use of the session."""
 
-    accessed = False
+    def tracked(self: "SessionDict", /, *given: Any, **named: Any) -> Any:
+        self.mark_accessed()
+        return method(self, *given, **named)
+
+    return tracked
+
+
+def _modifying(method: Callable[..., Any]) -> Any:
+    """Wrap a method of `dict` that changes it."""
+
+    def modifying(self: "SessionDict", /, *given: Any, **named: Any) -> Any:
+        self.mark_modified()
+        return method(self, *given, **named)
+
+    return modifying
+
+
+class SessionDict(dict[str, Any]):
+    """A session during one request, for which the browser has sent *cookie*.
+
+    Attributes:
+        accessed, modified: as in the frameworks' own sessions. A change inside a value is saved without *modified* too.
+        used: the application has read or changed the session. Flask also sets *accessed* on behalf of extensions.
+    """
+
+    accessed = modified = used = False
+
+    __getitem__, get = _tracked(dict.__getitem__), _tracked(dict.get)
+    __contains__, __iter__, __len__ = _tracked(dict.__contains__), _tracked(dict.__iter__), _tracked(dict.__len__)
+    keys, values, items = _tracked(dict.keys), _tracked(dict.values), _tracked(dict.items)
+    __setitem__, __delitem__ = _modifying(dict.__setitem__), _modifying(dict.__delitem__)
+    update, __ior__, popitem = _modifying(dict.update), _modifying(dict.__ior__), _modifying(dict.popitem)
 
     def __init__(
-        self, cookie: str | None, loaded: Session, serializer: Serializer, login_keys: Collection[str]
+        self, cookie: str | None, loaded: Session, serializer: Serializer, login_keys: Collection[Path]
     ) -> None:
         self._cookie, self._loaded = cookie, loaded
         self._serializer, self._login_keys = serializer, login_keys
-        self._logged_out = self._regenerate = False
+        self._logged_out = self._regenerate = self._undecodable = False
+        self._popped: set[str] = set()
         super().__init__(self._as_loaded())
 
     def clear(self) -> None:
         """Log out. Whatever is stored afterwards goes to a new session."""
-        self._logged_out = self.accessed = True
+        self.mark_logged_out()
         super().clear()
 
     def pop(self, key: str, /, *default: Any) -> Any:
         """Remove a key. For a login key that is a logout, even if an outage has hidden the session that has it."""
-        if key in self._login_keys and self._loaded.in_doubt:
-            self._logged_out = True
+        if key in self:
+            self.mark_modified()
+        self._popped.add(key)
         return super().pop(key, *default)
+
+    def setdefault(self, key: str, default: Any = None, /) -> Any:
+        """See `dict`."""
+        if key not in self:
+            self[key] = default
+        return self[key]
 
     def regenerate(self) -> None:
         """Move the data to a new id when the response is sent."""
-        self._regenerate = self.accessed = True
+        self._regenerate = True
+        self.mark_modified()
+
+    def mark_logged_out(self) -> None:
+        """End the session when the response is sent, and move what it still holds to a new one."""
+        self._logged_out = True
+        self.mark_modified()
 
     def mark_accessed(self) -> None:
         """Note that the response may depend on the session. Starlette calls this."""
-        self.accessed = True
+        self.accessed = self.used = True
+
+    def mark_modified(self) -> None:
+        """Have the session saved or renewed, and its cookie sent."""
+        self.mark_accessed()
+        self.modified = True
 
     def pending_write(self, ttl: Seconds, *, renew: bool) -> Operation | None:
         """Return the call that stores what the request has done, or None if none is needed."""
-        loaded, before, after = self._loaded, self._as_loaded(), dict(self)
-        if not after:
-            if before or (self._cookie and (self._logged_out or self._regenerate)):
-                return lambda sessions: sessions.end(loaded)
-            return None
-        text = self._serializer.dumps(after)
+        loaded, before = self._loaded, self._as_loaded()
+        text = self._serializer.dumps(dict(self))
         data, after = text.encode(), self._serializer.loads(text)  # to compare like with like: JSON has no tuples
-        changed = [key for key in self._login_keys if before.get(key) != after.get(key)]
-        if changed or self._logged_out or self._regenerate:
-            logout = self._logged_out or any(after.get(key) is None for key in changed)
-            return lambda sessions: sessions.rotate(loaded, data, ttl, logout=logout)
-        if renew or data != loaded.data or loaded.id != self._cookie:
-            return lambda sessions: sessions.save(loaded, data, ttl)
+        user = logins(after, self._login_keys)
+        anonymous = not user and not (self._regenerate and after)  # `regenerate` may be a login under any key
+
+        if self._is_logout(before, after):
+            if after:
+                return lambda sessions: sessions.rotate(loaded, data, ttl, logout=True, anonymous=anonymous)
+            return (lambda sessions: sessions.end(loaded, successors=True)) if self._cookie else None
+        if self._is_login(before, after):
+            return lambda sessions: sessions.rotate(loaded, data, ttl, anonymous=anonymous)
+        if data != loaded.data and text != self._serializer.dumps(before):
+            return lambda sessions: sessions.save(loaded, data, ttl, anonymous=anonymous)
+        cookie_is_outdated = loaded.id != self._cookie and not loaded.in_doubt
+        if before and (stored := loaded.data) is not None and (renew or cookie_is_outdated):
+            return lambda sessions: sessions.save(loaded, stored, ttl, renewal=True, anonymous=anonymous)
         return None
 
+    def _is_logout(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+        if self._logged_out or (self._may_hide_a_login() and any(path[0] in self._popped for path in self._login_keys)):
+            return True
+        return not logins(before, self._login_keys).keys() <= logins(after, self._login_keys).keys()
+
+    def _is_login(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+        if self._regenerate and (before or after):  # with nothing to move, a new id would only lose a hidden session
+            return True
+        return logins(before, self._login_keys) != logins(after, self._login_keys)
+
+    def _may_hide_a_login(self) -> bool:
+        return self._loaded.in_doubt or self._loaded.state is State.REPLACED or self._undecodable
+
     def _as_loaded(self) -> dict[str, Any]:
-        return {} if self._loaded.data is None else self._serializer.loads(self._loaded.data.decode())
+        if self._loaded.data is not None and not self._undecodable:
+            try:
+                return {**self._serializer.loads(self._loaded.data.decode())}
+            except Exception as error:  # noqa: BLE001 - the application's serializer can raise anything
+                self._undecodable = True
+                log_undecodable(type(error).__name__)
+        return {}
 
 
 class UnreadableSession(MutableMapping[str, Any]):
     """A session that could not be loaded. Any use raises the *error*, so only pages that need the session fail."""
+
+    accessed = modified = False
 
     def __init__(self, error: DynafastError) -> None:
         self._error = error
@@ -104,5 +172,9 @@ class UnreadableSession(MutableMapping[str, Any]):
         raise self._error
 
     def regenerate(self) -> None:
+        """Raise the error."""
+        raise self._error
+
+    def mark_modified(self) -> None:
         """Raise the error."""
         raise self._error

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Collection
+from contextlib import suppress
 from datetime import timedelta
 from typing import Literal, cast
 
@@ -14,8 +15,10 @@ from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.aio import AsyncClient
 from dynafast.client.blocking import Client
 from dynafast.errors import DynafastError
-from dynafast.sessions.mapping import LOGIN_KEYS, Operation, SessionDict, UnreadableSession, checked_keys
-from dynafast.sessions.rules import Session, SessionEndedError, State
+from dynafast.sessions.cookies import Cookies
+from dynafast.sessions.identity import LOGIN_KEYS, LoginKey, checked_keys
+from dynafast.sessions.mapping import Operation, SessionDict, UnreadableSession
+from dynafast.sessions.rules import Session, SessionEndedError
 from dynafast.sessions.store import PREFIX, AsyncSessions, Seconds, Sessions, lifetime_for
 
 MAX_AGE = timedelta(days=14)
@@ -28,9 +31,9 @@ class SessionMiddleware:
     Args:
         app: the application.
         client: an `AsyncClient` that the app's lifespan enters, or a blocking `Client`, which is called in threads.
-        max_age: a session expires after so long without a request. None: when the browser closes, or after 14 days.
+        max_age: a session expires after so long without being used. None: when the browser closes, or after 14 days.
         session_cookie, path, same_site, https_only, domain, partitioned: the cookie's name and attributes.
-        login_keys: the session gets a new id whenever the value of one of these keys changes.
+        login_keys: the session gets a new id when the user under one of these keys changes. A tuple is a nested key.
         prefix, lifetime: as for `Sessions`.
     """
 
@@ -46,7 +49,7 @@ class SessionMiddleware:
         https_only: bool = False,
         domain: str | None = None,
         partitioned: bool = False,
-        login_keys: Collection[str] = LOGIN_KEYS,
+        login_keys: Collection[LoginKey] = LOGIN_KEYS,
         prefix: str = PREFIX,
         lifetime: Seconds | None = None,
     ) -> None:
@@ -71,41 +74,38 @@ class SessionMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Load the session, run the application, and save the session before the response begins."""
         if scope["type"] in ("http", "websocket"):
-            cookie = HTTPConnection(scope).cookies.get(self._name)
+            cookies = Cookies(self._name, HTTPConnection(scope).cookies)
             try:
-                loaded = await self._run(lambda sessions: sessions.load(cookie)) if cookie else Session()
+                loaded = await self._run(lambda sessions: sessions.load(cookies.id)) if cookies.id else Session()
+                if stand_in := cookies.stand_in_for(loaded):
+                    loaded = await self._run(lambda sessions: sessions.load(stand_in))
             except DynafastError as error:
                 scope["session"] = UnreadableSession(error)
             else:
-                scope["session"] = SessionDict(cookie, loaded, json, self._login_keys)
-                send = self._saving(send, scope["session"], renew=loaded.idle_s > RENEW_AFTER * self._ttl_s)
+                scope["session"] = SessionDict(cookies.id, loaded, json, self._login_keys)
+                send = self._saving(send, scope["session"], loaded, cookies)
         await self.app(scope, receive, send)
 
-    def _saving(self, send: Send, session: SessionDict, *, renew: bool) -> Send:
+    def _saving(self, send: Send, session: SessionDict, loaded: Session, cookies: Cookies) -> Send:
         async def save_and_send(message: Message) -> None:
-            if message["type"] == "http.response.start":
+            if message["type"] == "http.response.start" and (session.used or session.modified):
                 message.setdefault("headers", [])
                 headers = MutableHeaders(scope=message)
-                if cookie := await self._save(session, renew=renew):
-                    headers.append("Set-Cookie", cookie)
-                if cookie or session.accessed:
-                    headers.add_vary_header("Cookie")
+                headers.add_vary_header("Cookie")
+                renew = session.modified or loaded.idle_s > RENEW_AFTER * self._ttl_s
+                write = session.pending_write(self._ttl_s, renew=renew)
+                with suppress(SessionEndedError):
+                    saved = None if write is None else await self._run(write)
+                    for name, id in cookies.changes(loaded, saved).items():
+                        headers.append("Set-Cookie", self._cookie(name, id))
             await send(message)
 
         return save_and_send
 
-    async def _save(self, session: SessionDict, *, renew: bool) -> str | None:
-        """Store what the request has done to its session, and return the header ``Set-Cookie``, if one is needed."""
-        write = session.pending_write(self._ttl_s, renew=renew)
-        if write is None:
-            return None
-        try:
-            saved = await self._run(write)
-        except SessionEndedError:
-            return None
-        if saved.state is State.LIVE:
-            return "; ".join([f"{self._name}={saved.id}", *self._max_age, *self._attributes])
-        return "; ".join([f"{self._name}=", "Max-Age=0", *self._attributes])
+    def _cookie(self, name: str, id: str | None) -> str:
+        if id is None:
+            return "; ".join([f"{name}=", "Max-Age=0", *self._attributes])
+        return "; ".join([f"{name}={id}", *self._max_age, *self._attributes])
 
     async def _run(self, operation: Operation) -> Session:
         if isinstance(self._sessions, AsyncSessions):

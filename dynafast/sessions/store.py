@@ -9,7 +9,9 @@ from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.aio import AsyncClient
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError
-from dynafast.sessions.rules import ID_FORM, Rules, Session, Steps
+from dynafast.sessions.ids import ID_FORM
+from dynafast.sessions.records import Steps
+from dynafast.sessions.rules import Rules, Session
 
 PREFIX = "web-session/"
 LIFETIME = timedelta(days=90)
@@ -43,14 +45,20 @@ class BaseSessions(Generic[_Client, _Result]):
         """Read the session that a cookie names. An error is never reported as a missing session."""
         return self._run(lambda rules: rules.load(id))
 
-    def create(self, data: bytes, ttl: Seconds, *, id: str | None = None) -> _Result:
-        """Start a session that expires after *ttl*. An *id* of your own must be secret, and never used before."""
+    def create(self, data: bytes, ttl: Seconds, *, id: str | None = None, anonymous: bool = False) -> _Result:
+        """Start a session that expires after *ttl*. An *id* of your own must be secret, and never used before.
+
+        Pass *anonymous*, here and to `save` and `rotate`, while nobody is logged in. In a healthy cluster, the end of
+        such a session is remembered only for its *ttl*, not for its lifetime.
+        """
         if id is not None and not ID_FORM.fullmatch(id):
             raise ValueError("a session id must have 8 to 128 letters, digits, dashes or underscores")
         ttl_ms = self._ttl_ms(ttl)
-        return self._run(lambda rules: rules.create(data, ttl_ms, id=id))
+        return self._run(lambda rules: rules.create(data, ttl_ms, id=id, anonymous=anonymous))
 
-    def save(self, session: Session, data: bytes, ttl: Seconds, *, renewal: bool = False) -> _Result:
+    def save(
+        self, session: Session, data: bytes, ttl: Seconds, *, renewal: bool = False, anonymous: bool = False
+    ) -> _Result:
         """Store *data*, and let the session expire after *ttl*. Unless the session is live, the result has a new id.
 
         Saving the data that was loaded only renews the session, and never undoes another request's change. Pass
@@ -60,9 +68,11 @@ class BaseSessions(Generic[_Client, _Result]):
             SessionEndedError: another request has ended the session, or changed its id.
         """
         ttl_ms = self._ttl_ms(ttl)
-        return self._run(lambda rules: rules.save(session, data, ttl_ms, renewal=renewal))
+        return self._run(lambda rules: rules.save(session, data, ttl_ms, renewal=renewal, anonymous=anonymous))
 
-    def rotate(self, session: Session, data: bytes, ttl: Seconds, *, logout: bool = False) -> _Result:
+    def rotate(
+        self, session: Session, data: bytes, ttl: Seconds, *, logout: bool = False, anonymous: bool = False
+    ) -> _Result:
         """Store *data* under a new id, and end the old session. Do this at every login.
 
         Pass *logout* if the data does not continue the old session's login.
@@ -71,11 +81,14 @@ class BaseSessions(Generic[_Client, _Result]):
             SessionEndedError: without *logout*, another request has logged the session out.
         """
         ttl_ms = self._ttl_ms(ttl)
-        return self._run(lambda rules: rules.rotate(session, data, ttl_ms, logout=logout))
+        return self._run(lambda rules: rules.rotate(session, data, ttl_ms, logout=logout, anonymous=anonymous))
 
-    def end(self, session: Session) -> _Result:
-        """Log out. No concurrent or later save brings the session back."""
-        return self._run(lambda rules: rules.end(session))
+    def end(self, session: Session, *, successors: bool = False) -> _Result:
+        """Log out. No concurrent or later save brings the session back.
+
+        With *successors*, also end the sessions to which parallel requests have just moved its login with `rotate`.
+        """
+        return self._run(lambda rules: rules.end(session, successors=successors))
 
     def _ttl_ms(self, ttl: Seconds) -> int:
         ttl_ms = round(as_seconds(ttl) * 1000)

@@ -1,13 +1,18 @@
 """What is stored under a session's key: saves and markers, each as a CBOR array that begins with its kind.
 
 Times are the cluster's, in Unix milliseconds. Readers ignore further elements, so a later release can add some.
+An earlier release drops them when it saves, so their defaults must be the safe choice.
 """
 
+import logging
 from typing import NamedTuple
 
 from dynafast._ext.codec import dumps, loads
+from dynafast.errors import DynafastError
 
 SAVE, MARKER = 0, 1
+
+logger = logging.getLogger("dynafast.sessions")
 
 
 class Save(NamedTuple):
@@ -18,14 +23,18 @@ class Save(NamedTuple):
         changed_ms: when the data was last changed. A renewal keeps this time.
         saved_ms: when this version was written.
         deadline_ms: the end of the session's lifetime, which no renewal extends.
-        original: the id of a session that could not be found during an outage, and for which this one stands in.
+        original: the id of the session for which this one stands in, if an earlier release has created it.
+        ttl_ms: the TTL with which this version was written; 0: unknown.
+        anonymous: nobody has been logged in under this id.
     """
 
     data: bytes
     changed_ms: int
     saved_ms: int
     deadline_ms: int
-    original: str | None
+    original: str | None = None
+    ttl_ms: int = 0
+    anonymous: bool = False
 
 
 class Marker(NamedTuple):
@@ -34,10 +43,12 @@ class Marker(NamedTuple):
     Attributes:
         logout: the visitor has logged out, so the session's data must not move to another id.
         replaced_ms: when the visitor was given another id; 0: never.
+        successors: the keys, not the ids, of the sessions to which a login has moved from here.
     """
 
     logout: bool
     replaced_ms: int
+    successors: tuple[bytes, ...] = ()
 
 
 def encode(value: Save | Marker) -> bytes:
@@ -46,23 +57,47 @@ def encode(value: Save | Marker) -> bytes:
 
 
 def decode(stored: bytes) -> Save | Marker:
-    """Return what `encode` was given."""
-    kind, *fields = loads(stored)
-    if kind == SAVE:
-        return Save(*fields[: len(Save._fields)])
-    return Marker(*fields[: len(Marker._fields)])
+    """Return what `encode` was given. Anything else counts as a logout, since it may have been one."""
+    try:
+        match loads(stored):
+            case [kind, _, int(), int(), int(), str() | None, *_] as fields if kind == SAVE:
+                return Save(*fields[1 : 1 + len(Save._fields)])
+            case [kind, logout, int(replaced_ms), *more] if kind == MARKER:
+                return Marker(logout, replaced_ms, tuple(more[0]) if more else ())
+            case _:
+                log_undecodable("it is neither a save nor a marker")
+    except (DynafastError, TypeError, ValueError) as error:
+        log_undecodable(type(error).__name__)
+    return Marker(logout=True, replaced_ms=0)
+
+
+def log_undecodable(reason: str) -> None:
+    """Log that a session is treated as empty. The *reason* must not quote the session, as many errors do."""
+    logger.warning(
+        "a session cannot be decoded (%s), and is treated as empty: check that all applications with its prefix use "
+        "the same serializer and secret key",
+        reason,
+    )
 
 
 def winner(siblings: list[Save | Marker]) -> Save | Marker:
     """Resolve siblings: any marker beats all saves, and otherwise the latest change wins.
 
-    The latest *write* would not do. A page that only renews the session writes the data that it has loaded, and would
-    undo a change that another page has made meanwhile.
+    The latest *write* would not do. A page that only renews the session may write the data that it has loaded, and
+    would undo a change that another page has made meanwhile.
     """
     markers = [one for one in siblings if isinstance(one, Marker)]
     if markers:
-        return Marker(any(one.logout for one in markers), max(one.replaced_ms for one in markers))
+        successors = tuple(sorted({key for one in markers for key in one.successors}))
+        return Marker(any(one.logout for one in markers), max(one.replaced_ms for one in markers), successors)
     return max((one for one in siblings if isinstance(one, Save)), key=_recency)
+
+
+def same_change(one: Save | Marker, other: Save | Marker) -> bool:
+    """Whether two values show a visitor the same: both are markers, or one is a renewal of the other."""
+    if isinstance(one, Save) and isinstance(other, Save):
+        return (one.changed_ms, one.data) == (other.changed_ms, other.data)
+    return type(one) is type(other)
 
 
 def _recency(save: Save) -> tuple[int, int, bytes]:

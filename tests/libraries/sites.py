@@ -32,17 +32,45 @@ class Response(NamedTuple):
     headers: httpx.Headers
 
 
+def request_for(view, **options):
+    VIEWS[number := next(_numbers)] = view
+    return httpx.Request("GET", f"http://localhost/{number}", **options)
+
+
+def summary(response):
+    sent = SimpleCookie()
+    for header in response.headers.get_list("Set-Cookie"):
+        sent.load(header)
+    shown = json.loads(response.content)["shown"] if response.status_code == 200 else None
+    return Response(response.status_code, shown, sent["session"].value if "session" in sent else None, response.headers)
+
+
+class Browser:
+    """Keeps cookies between requests."""
+
+    def __init__(self, site, cookie=None):
+        self.site, self.cookies = site, httpx.Cookies()
+        if cookie:
+            self.cookies.set("session", cookie, domain="localhost.local")  # the jar's name for localhost
+
+    def visit(self, view=lambda session: session.get("user")):
+        request = request_for(view, cookies=self.cookies)
+        response = self.site._send(request)
+        response.request = request
+        self.cookies.extract_cookies(response)
+        return summary(response)
+
+    def restart(self):
+        self.cookies.jar.clear_session_cookies()
+
+
 class Site:
     def __init__(self, send):
         self._send = send
 
     def visit(self, cookie, view=lambda session: session.get("user")):
-        VIEWS[number := next(_numbers)] = view
         headers = {"Cookie": f"session={cookie}".encode()} if cookie else {}
-        response = self._send(httpx.Request("GET", f"http://localhost/{number}", headers=headers))
-        sent = SimpleCookie(response.headers.get("Set-Cookie", "")).get("session")
-        shown = json.loads(response.content)["shown"] if response.status_code == 200 else None
-        return Response(response.status_code, shown, sent and sent.value, response.headers)
+        return summary(self._send(request_for(view, headers=headers)))
 
     def store(self, cookie, **values):
         return self.visit(cookie, lambda session: session.update(values))

@@ -2,23 +2,31 @@
 
 import asyncio
 import runpy
+import secrets
+import shlex
+import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
+import flask
 import flask_login
+import flask_socketio
+import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
 from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
+from starlette.middleware.sessions import Session as StarletteSession
 
 import dynafast
-from dynafast.sessions import Sessions, starlette
+from dynafast.sessions import Sessions, ids, starlette
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.flask import SessionInterface
 from dynafast.testing import Cluster
-from tests.docs.typist import SKIP, Typist
+from tests.docs.typist import SKIP, Typist, examples
 from tests.libraries import sites
 
 DAY_S = 86_400
@@ -123,19 +131,22 @@ def test_outages_log_nobody_out():
             assert site.visit(bob, lambda _session: "no session needed")[:3] == (200, "no session needed", None)
 
         one.start()  # it has heard of neither Bob nor Eve
-        expected = []
+        expected, browsers = [], []
         for site, bob, eve in users:
             assert site.visit(bob)[:3] == (200, None, None)
             with override_settings(SESSION_SAVE_EVERY_REQUEST=True):
                 assert site.visit(bob).cookie in (None, bob)
-            stand_in = site.store(bob, token="t").cookie
-            assert site.visit(stand_in, everything).shown == {"token": "t"}
+            stand_in = sites.Browser(site, bob)
+            stand_in.visit(lambda session: session.update({"token": "t"}))
+            assert stand_in.visit(everything).shown == {"token": "t"}
+            assert site.visit(bob, everything).shown == {}, "whoever has planted the cookie does not see the stand-in"
+            browsers.append(stand_in)
             if site is opened[0]:
                 site.log_out(eve)
             else:
                 site.visit(eve, lambda session: session.pop("user", None))
             newcomer = site.log_in("kim", UNKNOWN[:-1] + str(len(expected)))
-            expected += [(site, stand_in, "bob"), (site, bob, "bob"), (site, eve, None), (site, newcomer, "kim")]
+            expected += [(site, bob, "bob"), (site, eve, None), (site, newcomer, "kim")]
 
         two.start()
         three.start()
@@ -143,6 +154,13 @@ def test_outages_log_nobody_out():
         cluster.wait_until_clean()
         for site, cookie, user in expected:
             assert site.visit(cookie)[:2] == (200, user)
+        for browser, (_, bob, _) in zip(browsers, users, strict=True):
+            assert browser.visit().shown == "bob"
+            assert dict(browser.cookies) == {"session": bob}
+        with cluster.client() as client:
+            stored = repr([(key, found.values) for key, found in client.items("web-session/")])
+        assert "token" in stored
+        assert not any(cookie in stored for _, cookie, _ in expected)
 
 
 def test_no_save_outlives_the_lifetime_and_a_marker_does(client):
@@ -186,6 +204,22 @@ def test_a_renewal_in_django_undoes_no_change(cluster):
 
     with sites.django_settings(addresses=cluster.addresses):
         assert asyncio.run(pages()) == "fr"
+
+
+@pytest.mark.parametrize("stores", [False, True])
+def test_a_page_amid_djangos_change_of_user_leaves_the_new_cookie(cluster, stores):
+    with sites.django_site(addresses=cluster.addresses) as site:
+        cookie = site.log_in("ada")
+        (login := SessionStore(cookie)).flush()
+        login["user"] = "bob"
+
+        def slow(session):
+            session.get("user")
+            if stores:
+                session["seen"] = "tea"
+            login.save()
+
+        assert site.visit(cookie, slow)[:3] == (400 if stores else 200, None, None)
 
 
 def test_flask_keeps_its_types_and_settings(client):
@@ -234,11 +268,223 @@ def test_starlette_renews_and_regenerates_with_the_cookie_attributes(client, mon
         assert (site.visit(cookie).shown, site.visit(new).shown) == (None, "ada")
 
 
+ADA = {"name": "ada"}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_login"),
+    [
+        (ADA, ADA | {"token": "t", "theme": "dark"}, False),
+        (ADA | {"id": 0}, {"id": 0, "name": "Ada L", "email": "ada@example.org"}, False),
+        ({"token": "1", "userinfo": {"sub": "a", "iat": 1}}, {"token": "2", "userinfo": {"sub": "a", "iat": 2}}, False),
+        (None, {}, False),
+        ({}, ADA, True),
+        (None, 0, True),
+        (ADA, {"name": "bob"}, True),
+        (ADA | {"id": None}, ADA | {"id": 7}, True),
+        (ADA | {"customerId": 1}, ADA | {"customerId": 2}, True),
+        (ADA | {"authenticated": False}, ADA | {"authenticated": True}, True),
+        ({"sub": "1", "iss": "here"}, {"sub": "1", "iss": "there"}, True),
+        ({"userinfo": {"sub": "a"}}, {"userinfo": {"sub": "b"}}, True),
+        ({"number": 1, "team": {"id": 1}}, {"number": 2, "team": {"id": 1}}, True),
+    ],
+)
+def test_only_another_user_changes_the_id(client, before, after, is_login):
+    site = sites.wsgi_site(sites.flask_app(client))
+    cookie = site.store(None, user=before).cookie
+    new = site.store(cookie, user=after).cookie
+    assert site.visit(new).shown == after
+    assert (new != cookie, site.visit(cookie).shown) == (is_login, None if is_login else after)
+
+
+def test_login_keys_can_be_nested_and_an_id_outranks_a_name(client):
+    site = sites.wsgi_site(sites.flask_app(client, login_keys=[("user", "number"), "user_id", "username"]))
+    cookie = site.store(None, user={"number": 1}, user_id=1, username="ada").cookie
+    assert site.store(cookie, user={"number": 1, "token": "t"}, username="ada_l").cookie == cookie
+    assert site.visit(cookie, lambda session: session["user"].update(number=2)).cookie not in (None, "", cookie)
+
+
+def test_an_emptied_session_keeps_its_id(site):
+    cookie = site.store(None, notice="Hello").cookie
+    assert site.visit(cookie, lambda session: session.pop("notice")).cookie == cookie
+    assert site.visit(cookie, everything).shown == {}
+    assert site.store(cookie, language="fr").cookie == cookie
+
+
+def test_only_a_login_leaves_a_lasting_marker(site, client):
+    known = set(dict(client.items("web-session/")))
+
+    def longest_days():
+        expiry = max(found.expires for key, found in client.items("web-session/") if key not in known)
+        return (expiry - client.cluster_time()) / DAY_S
+
+    site.log_out(secrets.token_hex(16))
+    assert longest_days() < 0.1
+    site.log_out(site.store(None, language="fr").cookie)
+    cookie = site.log_in("ada", site.store(None, language="fr").cookie)
+    assert longest_days() < 32  # Flask's sessions last 31 days
+    site.log_out(cookie)
+    assert longest_days() > 90
+
+
+@pytest.mark.parametrize("data", [b"{'secret", b"\xffsecret", b'["secret"]', None])
+def test_an_undecodable_session_is_logged_and_empty(site, client, caplog, data):
+    known = set(dict(client.items("web-session/")))
+    cookie = Sessions(client).create(data or b"", DAY_S).id
+    if data is None:  # another program has written to the key
+        [key] = set(dict(client.items("web-session/"))) - known
+        client.put(key, b"secret", overwrite=True, ttl=DAY_S)
+    assert site.visit(cookie, everything)[:2] == (200, {})
+    assert "cannot be decoded" in caplog.text
+    assert site.visit(site.log_in("ada", cookie)).shown == "ada"
+
+
+def test_only_a_response_that_used_the_session_has_its_cookie(client, monkeypatch):
+    monkeypatch.setattr(starlette, "RENEW_AFTER", -1)
+    app = sites.flask_app(client)
+    flask_login.LoginManager(app)  # it looks at the session after every request
+    with start_blocking_portal() as portal:
+        asgi = sites.asgi_site(sites.fastapi_app(client), portal)
+        for site in (sites.wsgi_site(app), asgi):
+            cookie = site.store(None, user="ada", _permanent=True).cookie
+            assert site.visit(cookie).cookie == cookie
+            other = site._send(httpx.Request("GET", "http://localhost/", headers={"Cookie": f"session={cookie}"}))
+            assert "Set-Cookie" not in other.headers
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda session: session.get("a"),
+        lambda session: session.pop("a"),
+        lambda session: session.pop("b", None),
+        lambda session: session.setdefault("a"),
+        lambda session: session.setdefault("b"),
+        lambda session: session.update(a=1),
+        lambda session: session.clear(),
+        lambda session: session.mark_modified(),
+    ],
+)
+def test_modified_is_as_in_starlette(client, use):
+    use(theirs := StarletteSession(a=1))
+    with start_blocking_portal() as portal:
+        site = sites.asgi_site(sites.fastapi_app(client), portal)
+        page = site.visit(site.store(None, a=1).cookie, lambda session: [use(session), session.modified])
+    assert page.shown[1] == (page.cookie is not None) == theirs.modified
+
+
+def test_a_renewal_extends_the_session_and_resets_its_idle_time(client):
+    sessions = Sessions(client, prefix="renewal/")
+    cookie = sessions.create(b"ada", DAY_S).id
+    [(key, before)] = client.items("renewal/")
+    time.sleep(0.2)
+    loaded, began = sessions.load(cookie), time.monotonic()
+    sessions.save(loaded, b"ada", DAY_S)
+    assert sessions.load(cookie).idle_s < time.monotonic() - began + 0.1
+    assert client.get(key).expires > before.expires + 0.1
+    assert client.get(key).value == before.value
+
+
+@pytest.mark.parametrize("id", ["0" * 32, "z" * 32, UNKNOWN, "My-own_id", "x" * 128])
+def test_the_id_of_a_stand_in_leads_to_its_original(id):
+    stand_in = ids.stand_in_id(id, bytes(ids.STAND_IN_SECRET_SIZE))
+    assert (ids.is_id(stand_in), ids.original_id(stand_in), ids.original_id(id)) == (True, id, None)
+    assert len(id) != 32 or len(stand_in) <= 40
+
+
+def test_a_login_in_a_socket_event_holds_for_that_connection_only(client):
+    app = sites.flask_app(client)
+    server = flask_socketio.SocketIO(app, manage_session=False, async_mode="threading")
+    server.on_event("store", lambda values: flask.session.update(values) or dict(flask.session))
+    server.on_event("logout", lambda: flask.session.clear())
+    site = sites.wsgi_site(app)
+    cookie = site.store(None, cart="tea").cookie
+    socket = server.test_client(app, headers={"Cookie": f"session={cookie}"})
+    socket.emit("store", {"username": "ada", "room": "hall"})
+    assert socket.emit("store", {}, callback=True) == {"cart": "tea", "room": "hall", "username": "ada"}
+    assert site.visit(cookie, everything).shown == {"cart": "tea", "room": "hall"}
+    socket.emit("logout")
+    assert socket.emit("store", {}, callback=True) == site.visit(cookie, everything).shown == {}
+
+
 def test_the_manual_works_as_typed(cluster, tmp_path):
+    """The next test runs ``manage.py``, and tests/bench runs the shop."""
     places = {f"127.0.0.1:{port}": cluster.addresses[0] for port in (7411, 7412, 7413)}
     with Typist(tmp_path, places) as reader:
-        reader.follow("docs/guide/sessions.md", {"pip": SKIP, "gunicorn": SKIP})  # tests/bench runs the shop
+        reader.follow("docs/guide/sessions.md", {"pip": SKIP, "gunicorn": SKIP, "python manage.py": SKIP})
     written = runpy.run_path(tmp_path / "settings.py")
     assert written["SESSION_ENGINE"] == SessionStore.__module__
     with sites.django_site(**written["DYNAFAST"]) as site:
         assert site.visit(site.log_in("ada")).shown == "ada"
+    (tmp_path / "test_site.py").write_text(SITE_TEST)
+    subprocess.run([sys.executable, "-m", "pytest", "-q", "test_site.py"], cwd=tmp_path, check=True, timeout=120)
+
+
+SITE_TEST = """
+from django.conf import settings
+from django.test import Client
+settings.configure(SECRET_KEY="for tests", SESSION_ENGINE="dynafast.sessions.django")
+
+def test_the_session_is_in_the_test_cluster(dynafast_cluster):
+    assert Client().session.session_key
+    with dynafast_cluster.client() as client:
+        assert len(list(client.items("web-session/"))) == 1
+"""
+PROJECT = """
+SECRET_KEY = "for tests"
+INSTALLED_APPS = ["django.contrib.sessions"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
+"""
+MANAGE = """
+import os
+from django.core.management import execute_from_command_line
+os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+execute_from_command_line()
+"""
+OLD_LOGINS = """
+from datetime import timedelta
+from django.contrib.sessions.backends.db import SessionStore
+from django.core.management import call_command
+from django.utils import timezone
+call_command("migrate", verbosity=0)
+for days in (2, -1):
+    session = SessionStore()
+    session["user"] = "ada"
+    session.save()
+    session.model.objects.filter(pk=session.session_key).update(expire_date=timezone.now() + timedelta(days))
+    print(session.session_key)
+"""
+
+
+def test_the_manuals_recipe_moves_sessions_from_a_database(cluster, client, tmp_path):
+    def run(command):
+        return subprocess.check_output([sys.executable, *command], cwd=tmp_path, text=True, timeout=120)
+
+    texts = [example.text for example in examples("docs/guide/sessions.md")]
+    [settings] = [text for text in texts if "PREVIOUS_ENGINE" in text]
+    [script] = [text for text in texts if text.startswith("# move_sessions.py")]
+    [command] = [text for text in texts if text.startswith("python manage.py")]
+    ours = f"DYNAFAST = {{'addresses': {cluster.addresses}}}\nDYNAFAST_SESSION_PREFIX = 'moved/'\n"
+    for name, text in {"settings": PROJECT + settings + ours, "manage": MANAGE, "move_sessions": script}.items():
+        (tmp_path / f"{name}.py").write_text(text)
+    *_, live, expired = run(["manage.py", "shell", "-c", OLD_LOGINS]).split()
+    run(shlex.split(command)[1:])
+    with sites.django_site(addresses=cluster.addresses) as site, override_settings(DYNAFAST_SESSION_PREFIX="moved/"):
+        assert (site.visit(live).shown, site.visit(expired).shown) == ("ada", None)
+    assert days_left(client, "moved/") == pytest.approx(2, abs=0.01)
+
+
+def test_sessions_move_from_a_cache_when_they_are_used(cluster):
+    cache = "django.contrib.sessions.backends.cache"
+    with sites.django_site(addresses=cluster.addresses) as site:
+        with override_settings(SESSION_ENGINE=cache):
+            before = sites.wsgi_site(sites.WSGIHandler())
+            ada, bob = before.log_in("ada"), before.log_in("bob")
+        with override_settings(DYNAFAST_SESSION_PREVIOUS_ENGINE=cache), ThreadPoolExecutor(8) as tabs:
+            assert {page[:3] for page in tabs.map(site.visit, [ada] * 8)} == {(200, "ada", None)}
+            site.log_out(bob)
+            assert [site.visit(bob).shown, before.visit(bob).shown, site.visit("z" * 32).shown] == [None] * 3
+        assert site.visit(ada).shown == "ada"
+        for wrong in ("no.such.engine", SessionStore.__module__):
+            with override_settings(DYNAFAST_SESSION_PREVIOUS_ENGINE=wrong), pytest.raises(ImproperlyConfigured):
+                SessionStore("z" * 32).load()

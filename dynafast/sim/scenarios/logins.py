@@ -6,7 +6,8 @@ from typing import Any, ClassVar
 from dynafast.client.calls import Call, Defaults
 from dynafast.errors import DynafastError
 from dynafast.limits import VERSIONS_MAX_COUNT
-from dynafast.sessions.rules import Rules, Session, SessionEndedError, State, Steps
+from dynafast.sessions.records import Steps
+from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.stage import Stage
@@ -35,7 +36,7 @@ class WebServer(Program):
 
     def log_out(self, session: Session) -> Session:
         """End a session."""
-        return self._run(lambda rules: rules.end(session))
+        return self._run(lambda rules: rules.end(session, successors=True))
 
     def _run(self, operation: Callable[[Rules], Steps[Session]]) -> Session:
         def begin(call: Call) -> Steps[Session]:
@@ -107,12 +108,13 @@ def session_renewed_past_its_lifetime(shop: Shop) -> None:
 
 
 def slow_page_beside_a_logout(shop: Shop) -> None:
-    """A page has loaded a session before its logout. It can neither renew it, nor move its data to a new id."""
+    """A page has loaded a session before its logout. It can neither save it, nor move its data to a new id."""
     session = shop.near.log_in(b"ada")
     loaded = shop.far.load(session)
     shop.near.log_out(session)
     shop.wait(1)
-    shop.expect(shop.far.save(loaded, b"ada") is REFUSED, "the late save is refused")
+    for data in (b"ada", b"ada, in French"):
+        shop.expect(shop.far.save(loaded, data) is REFUSED, "the late save is refused")
     shop.expect(shop.far.log_in(b"ada", loaded) is REFUSED, "the late change of the id is refused")
     shop.expect_data(session, None)
 
@@ -136,8 +138,48 @@ def session_renewed_beside_a_change(shop: Shop) -> None:
     shop.divide()
     shop.near.save(shop.near.load(session), b"ada, in French")
     shop.wait(1)
-    shop.far.save(shop.far.load(session), b"ada")
+    shop.far.save(shop.far.load(session), b"ada", HOUR_MS // 2)  # with another TTL, it writes a new version
     shop.expect_data(session, b"ada, in French")
+
+
+def session_renewed_beside_a_shorter_expiry(shop: Shop) -> None:
+    """One side drops a privilege and shortens the expiry. The other side's renewal does not outlive that change."""
+    session = shop.near.log_in(b"ada, admin", ttl_ms=600_000)
+    shop.divide()
+    shop.near.save(shop.near.load(session), b"ada", 5000)
+    shop.far.save(shop.far.load(session), b"ada, admin", 600_000)
+    shop.wait(10)
+    shop.expect_data(session, None)
+
+
+def session_changed_beside_a_shorter_expiry(shop: Shop) -> None:
+    """Two pages change a session. The later change expires first, and does not uncover the earlier one."""
+    session = shop.near.log_in(b"ada, admin")
+    shop.near.save(session, b"ada, admin, in French")
+    shop.wait(1)
+    shop.near.load(session)
+    shop.near.save(session, b"ada", 5000)
+    shop.wait(10)
+    shop.expect_data(session, None)
+
+
+def logout_beside_a_new_id(shop: Shop) -> None:
+    """A logout still has the old cookie when other pages have changed the id twice. It ends the newest session."""
+    session = shop.near.log_in(b"ada")
+    newest = shop.near.log_in(b"ada", shop.near.log_in(b"ada", session))
+    shop.far.log_out(shop.far.load(session))
+    shop.expect_data(newest, None)
+
+
+def guest_leaves_during_a_partition(shop: Shop) -> None:
+    """The far side could renew an anonymous session until its deadline, so its marker must last that long."""
+    shop.near.lifetime_ms = 10 * HOUR_MS
+    session = shop.near._run(lambda rules: rules.create(b"guest", 60_000, anonymous=True))
+    shop.divide()
+    shop.near.log_out(shop.near.load(session))
+    deadline_ms = session._save.deadline_ms if session._save else 0
+    expires_ms = shop.near.load(session)._record.expires_ms
+    shop.expect(expires_ms > deadline_ms > 0, "the session has a marker until its deadline")
 
 
 def session_that_one_side_lacks(shop: Shop) -> None:

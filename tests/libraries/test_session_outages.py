@@ -1,0 +1,162 @@
+"""Browsers visit all adapters during outages. ``DYNAFAST_SESSION_SEEDS=100`` runs more seeds."""
+
+import os
+from functools import partial
+from random import Random
+
+import flask_login
+import pytest
+
+import dynafast
+from dynafast.sessions import records
+from dynafast.sessions.cookies import Cookies
+from dynafast.sessions.django import SessionStore
+from dynafast.sessions.rules import Rules
+from dynafast.sim.bugs.patches import applied, instead, skipped
+from tests.libraries.simulated_sites import User, in_parallel, simulated
+from tests.libraries.sites import Browser
+
+SEEDS = range(int(os.environ.get("DYNAFAST_SESSION_SEEDS", "3")))
+
+
+def alone(server, request, *given):
+    return in_parallel([(server, partial(request, *given))], lambda tabs: tabs[0])[0]
+
+
+class Visitor:
+    """A browser, and who should be logged in there."""
+
+    def __init__(self, framework, site, views, random):
+        self.browser, self.views, self.random = Browser(site), views, random
+        self.user = None
+        self.cookies, self.revoked = set(), set()  # of this login, and of earlier ones
+        self.history = [framework]
+
+    def act(self, servers):
+        """Send a few requests at once. Those beside a login or logout go to its side of a partition."""
+        views, random = self.views, self.random
+        act = random.choice(
+            ["browse"] * 3 + ["login", "logout", "restart"] if self.user else ["login"] * 2 + ["browse"]
+        )
+        pages = random.choices(
+            [views.flash, views.show_flash, views.renew, views.refresh_token], k=random.randint(1, 3)
+        )
+        if act == "restart":
+            self.browser.restart()
+        elif act != "browse":
+            servers = [random.choice(servers)]
+            self.revoked |= self.cookies
+            self.cookies = set()
+        if act == "login":
+            alone(servers[0], self.browser.visit, views.form)  # without a cookie, each tab would start its own session
+            self.user = f"user {len(self.history)}"
+            pages.append(lambda session: views.log_in(session, self.user))
+        elif act == "logout":
+            self.user = None
+            pages += [views.log_out, *random.choice([[], [views.new_id]])]
+        random.shuffle(pages)
+        chosen = [(random.choice(servers), page) for page in pages]
+        self.history.append(f"{act}: {[(server.name, page.__name__) for server, page in chosen]}")
+        responses = in_parallel([(server, partial(self.browser.visit, page)) for server, page in chosen], random.choice)
+        assert {response.status for response in responses} <= {200, 400}, self.history
+        (self.cookies if self.user else self.revoked).update(
+            response.cookie for response in responses if response.cookie
+        )
+
+    def check(self, server):
+        """Check the browser and copies of its earlier cookies, in a cluster that has healed."""
+        shown = alone(server, self.browser.visit, self.views.user).shown
+        assert shown == self.user, f"wrong user: {self.history}"
+        for cookie in sorted(self.revoked):
+            shown = alone(server, self.browser.site.visit, cookie, self.views.user).shown
+            assert shown is None, f"wrong user for an old cookie: {self.history}"
+        self.revoked.clear()
+
+
+def run(seed):
+    random = Random(seed)
+    with simulated() as (shop, sites):
+        visitors = [Visitor(framework, *site, random) for framework, site in sites.items()]
+
+        def browse(situation, rounds):
+            for visitor in visitors:
+                visitor.history.append(situation)
+                for _ in range(rounds):
+                    visitor.act([shop.near, shop.far])
+            shop.wait(random.choice([0, 1, 12]))
+
+        for outage in random.sample(["none", "partition", "crashes"], 3):
+            if outage == "partition":
+                shop.divide()
+            elif outage == "crashes":  # the last node to run has missed the latest logins
+                first, *others = random.sample(shop.hosts, 3)
+                shop.take_down(first)
+                browse("one node down", 3)
+                shop.kill(*others)
+                shop.start(first)
+                shop.wait(7)
+            browse(outage, 5)
+            shop.heal()
+            for visitor in visitors:
+                visitor.check(shop.near)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_exactly_those_who_ask_are_logged_out(seed):
+    run(seed)
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        instead(records, "_proves_absence", lambda _found: True),
+        instead(Rules, "_end_successors", skipped()),
+        instead(Cookies, "changes", lambda _self, _loaded, saved: {"session": saved.id} if saved else {}),
+    ],
+    ids=lambda bug: bug.name,
+)
+def test_the_seeds_notice_a_bug(bug):
+    with applied(bug), pytest.raises(AssertionError, match="wrong user"):
+        list(map(run, range(30)))
+
+
+def test_django_takes_no_hidden_session_for_absent():
+    with simulated() as (shop, sites):
+        site, _ = sites["Django"]
+        shop.divide()
+        cookie = alone(shop.near, site.log_in, "ada")
+        with pytest.raises(dynafast.UnavailableError, match="cannot tell"):
+            alone(shop.far, SessionStore().exists, cookie)
+        assert alone(shop.far, SessionStore(cookie).exists, cookie)
+        assert not alone(shop.far, SessionStore().exists, None)
+        alone(shop.far, site.visit, cookie, lambda session: session.clear())
+        shop.heal()
+        assert not alone(shop.near, SessionStore().exists, cookie)
+
+
+def test_remember_me_bridges_an_outage_and_keeps_the_session():
+    with simulated() as (shop, sites):
+        site, views = sites["Flask-Login"]
+        browser = Browser(site)
+        shop.divide()
+        alone(shop.near, browser.visit, lambda _: flask_login.login_user(User("ada"), remember=True))
+        cookies = dict(browser.cookies)
+        assert alone(shop.far, browser.visit, views.user).shown == "ada"
+        for page in (views.flash, views.show_flash):
+            alone(shop.far, browser.visit, page)
+        shop.heal()
+        assert alone(shop.near, browser.visit, views.user).shown == "ada"
+        assert dict(browser.cookies) == cookies
+
+
+def test_a_stand_in_becomes_the_session_if_there_is_no_original():
+    with simulated() as (shop, sites):
+        browsers = [Browser(site, "e" * 32) for site, _ in sites.values()]
+        shop.divide()
+        for browser in browsers:
+            alone(shop.far, browser.visit, lambda session: session.update({"cart": "tea"}))
+        shop.heal()
+        shop.wait(5)
+        for browser in browsers * 2:
+            assert alone(shop.near, browser.visit, lambda session: session["cart"]).shown == "tea"
+            assert list(browser.cookies) == ["session"]
