@@ -7,7 +7,7 @@ descriptors are available. Accepted writes are in the WAL, and so are not lost.
 RocksDB also refuses all writes once a compaction has met a corrupt block. So as soon as a read or a compaction names a
 corrupt SST file, the database is reopened with compaction suspended for that column family, until the owner has the
 file discarded. After a corrupt blob file only blob garbage collection is suspended: compaction reads no blobs then.
-A file with a sector that stays unreadable counts as corrupt.
+A file counts as corrupt too for as long as it has a bad sector (`dynafast.storage.sectors`).
 
 If reopening fails, the database stays closed and refuses writes until a later attempt succeeds. None can if RocksDB
 finds a file corrupt while it opens, as it does a truncated one: that error is `fatal`.
@@ -25,11 +25,12 @@ from rocksdict import Rdict, WriteBatch
 from dynafast._ext.lookup import Lookup
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.budget import Budget
-from dynafast.storage.directory import can_open, opening_error, prepare
+from dynafast.storage.directory import can_open, check_present, opening_error, prepare
 from dynafast.storage.failures import store_error
 from dynafast.storage.interface import ON_DISK, CorruptFile, Family
 from dynafast.storage.locking import DirectoryLock
 from dynafast.storage.manifest import remove_table
+from dynafast.storage.readers import ReadGate
 from dynafast.storage.reserve import Reserve
 from dynafast.storage.sectors import BadSectors
 from dynafast.storage.tuning import PARTITIONED_INDEXES, database_options, family_options, indexes_fit, write_options
@@ -88,9 +89,11 @@ class Database:
         self._path = path
         self._lookup = Lookup(self.staged, ON_DISK, self.failure)
         self._suspects: set[str] = set()  # files that errors have named; any thread adds to it
-        self._sectors = BadSectors(path, self._suspects.add)
+        self._cleared: set[str] = set()  # files whose sector no longer counts as bad; any thread adds to it
+        self._sectors = BadSectors(path, self._suspects.add, self._cleared.add)
+        self._readers = ReadGate()
         self._discarded: set[str] = set()  # corrupt files to remove at the next reopening
-        self._reopen_at: float | None = None  # when to reopen because `corrupt_files` has changed
+        self._reopen_at: float | None = None  # when a tick is to reopen the database
         self._probed = (0.0, 0)  # when the background errors were last counted, and their number
         self._stalls = 0  # writes that RocksDB refused because of its backlog
         # `sequence` when writes began to be refused, and the time of that or of the last attempt to open again.
@@ -100,6 +103,7 @@ class Database:
         try:
             self._open()
         except BaseException:
+            self._sectors.close()
             self.reserve.restore()
             self._lock.release()
             raise
@@ -122,7 +126,7 @@ class Database:
         self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
         self._objects = self._families[Family.OBJECTS]
         self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
-        self.blob_cutoff = 0.0
+        self.blob_cutoff, self._compacts_blobs = 0.0, False
         self._partitioned = False  # whether new SST files get partitioned indexes and filters
         self._probed = (0.0, 0)
 
@@ -172,12 +176,16 @@ class Database:
         """Return the bytes of each blob file that are not known to be garbage, by file number, the oldest first."""
         return {file.number: file.live for file in self.blobs(family)}
 
-    def set_blob_cutoff(self, cutoff: float) -> None:
-        """Change `blob_cutoff`. Raises StoreError."""
-        if cutoff != self.blob_cutoff:
-            self.blob_cutoff = cutoff  # RocksDB uses it even if it cannot write its options file
+    def set_blob_cutoff(self, cutoff: float, *, compact: bool = False) -> None:
+        """Change `blob_cutoff`. With *compact*, RocksDB keeps compacting for the files below it. Raises StoreError."""
+        if (cutoff, compact) != (self.blob_cutoff, self._compacts_blobs):
+            self.blob_cutoff, self._compacts_blobs = cutoff, compact  # they hold even if the options file is refused
+            options = {
+                "blob_garbage_collection_age_cutoff": str(cutoff),
+                "blob_garbage_collection_force_threshold": "0" if compact else "1",
+            }
             try:
-                self._objects.set_options({"blob_garbage_collection_age_cutoff": str(cutoff)})
+                self._objects.set_options(options)
             except Exception as error:
                 raise store_error(error) from error
 
@@ -244,8 +252,9 @@ class Database:
             self._refusing = self.sequence, now
         elif now - since >= REOPEN_S:
             self._refusing = self.sequence, now
-            if can_open(self._path, self.budget):
-                with suppress(StoreError):  # if this fails, a later write tries again
+            if not self.in_use.locked() and can_open(self._path, self.budget):
+                self._reopen_at = 0.0  # ticks continue the attempt until the readers have drained
+                with suppress(StoreError):  # if the opening fails, a later write tries again
                     self._reopen()
         return refused
 
@@ -260,6 +269,22 @@ class Database:
             self._discarded.add(file.name)
             self._reopen_at = 0.0
 
+    def recheck_files(self) -> None:
+        """See `Store`."""
+        self._sectors.recheck()
+        self._drop_cleared()
+
+    def _drop_cleared(self) -> None:
+        """Stop treating files as corrupt whose bad sector has gone. A reopening resumes their compaction."""
+        while self._cleared:
+            name = self._cleared.pop()
+            self._suspects.discard(name)
+            listed = _BLOBS.name if name.endswith(".blob") else name
+            for file in list(self.corrupt_files):
+                if file.name == listed and listed not in self._discarded:
+                    self.corrupt_files.remove(file)
+                    self._reopen_at = 0.0
+
     def _add_corrupt(self, file: CorruptFile) -> None:
         if all(known.name != file.name for known in self.corrupt_files):
             self.corrupt_files.append(file)
@@ -273,18 +298,14 @@ class Database:
             before, self._probed = self._probed[1], (now, self.number("background-errors", None))
             if self._probed[1] != before and (error := self.background_error()) is not None:
                 self._refused(error)
+        self._drop_cleared()
         while self._suspects:
             name = self._suspects.pop()
             if all(known.name != name for known in self.corrupt_files):
                 for family, table in self._find({name}):
                     self._add_corrupt(CorruptFile(name, family, table.first, table.last))
         if self._reopen_at is not None and now >= self._reopen_at:
-            try:
-                self._reopen()
-            except StoreError:
-                if not self._handles:  # closed, and not opened again: from here on, refused writes cause the attempts
-                    self._reopen_at = None
-                raise
+            self._reopen()
 
     def _find(self, names: set[str]) -> list[tuple[Family, Table]]:
         return [(family, table) for family in Family for table in self.tables(family) if table.name in names]
@@ -292,12 +313,17 @@ class Database:
     def _reopen(self) -> None:
         """Close the database, remove the discarded files, and open it again.
 
-        Meanwhile reads in other threads fail. While such a read or a manual compaction is in flight, the database
-        cannot be closed, and this method raises `StoreError`.
+        While a manual compaction or a thread's read is in flight, the database cannot be closed, and this method raises
+        `StoreBusyError`. New reads then wait, so that a later call succeeds.
         """
         if not self.in_use.acquire(blocking=False):
+            self._readers.open()
             raise StoreBusyError("a compaction is in flight")
+        if not self._readers.close():
+            self.in_use.release()
+            raise StoreBusyError("reads are in flight")
         try:
+            check_present(self._path)
             for part in (self._objects, *self._families.values(), self._database):  # threads read from the first
                 try:
                     part.close()
@@ -314,9 +340,11 @@ class Database:
             self._reopen_at = None
         except StoreError as error:
             if not self._handles:
+                self._reopen_at = None  # from here on, refused writes cause the attempts
                 self._refusing, self._refusal = (self.sequence, time.monotonic()), str(error)
                 self.fatal = error if isinstance(error, CorruptRecordError) else None
             raise
         finally:
+            self._readers.open()
             self.reserve.restore()
             self.in_use.release()

@@ -10,7 +10,7 @@ from rocksdict import Rdict
 
 from dynafast.errors import CorruptRecordError, StoreError, StoreFormatError
 from dynafast.storage.budget import Budget
-from dynafast.storage.failures import store_error
+from dynafast.storage.failures import is_io_error, store_error
 from dynafast.storage.interface import SCAN_SIZE, Family
 from dynafast.storage.locking import in_use_error, make_private, rocksdb_lock
 from dynafast.storage.logs import check_log
@@ -43,11 +43,22 @@ def can_open(path: Path, budget: Budget) -> bool:
     return True
 
 
+def check_present(path: Path) -> None:
+    """Raise StoreError if a store that was open has vanished, as with its volume. RocksDB would create an empty one."""
+    if not any(os.path.exists(path / name) for name in ("CURRENT", "LOCK")):
+        raise StoreError(f"cannot reopen {path}: its files are gone or unreadable. Check that its volume is mounted")
+
+
 def opening_error(path: Path, error: Exception) -> StoreError:
     """Return the error to raise when RocksDB cannot open *path*."""
     mapped = store_error(error)
     if _LOCKED.search(str(error)):
         return in_use_error(path)
+    if isinstance(mapped, CorruptRecordError) and is_io_error(error):
+        return CorruptRecordError(
+            f"{path} has a sector that cannot be read ({error}): check the disk, and start the node again. "
+            "If the sector stays unreadable, replace the node (serve --replace)"
+        )
     if isinstance(mapped, CorruptRecordError):
         return CorruptRecordError(
             f"{path} is corrupt and may lack acknowledged writes, so it is not opened ({error}): "

@@ -10,6 +10,11 @@ from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 _MISSING_BLOBS = re.compile(r"No such file or directory: \w+ (stat a file|open a file for random read).*\.blob:")
 
 
+def is_io_error(error: Exception) -> bool:
+    """Whether the system has failed a call on a file that exists. RocksDB calls some of these errors corruption."""
+    return "IO error" in str(error) and "No such file or directory" not in str(error)
+
+
 def store_error(error: Exception) -> StoreError:
     """Return the `StoreError` for an error of rocksdict. Raise *error* itself if it is none of those: it is a bug.
 
@@ -26,6 +31,6 @@ def store_error(error: Exception) -> StoreError:
     text = str(error)
     if text.startswith("Result incomplete"):
         return StoreBusyError(f"the store is stalling writes: {text}")
-    if text.startswith("Corruption") or _MISSING_BLOBS.search(text):
+    if (text.startswith("Corruption") and not is_io_error(error)) or _MISSING_BLOBS.search(text):
         return CorruptRecordError(text)
     return StoreError(text)

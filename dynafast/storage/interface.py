@@ -248,6 +248,12 @@ class Store(Protocol):
     def stats(self) -> dict[str, int]:
         """Return the store's metrics for ``status``. Raises StoreError."""
 
+    def recheck_files(self) -> None:
+        """Read bad sectors again, and take their files off `corrupt_files` unless they are still bad.
+
+        Call this before deleting anything because of a corrupt file. It waits for the disk.
+        """
+
     def discard(self, file: CorruptFile) -> None:
         """Remove a corrupt file. All keys in its span must have been durably deleted or rewritten since it was found.
 

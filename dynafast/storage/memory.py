@@ -164,6 +164,9 @@ class MemoryStore:
         """See `Store`. This store has no caches and no compaction to report on."""
         return {}
 
+    def recheck_files(self) -> None:
+        """See `Store`. This store has no sectors."""
+
     def discard(self, file: CorruptFile) -> None:
         """See `Store`."""
         self.corrupt_files = [other for other in self.corrupt_files if other != file]

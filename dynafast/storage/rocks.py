@@ -18,7 +18,7 @@ from rocksdict import WriteBatch
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
 from dynafast._ext.lookup import Lookup
 from dynafast._ext.submit import submit
-from dynafast.errors import CorruptRecordError, StoreError
+from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import Budget
 from dynafast.storage.database import Database
@@ -130,7 +130,10 @@ class RocksStore(Database):
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | StoreError | None]:
         """See `Store`. rocksdict releases the interpreter's lock for a list of keys, but not for a single key."""
         try:
-            found: Any = self._objects.get(list(keys))
+            with self._readers:
+                found: Any = self._objects.get(list(keys))
+        except StoreBusyError as error:
+            return [error] * len(keys)
         except Exception as error:  # noqa: BLE001 - one of the keys failed: read each by itself to see which
             return [self.failure(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
         return [None if stored is None else try_unseal(key, stored) for key, stored in zip(keys, found, strict=True)]
@@ -374,6 +377,7 @@ class RocksStore(Database):
                 finish(self)
         finally:
             self._is_open = False
+            self._sectors.close()
             try:
                 with ExitStack() as closing:
                     closing.callback(self._lock.release)  # runs last

@@ -114,7 +114,6 @@ def _one_family(family: Family, table: BlockBasedOptions, budget: Budget) -> Opt
     options.set_blob_file_size(budget.within_disk(64 * _MIB, 128))
     options.set_enable_blob_gc(True)
     options.set_blob_gc_age_cutoff(0.0)  # until `dynafast.storage.blobs` finds garbage
-    options.set_blob_gc_force_threshold(0.5)  # rewrite the oldest blob files once half of them is overwritten
     return options
 
 

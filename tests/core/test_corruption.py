@@ -39,6 +39,17 @@ def test_a_damaged_record_is_healed_while_one_copy_is_intact(count: int) -> None
     assert len(roots) == 1, "its leaf was summed up again"
 
 
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_record_that_can_be_read_again_is_kept(nodes: int) -> None:
+    cluster = Cluster(nodes)
+    member = cluster.members[0]
+    replica = member.node.cluster.replica
+    replica.merge(okey(b"key"), record(1))
+    replica.damaged.add(okey(b"key"))
+    cluster.run_until(lambda: not replica.damaged, limit_ms=5_000)
+    assert held(member, b"key") == record(1).digest()
+
+
 def partition(cluster: Cluster, key: bytes) -> int:
     return int.from_bytes(okey(key)[:8], "big") * cluster.facts.partitions >> 64
 

@@ -16,7 +16,7 @@ from unittest.mock import patch
 import pytest
 
 from dynafast.errors import CorruptRecordError, StoreError
-from dynafast.storage import sectors
+from dynafast.storage import database, sectors
 from dynafast.storage.interface import Family
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
@@ -45,18 +45,18 @@ def store_with_bad_sector(directory, suffix):
     return store, file
 
 
+def takes_writes(store):
+    store.tick()
+    with suppress(StoreError):
+        return store.put(b"key", b"value")
+
+
 def compaction_meets_it(directory, suffix):
     store, file = store_with_bad_sector(directory, suffix)
     store.put(b"050+", b"overlaps")
     store.set_blob_cutoff(1.0)
     store._objects.compact_range(None, None)
-
-    def takes_writes():
-        store.tick()
-        with suppress(StoreError):
-            return store.put(b"key", b"value")
-
-    wait_until(takes_writes, "the file is set aside")
+    wait_until(lambda: takes_writes(store), "the file is set aside")
     assert [found.name for found in store.corrupt_files] == [file.name if suffix == "sst" else "a blob file"]
     assert any(isinstance(found, CorruptRecordError) for found in store.get_many([b"%03d" % n for n in range(100)]))
     store.close()
@@ -65,7 +65,7 @@ def compaction_meets_it(directory, suffix):
 def read_meets_it(directory, stays):
     store, file = store_with_bad_sector(directory, "sst")
     decided = threading.Event()
-    with patch.object(sectors.time, "sleep", lambda _: decided.wait(60)):
+    with patch.object(store._sectors._closed, "wait", lambda _: not decided.wait(60)):
         with pytest.raises(StoreError, match="Input/output error") as raised:
             store.scan(Family.OBJECTS, b"", None, limit=100)
         assert not isinstance(raised.value, CorruptRecordError)
@@ -86,3 +86,58 @@ def test_writes_continue_after_a_compaction_has_met_a_bad_sector(child, tmp_path
 @pytest.mark.parametrize("stays", [True, False])
 def test_a_read_error_makes_a_file_corrupt_only_if_it_stays(child, tmp_path, stays):
     child.submit(read_meets_it, tmp_path, stays).result()
+
+
+def scan(store):
+    return store.scan(Family.OBJECTS, b"", None, limit=100)
+
+
+def outage(directory):
+    store, file = store_with_bad_sector(directory, "sst")
+    away = Path(f"{file}.bad").rename(f"{directory}.away")
+    with pytest.raises(StoreError, match="Input/output error"):
+        scan(store)
+    store.put(b"050+", b"overlaps")
+    store._objects.compact_range(None, None)
+    with patch.object(database, "REOPEN_S", 0.0):
+        for _ in range(4):  # from the second time on, it tries to reopen
+            wait_until(lambda: not store._sectors._checking.locked(), "the sector is checked")
+            assert not takes_writes(store)
+            assert (store.corrupt_files, store.fatal) == ([], None)
+        assert store.refusal.startswith("cannot open")
+        assert "replace" not in store.refusal
+        away.unlink()
+        wait_until(lambda: takes_writes(store), "the store is back")
+    assert len(scan(store)) == 100
+    store.close()
+
+
+def test_an_outage_neither_corrupts_a_file_nor_stops_the_node(child, tmp_path):
+    try:
+        os.close(os.open(tmp_path / "LOG", os.O_CREAT | os.O_DIRECT))
+    except OSError:
+        pytest.skip("this file system has no direct I/O")
+    child.submit(outage, tmp_path).result()
+
+
+def sector_recovers(directory, on_request):
+    store, file = store_with_bad_sector(directory, "sst")
+    with pytest.raises(StoreError):
+        scan(store)
+    wait_until(lambda: store.tick() or store.corrupt_files, "the file is reported")
+    store.recheck_files()
+    assert store.corrupt_files
+    if on_request:
+        store._sectors.close()
+    Path(f"{file}.bad").unlink()
+    if on_request:
+        store.recheck_files()
+    wait_until(lambda: store.tick() or not store.corrupt_files, "the verdict ends")
+    assert len(scan(store)) == 100
+    store.put(b"050+", b"overlaps")
+    store.close()
+
+
+@pytest.mark.parametrize("on_request", [False, True])
+def test_the_verdict_ends_when_the_sector_can_be_read_again(child, tmp_path, on_request):
+    child.submit(sector_recovers, tmp_path, on_request).result()

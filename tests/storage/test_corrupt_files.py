@@ -1,13 +1,14 @@
 """A corrupt file is reported, does not stop writes, and can be discarded."""
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
-from dynafast.storage import database
+from dynafast.storage import database, readers
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.logs import check_log, framed, records
 from dynafast.storage.rocks import RocksStore
@@ -80,6 +81,35 @@ def test_a_store_that_cannot_be_reopened_says_why_and_tries_again(
         store.put(b"key", b"value")
     store.put(b"key", b"value")
     assert store.refusal is None
+    store.close()
+
+
+def test_a_store_whose_volume_has_vanished_does_not_reopen_empty(tmp_path):
+    store = RocksStore(tmp_path / "data")
+    (tmp_path / "data").rename(tmp_path / "unmounted")
+    (tmp_path / "data").mkdir()
+    with pytest.raises(StoreError, match="volume is mounted"):
+        store._reopen()
+    (tmp_path / "unmounted").rename(tmp_path / "data")
+    store._reopen()
+    store.close(clean=False)
+
+
+def test_a_reopening_waits_for_reads_in_flight_and_holds_new_ones_back(tmp_path, monkeypatch):
+    store, _ = corrupt_store(tmp_path, ".sst")
+    with pytest.raises(CorruptRecordError):
+        store.scan(Family.OBJECTS, b"", None, limit=100)
+    with ThreadPoolExecutor() as threads:
+        with store._readers:  # a slow read
+            store.tick()
+            assert store.recovering
+            monkeypatch.setattr(readers, "WAIT_S", 0.0)
+            assert isinstance(store.get_many([b"z"])[0], StoreBusyError)
+            monkeypatch.setattr(readers, "WAIT_S", 60.0)
+            held_back = threads.submit(store.get_many, [b"z"])
+        store.tick()
+        assert not store.recovering
+        assert held_back.result() == [store.get(b"z")]
     store.close()
 
 

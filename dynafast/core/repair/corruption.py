@@ -15,6 +15,7 @@ and each other seat takes that over before its copy is compared. Then no agreeme
 """
 
 from collections.abc import Generator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -26,7 +27,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.membership import NODE_ID_SIZE
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import records_of, roots_of
-from dynafast.errors import DynafastError, RefusedError
+from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Family
 
@@ -140,6 +141,8 @@ class CorruptionRepair(BackgroundTask):
             found = found.merge((yield from self._left_over(partition, object_key)))
         if object_key not in replica.damaged:
             return  # replaced, or dropped with its partition, meanwhile
+        with suppress(CorruptRecordError):  # a bad sector may be readable again, and hold the only copy of a write
+            found = found.merge(replica.read(object_key) or Record())
         # If the other seats answer that they have nothing, no quorum ever acknowledged the record, or a round took it.
         if not found.context and (damaged_too or not answered):
             if len(self._lost) < LOST_MAX:

@@ -6,8 +6,8 @@ deleted first, and streamed again by `Take`:
 1. Push what only this node has, as far as it can be read, to the other seats.
 2. Make sure that all other seats are served, one of them from intact files, and that no other node is at this step: two
    nodes that give up the same partition would each wait for the other's consent.
-3. In one batch, give the seats to nobody and delete the partition. The GC epoch rises, since votes for atomic keys are
-   lost. Identity and hints stay.
+3. Check that the file is still corrupt, since a sector may be readable again. Then, in one batch, give the seats to
+   nobody and delete the partition. The GC epoch rises, since votes for atomic keys are lost. Identity and hints stay.
 4. Once that is durable for all these partitions, have the store discard the file.
 
 Until then the node serves what it can read, and a warning says what it waits for. A file with Merkle trees needs no
@@ -67,8 +67,7 @@ class FileRepair(BackgroundTask):
             return
         self._next_ns = now_ns + LOOK_NS
         self._follow(files)
-        self.runner.task(Alarms).disk = [self._warning(file) for file in files]
-        for file in files:
+        for file in list(files):
             if file not in self._discarding and not self._left[file]:
                 self._discard(file)
         if not self._conversations.full and (due := sorted(broken.union(*self._left.values()))):
@@ -85,16 +84,28 @@ class FileRepair(BackgroundTask):
     def _follow(self, files: list[CorruptFile]) -> None:
         replica = self.cluster.replica
         for file in [file for file in self._left if file not in files]:
-            for partition in sorted(replica.broken.intersection(self._span(file))):
+            affected = replica.broken if file.family is None else replica.broken.intersection(self._span(file))
+            for partition in sorted(affected):
                 replica.broken.discard(partition)  # a scan can meet the corrupt block even beneath a range deletion
                 replica.trees.rebuild(partition)
             del self._left[file]
-            self._discarding.discard(file)
-            self.runner.trace("file.discarded", file=file.name)
+            if file in self._discarding:
+                self._discarding.remove(file)
+                self.runner.trace("file.discarded", file=file.name)
+            else:
+                self.runner.trace("file.cleared", file=file.name)
         for file in files:
             if file not in self._left:
                 self._left[file] = set(self._span(file))
                 self.runner.trace("file.corrupt", file=file.name, partitions=len(self._left[file]))
+        self.runner.task(Alarms).disk = [self._warning(file) for file in files]
+
+    def _still_corrupt(self, partitions: list[int]) -> list[int]:
+        """Have the store check its verdicts again, and return those of *partitions* that must still be given up."""
+        self.cluster.store.recheck_files()
+        self._follow(self.cluster.store.corrupt_files)
+        due = self.cluster.replica.broken.union(*self._left.values())
+        return [partition for partition in partitions if partition in due]
 
     def _span(self, file: CorruptFile) -> range:
         if file.family is not Family.OBJECTS:
@@ -112,6 +123,9 @@ class FileRepair(BackgroundTask):
     def _discard(self, file: CorruptFile) -> None:
         cluster = self.cluster
         if file.family is Family.MERKLE:
+            cluster.store.recheck_files()
+            if file not in cluster.store.corrupt_files:
+                return
             for partition in range(cluster.facts.partitions):
                 cluster.replica.trees.rebuild(partition)
             batch = Batch()
@@ -152,7 +166,8 @@ class FileRepair(BackgroundTask):
             p for p in ready if p in intact and served[p] | cluster.view.own[p] == every_seat and cluster.view.own[p]
         ]
         safe += [partition for partition in partitions if cluster.replica.mode(partition) == MODE_NONE]
-        self._clear(safe)
+        if safe:
+            self._clear(self._still_corrupt(safe))
         for partition in partitions:
             if partition in ready and partition not in intact:
                 raise DynafastError(LAST_COPY.format(partition))

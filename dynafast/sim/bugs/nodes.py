@@ -244,6 +244,11 @@ BUGS = {
         around(FileRepair, "_follow", _span_nothing),
     ),
     "give-up-unshared": Bug("corrupt-file-beside-a-last-copy", LOST, instead(FileRepair, "_share", lambda *_: ())),
+    "give-up-unchecked": Bug(
+        "bad-sector-that-recovers",
+        ("story: no intact copy",),
+        instead(FileRepair, "_still_corrupt", lambda _, partitions: partitions),
+    ),
     "give-up-last-copy": Bug(
         "corrupt-files-at-every-replica",
         (*LOST, "story: no last copy"),

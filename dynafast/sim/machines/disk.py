@@ -50,12 +50,13 @@ class Disk(MemoryStore):
     Attributes:
         full: whether writes are refused. unreadable: whether reads of single objects fail (scans do not).
         tampered: whether a record was removed behind the node's back.
+        recovered: whether the next check finds the corrupt file readable again.
         ever: every object key that has been written.
         away: called at each read of the request path; returns whether the object is on the medium alone.
         watch: called with the key of each object that a write has changed.
     """
 
-    tampered = False
+    tampered = recovered = False
 
     def __init__(self) -> None:
         self.full = False
@@ -212,6 +213,11 @@ class Disk(MemoryStore):
             if family is Family.OBJECTS and isinstance(change, Until):
                 self._covered.append((sequence, key, change.end))
         return sequence
+
+    def recheck_files(self) -> None:
+        """See `Store`."""
+        if self.recovered:
+            self.corrupt_files, self.recovered = [], False
 
     def discard(self, file: CorruptFile) -> None:
         """See `Store`. Keys that no durable range deletion covers get their older values back."""

@@ -58,3 +58,16 @@ def corrupt_files_at_every_replica(stage: Stage) -> None:
     stage.expect(after == before, "no last copy is given up")
     for host in holders:
         host.disk.corrupt_files.clear()
+
+
+def bad_sector_that_recovers(stage: Stage) -> None:
+    """A file becomes readable again while its node prepares to heal it. The node deletes nothing."""
+    host = stage.holders(KEY)[0]
+    stage.put(host, KEY, b"value", w=3)
+    before = host.node.cluster.seats.seats_of(host.id, stage.partition(KEY))
+    host.disk.corrupt_file({})
+    host.disk.recovered = True
+    stage.until(lambda: not host.disk.corrupt_files, "the file no longer counts as corrupt")
+    stage.wait(1)
+    after = host.node.cluster.seats.seats_of(host.id, stage.partition(KEY))
+    stage.expect(after == before, "no intact copy is given up")
