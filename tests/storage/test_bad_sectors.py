@@ -141,3 +141,19 @@ def sector_recovers(directory, on_request):
 @pytest.mark.parametrize("on_request", [False, True])
 def test_the_verdict_ends_when_the_sector_can_be_read_again(child, tmp_path, on_request):
     child.submit(sector_recovers, tmp_path, on_request).result()
+
+
+def test_a_short_refusal_of_writes_reopens_nothing(tmp_path):
+    store = RocksStore(tmp_path)
+    with patch.object(store, "_reopen") as reopen, patch.object(database, "time") as clock:
+
+        def refuse_at(now):
+            clock.monotonic.return_value = now
+            store._refused(Exception("IO error: No space left on device"))
+            return reopen.called
+
+        assert not any(map(refuse_at, (0, 5)))
+        store.put(b"key", b"value")
+        assert not any(map(refuse_at, (7, 12)))
+        assert refuse_at(13)
+    store.close()
