@@ -149,6 +149,12 @@ class Op(IntEnum):
     ROUND = 26, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REAP = 27, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PREFETCH = 75, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_PROMISE = 84, "keys round ballot states", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_ACCEPT = 85, "keys round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_VERIFY = 86, "keys digests view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_FENCE = 87, "round view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_FENCED = 88, "round view reports", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GC_REAP = 89, "keys digests slot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GIVE = 28, "partitions removals", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     HINT = 29, "round hints", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     LEAVE = 30, "name", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS

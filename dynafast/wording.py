@@ -83,6 +83,18 @@ def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: i
     ]
 
 
+def garbage_text(status: Mapping[str, Any]) -> str | None:
+    """Return the overdue garbage of a node and why it waits, from its status; None if there is none."""
+    garbage = status.get("garbage", {})
+    kinds = {"tombstones": "tombstone", "expired": "expired value", "unswept": "unchecked record"}
+    counts = [count_text(garbage[kind], noun) for kind, noun in kinds.items() if garbage.get(kind)]
+    if not counts:
+        return None
+    text = f"{', '.join(counts)}; the oldest has waited {duration_text(garbage['oldest_ms'] // 1000)}"
+    reason = status["tombstones"]["reason"]
+    return f"{text} ({reason})" if reason else text
+
+
 def streaming_text(status: Mapping[str, Any]) -> str | None:
     """Return the bytes, rate and time left of the streams to a node, from its status; None if nothing has arrived."""
     progress = status.get("streaming")

@@ -14,7 +14,21 @@ from Cython.Compiler.Visitor import TreeVisitor
 ROOT = Path(__file__).parent.parent
 PURE = ["access", "address", "advice", "backoff", "errors", "limits", "protocol", "standby", "wording"]
 # These use a store.
-REPLICA = ["records", "pieces", "journal", "index", "hints", "trees", "gc", "replica", "pages", "feed", "listing"]
+REPLICA = [
+    "full_disk",
+    "reaping",
+    "records",
+    "pieces",
+    "journal",
+    "index",
+    "hints",
+    "trees",
+    "gc",
+    "replica",
+    "pages",
+    "feed",
+    "listing",
+]
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
     "": ["bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states"],

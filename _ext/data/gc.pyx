@@ -1,19 +1,21 @@
 """Garbage collection on one node: deletes expired records, and the tombstones that all members have agreed to drop.
 
-May not: decide that a tombstone can go. That takes an agreed round (`dynafast.core.repair.tombstones`).
+May not: decide that a tombstone can go. All members must agree to that (`dynafast.core.repair.garbage`).
 """
 
 from dynafast.errors import CorruptRecordError
 from dynafast.storage.interface import Batch, Family
 
 cimport cython
-from cpython.bytes cimport PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport UINT64_MAX
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Cursor
+from dynafast._ext.data.atomic cimport accepted
 from dynafast._ext.data.hints cimport node_id
+from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, look_up
 from dynafast._ext.data.record cimport SOON_MS, Local, gc_due, gone_at, load_stored, stored_bytes
 from dynafast._ext.data.records cimport COST_SIZE, NONE
 
@@ -21,7 +23,7 @@ cdef enum:
     COST_MAX = 192                  # of one step, in records; a page of large values takes several steps
     REAPED_MAX = 16384              # remembered records of those that agreed rounds took away
 
-HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = 0, 1, 2, 3
+HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = NOTHING, SAME, OTHER, HINT
 
 cdef object _OBJECTS = Family.OBJECTS
 
@@ -33,6 +35,13 @@ cdef bytes _stored(Records records, bytes object_key, bint is_slow):
         if cached.at != cached.end:
             return PyBytes_FromStringAndSize(<const char *>cached.at, cached.end - cached.at)
     return records.disk.get(object_key)
+
+
+cdef bint _is_expiry_step(bytes object_key, Record held, Record record) except -1:
+    """Whether a write is a promise for an atomic value, or takes that value away."""
+    if not (held.dot_count and has_atomic_value(object_key, held)):
+        return False
+    return accepted(record) == accepted(held) or not has_atomic_value(object_key, record)
 
 
 @cython.final
@@ -60,18 +69,22 @@ cdef class GarbageCollector:
     cdef int track(self, bytes object_key, Record held, Record record) except -1:
         """Index *record*, which is about to replace *held*, unless it is permanent.
 
-        An item of *held* that comes early enough serves for both. So renewing a TTL does not grow the index.
+        An item of *held* that comes early enough serves for both. So renewing a TTL does not grow the index. Nor does
+        the agreement on an expiry, since the sweep keeps looking at an expired value until it is gone.
         """
         cdef uint64_t due = gc_due(record)
         if due == UINT64_MAX or self.over < gc_due(held) <= due:
+            return 0
+        if gc_due(held) <= self.over and _is_expiry_step(object_key, held, record):
             return 0
         return self.journal.add_due(object_key, due)
 
     def sweep(self, uint64_t now, offer not None):
         """Look at the next few records that the index lists for the timestamp *now*; return whether there were any.
 
-        Deletes those that have expired. Calls ``offer(object key, record)`` for those that a round may collect: they
-        have no value by now, or too long a context. It returns when to offer the record again; 0: with `review`.
+        Deletes those that have expired. Calls ``offer(object key, record, time of its item)`` for those that need an
+        agreement: they have no valid value by now, or too long a context. It returns when to offer the record again;
+        0: it becomes a candidate, which `review` offers with the time NEVER.
         """
         page = self._due_page(now)
         if page is None:
@@ -82,35 +95,44 @@ cdef class GarbageCollector:
     def _due_page(self, uint64_t now):
         """Bring the index up to the timestamp *now*. Return key and items of its first due page, or None."""
         self.over = max(self.over, now)
-        self.index.store(now, is_permanent=self._is_permanent)
+        self.index.store(now, is_needless=self._is_needless)
         return self.index.next_due(now)
 
-    def _is_permanent(self, bytes object_key):
-        """Whether the cache shows that a key needs no item. A later write that makes it need one adds that itself.
+    def _is_needless(self, bytes object_key, uint64_t time):
+        """Whether the cache shows that a key does not need its item. A write that makes it need one adds that itself.
 
-        The first change of an atomic key leaves such an item: a record with only a promise is due at once.
+        The first change of an atomic key leaves such an item: a record with only a promise has the time 0. That never
+        serves the next record too (`track`), so a value with a TTL has an item of its own. Only ask before the
+        item is on a page, where it may stand for both.
         """
         cdef Local local
         cdef Record record = self.records.cached(object_key, self.records.partition_of(object_key), &local, borrow=True)
         if injected("index-skips-cached"): return record is not None
-        return record is not None and record.entry_count > 0 and gc_due(record) == record.last == UINT64_MAX
+        if record is None or record.entry_count == 0:
+            return False
+        if gc_due(record) == UINT64_MAX:
+            return record.last == UINT64_MAX
+        return time == 0 and gc_due(record) > 0
 
-    def review(self, bytes after not None, uint64_t now, offer not None):
+    def review(self, bytes after not None, uint64_t now, offer not None, unlisted=None):
         """Offer the next few candidates again, as `sweep` does, and forget those that are gone.
 
-        Begin with b"" for *after*, and continue with the result until that is None.
+        Begin with b"" for *after*, and continue with the result until that is None. ``unlisted(count)`` is told how
+        many have ceased to be candidates.
         """
         self.over = max(self.over, now)
         page = self.index.next_candidates(after)
         if page is None:
             return None
-        self._examine(page[0], page[1], now, offer, False)
+        kept = self._examine(page[0], page[1], now, offer, False)
+        if unlisted is not None:
+            unlisted(len(page[1]) - kept)
         return page[0]
 
     def keys_to_sweep(self, uint64_t now):
         """Return the object keys that the next `sweep` may read."""
         page = self._due_page(now)
-        return [] if page is None else [key for key, time in page[1] if time <= now and not self._is_permanent(key)]
+        return [] if page is None else [key for key, time in page[1] if time <= now]
 
     def keys_to_review(self, bytes after not None):
         """Return the object keys that the next `review` may read."""
@@ -118,58 +140,58 @@ cdef class GarbageCollector:
         return [] if page is None else [key for key, _ in page[1]]
 
     cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1:
-        """Look at the records of one page of the index, and write the outcome in one batch."""
+        """Look at the records of one page of the index, and write the outcome in one batch.
+
+        Returns how many items are candidates now, or were not looked at.
+        """
         cdef Record record
         cdef Local local
-        cdef uint64_t time, last
+        cdef uint64_t filed, time, last
         cdef Py_ssize_t cost = 0
         cdef int i
-        cdef bint is_slow = self.disk.is_slow
         cdef list expired = [], later = [], candidates = [], left = [], hints = []
         batch = Batch(frees_space=True)
-        for key, time in items:
-            if timed and time > now:
-                later.append((key, time))
+        for key, filed in items:
+            if timed and filed > now:
+                later.append((key, filed))
                 continue
             if cost >= COST_MAX:
-                left.append((key, time))
+                left.append((key, filed))
                 continue
-            if timed and self._is_permanent(key):
-                continue
-            self.records.records_read += 1
             try:
-                data = _stored(self.records, key, is_slow)
-                if data is None:
-                    continue
-                cost += 1 + PyBytes_GET_SIZE(data) // COST_SIZE
-                record = load_stored(data, &local)
+                record = look_up(self.records, key, &local)
             except CorruptRecordError:      # whatever replaces it is indexed again
-                self.records.damage(key)
                 continue
+            if record is None:
+                continue
+            cost += 1 + record.value_bytes() // COST_SIZE
             last, time = gone_at(record.last), gc_due(record)
             if injected("end-of-newest"): last = time = gone_at(record.expiry())
             if last <= now:                 # its hints go too, since their targets no longer need it
                 expired.append((key, record))
                 batch.delete(_OBJECTS, key)
-                hints += self.hints.put_removal(batch, key, [node_id(local.hints[i]) for i in range(local.hint_count)])
+                if local.hint_count:
+                    targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
+                    hints += self.hints.put_removal(batch, key, targets)
                 continue
             if last < now + ms_to_time(SOON_MS):
                 time = last
             elif time <= now:
-                time = offer(key, record)
+                time = offer(key, record, filed if timed else UINT64_MAX)
             if time == 0 and not (timed and self.index.is_candidate(key)):
-                candidates.append((key, 0))
+                candidates.append((key, self.index.label(key, record, now)))
             if (time or timed) and min(time or last, last) != UINT64_MAX:
                 later.append((key, min(time or last, last)))
-        if not timed and len(candidates) == len(items) > 0:
-            return 0
+        if not timed and items and candidates == items:
+            return len(items)
         if timed:
             self.index.put_page(batch, page, left)
         else:
             self.index.put_reviewed(batch, page, items, left + candidates)
         if timed and candidates:
             self.index.put_candidates(batch, candidates)
-        return self._write(batch, expired, later, hints)
+        self._write(batch, expired, later, hints)
+        return len(left) + len(candidates)
 
     cdef int _write(self, object batch, list expired, list later, list hints) except -1:
         """Write what `_examine` has found: *batch* deletes *expired* and their *hints*; *later* are new items."""
@@ -250,7 +272,7 @@ cdef class GarbageCollector:
         return True
 
     cdef int _delete(self, bytes object_key, Py_ssize_t mark) except -1:
-        batch = Batch()
+        batch = Batch(frees_space=True)
         batch.delete(_OBJECTS, object_key)
         self.journal.write(batch, mark)
         return self.records.hot.forget(object_key)

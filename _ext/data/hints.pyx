@@ -22,12 +22,21 @@ cdef object _OBJECTS = Family.OBJECTS
 cdef object _HINTS = Family.HINTS
 
 
+cdef object _counted_size(object disk, bytes pointer):
+    """Return the bytes that a hint counts with; None if it has no pointer."""
+    try:
+        size = disk.read(_HINTS, pointer)
+    except CorruptRecordError:
+        return 0
+    return None if size is None else int.from_bytes(size, "big")
+
+
 @cython.final
 cdef class Hints:
     """All hints of one node.
 
     Attributes:
-        pending: target -> [number of hints, bytes of their records when they were made].
+        pending: target -> [number of hints, bytes of their records].
         bytes_max: most bytes of records that are kept for one target; further hints are refused.
     """
 
@@ -42,31 +51,35 @@ cdef class Hints:
                 self.count(key[:8], 0 if isinstance(value, CorruptRecordError) else int.from_bytes(value, "big"))
 
     cdef int add(self, bytes object_key, Record record, Local *local, uint64_t target) except -1:
-        """Write *record* with a new hint for *target*.
+        """Write *record* with a new hint for *target*, unless that is 0. All its hints then count with its new size.
 
         Raises:
             HintsFullError: the record has too many hints, or those for *target* too many bytes; nothing was written.
         """
+        cdef Local after = local[0]
         cdef bytes data, id = node_id(target)
         cdef uint64_t size = self.pending[id][1] if id in self.pending else 0
-        if local.hint_count == HINTS_MAX:
-            raise HintsFullError(f"the record already has hints for {HINTS_MAX} nodes")
-        local.hints[local.hint_count] = target
-        local.hint_count += 1
-        data = stored_bytes(record, local)
-        if size + <uint64_t>len(data) > self.bytes_max:
-            local.hint_count -= 1
+        cdef list before, targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
+        before = [(other, _counted_size(self.disk, other + object_key)) for other in targets]
+        if target:
+            if after.hint_count == HINTS_MAX:
+                raise HintsFullError(f"the record already has hints for {HINTS_MAX} nodes")
+            after.hints[after.hint_count] = target
+            after.hint_count += 1
+            targets.append(id)
+        data = stored_bytes(record, &after)
+        if target and size + <uint64_t>len(data) > self.bytes_max:
             raise HintsFullError(f"{size} bytes of hints are stored for node {id.hex()}: no more until it is back")
-        batch = Batch()
-        batch.put(_OBJECTS, object_key, data)
-        batch.put(_HINTS, id + object_key, len(data).to_bytes(4, "big"))
-        try:
-            self.disk.write(batch)
-        except BaseException:
-            local.hint_count -= 1
-            raise
+        batch = Batch([(_OBJECTS, object_key, data)])
+        for id in targets:
+            batch.put(_HINTS, id + object_key, len(data).to_bytes(4, "big"))
+        self.disk.write(batch)
+        local[0] = after
         self.records.hot.forget(object_key)
-        return self.count(id, len(data))
+        self.removed([(other, counted) for other, counted in before if counted is not None])
+        for id in targets:
+            self.count(id, len(data))
+        return 0
 
     def keys(self, bytes target not None, bytes after not None, int limit):
         """Return the object keys of up to *limit* hints for *target*, in order, above the key *after* (b"": all)."""

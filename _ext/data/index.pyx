@@ -5,11 +5,11 @@ Items are only ever a reason to look, so a stale or repeated one does no harm, a
 
 A write logs its item in the `Journal`. From there, `ExpiryIndex.store` sorts many at once into *pages*, which are
 entries of `Family.META`. Near times share a page per 4 s. Far ones share wider spans, and move to narrower ones as
-their time comes closer, so that random TTLs still fill pages. *Candidates* are the tombstones that wait for a GC round;
+their time comes closer, so that random TTLs still fill pages. *Candidates* are the records whose deletion is overdue;
 their pages have no time, and are read in turn. A key is a candidate only once, however often it is deleted::
 
     "index/t" time (8) journal entry (8) page (4)       items, encoded as in the journal
-    "index/c" journal entry (8)                         the same
+    "index/c" journal entry (8)                         the same, with a `label` in the place of each time
     "index/k" hash of an object key (8)                 the key of the page on which it is a candidate
 """
 
@@ -19,11 +19,14 @@ from dynafast.storage.interface import Batch, Family, walk
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t
+from libc.string cimport memcmp
 
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport Buffer, put_raw
+from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.journal cimport DUE, Item, put_item, read_item
-from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, gone_at
+from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
+from dynafast._ext.data.record cimport RETRY_EXPIRING_MS, Record, gone_at
 from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
@@ -31,6 +34,13 @@ cdef enum:
     UNINDEXED_MAX = 32 * 1024       # bytes of items that wait in memory and in the journal
     SPANS = 8                       # an item's page spans at most this fraction of the time until it is due
     GATHER_MS = 200                 # how long items that are due at once are gathered
+    COUNTED_PAGES = 256             # in one step of `count`
+
+cdef enum:                          # the kinds of candidates
+    TOMBSTONE = 0
+    EXPIRED = 1
+    LONG_CONTEXT = 2
+    KINDS = 4
 
 cdef object _META = Family.META
 cdef bytes _CANDIDATES = b"index/c"
@@ -69,6 +79,17 @@ cdef list _decode(const uint8_t *at, Py_ssize_t size):
     return items
 
 
+cdef bint _lists(bytes page, bytes object_key) noexcept:
+    cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(page)
+    cdef const uint8_t *end = at + PyBytes_GET_SIZE(page)
+    cdef Item item
+    while at < end:
+        at = read_item(at, &item)
+        if item.subject == len(object_key) and memcmp(item.key, PyBytes_AS_STRING(object_key), item.subject) == 0:
+            return True
+    return False
+
+
 @cython.final
 cdef class ExpiryIndex:
     """The expiry index of one node."""
@@ -85,10 +106,10 @@ cdef class ExpiryIndex:
             batch.delete_range(_META, _CANDIDATES, _END)
         return batch
 
-    def store(self, uint64_t now, *, bint everything=False, is_permanent=None):
+    def store(self, uint64_t now, *, bint everything=False, is_needless=None):
         """Move the journal's items into pages, if there are many or one is due at the timestamp *now*.
 
-        An item that is due is left out if ``is_permanent(object key)`` is true.
+        An item that is due is left out if ``is_needless(object key, time)`` is true.
         """
         cdef Journal journal = self.journal
         cdef Py_ssize_t size = journal.unindexed.size, first
@@ -98,7 +119,7 @@ cdef class ExpiryIndex:
         if size == 0 or not (everything or urgent or size >= UNINDEXED_MAX):
             return
         for key, due in _decode(journal.unindexed.data, size):
-            if due <= now and is_permanent is not None and is_permanent(key):
+            if due <= now and is_needless is not None and is_needless(key, due):
                 continue
             page = pages.setdefault(_page_time(due, now), {})
             page[key] = min(due, page.get(key, due))
@@ -171,7 +192,7 @@ cdef class ExpiryIndex:
             page = None if key is None else self.disk.read(_META, key)
         except CorruptRecordError:
             return False
-        return page is not None and (object_key, 0) in _decode(<const uint8_t *>PyBytes_AS_STRING(page), len(page))
+        return page is not None and _lists(page, object_key)
 
     cdef int put_candidates(self, object batch, list items) except -1:
         """Add to *batch* a new page of candidates."""
@@ -182,9 +203,64 @@ cdef class ExpiryIndex:
 
     cdef int put_reviewed(self, object batch, bytes key, list items, list kept) except -1:
         """Add to *batch* that of the *items* on a page of candidates only *kept* are left."""
-        for object_key, _ in sorted(set(items) - set(kept)):
+        for object_key in sorted(dict(items).keys() - dict(kept).keys()):
             batch.delete(_META, _pointer(object_key))
         return self.put_page(batch, key, kept)
+
+    def label(self, bytes object_key not None, Record record not None, uint64_t now):
+        """Return the timestamp since which a candidate is garbage, with its kind in the lowest bits.
+
+        Earlier releases write 0, which stands for a tombstone of unknown age.
+        """
+        cdef uint64_t expiry = record.expiry(), since = expiry or newest_time(record)
+        cdef bint has_value = has_atomic_value(object_key, record) if is_atomic(object_key) else expiry > 0
+        if expiry > now:
+            return LONG_CONTEXT
+        return since - since % KINDS + (EXPIRED if has_value else TOMBSTONE)
+
+    def count_candidates(self, list object_keys not None):
+        """Return how many of some keys have the pointer of a candidate."""
+        try:
+            return sum([self.disk.read(_META, _pointer(key)) is not None for key in object_keys])
+        except CorruptRecordError:
+            return 0
+
+    def count(self, bytes start not None, uint64_t overdue):
+        """Count some pages of candidates, or after these, of the items that were due by the timestamp *overdue*.
+
+        Begin with b"" for *start*. Returns the next *start* or b"" at the end; the numbers of tombstones, expired
+        values and timed items; and the timestamp of the oldest, or NEVER.
+        """
+        cdef uint64_t[KINDS] kinds = [0, 0, 0, 0]
+        cdef uint64_t timed = 0, oldest = UINT64_MAX
+        cdef const uint8_t *at
+        cdef const uint8_t *end
+        cdef bint is_timed
+        cdef Item item
+        cdef list pages = self._pages(max(start, _CANDIDATES), _CANDIDATES_END)
+        if (is_timed := not pages) and self.floor is not None:
+            pages = self._pages(max(start, self.floor), _TIMED + _number(overdue))
+        for _, page in pages:
+            if isinstance(page, CorruptRecordError):
+                continue
+            at = <const uint8_t *>PyBytes_AS_STRING(page)
+            end = at + PyBytes_GET_SIZE(page)
+            while at < end:
+                at = read_item(at, &item)
+                if not is_timed:
+                    kinds[item.value % KINDS] += 1
+                elif item.value <= overdue:
+                    timed += 1
+                if item.value >= KINDS:
+                    oldest = min(oldest, item.value)
+        start = pages[len(pages) - 1][0] + b"\0" if pages else b""
+        return start, kinds[<int>TOMBSTONE], kinds[<int>EXPIRED], timed, oldest
+
+    def _pages(self, bytes start, bytes end):
+        try:
+            return self.disk.scan(_META, start, end, limit=COUNTED_PAGES) if start < end else []
+        except CorruptRecordError:          # the store reports the file
+            return []
 
     def items(self):
         """Return object key -> the earliest time of its items, 0 for a candidate. Reads the whole index."""
@@ -193,5 +269,6 @@ cdef class ExpiryIndex:
             for page in walk(self.disk, _META, start, end, limit=PAGE_ITEMS):
                 for _, value in page:
                     if not isinstance(value, CorruptRecordError):
-                        items += _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
+                        found = _decode(<const uint8_t *>PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
+                        items += found if start is _TIMED else [(key, 0) for key, _ in found]
         return dict(sorted(items, reverse=True))

@@ -20,6 +20,9 @@ from dynafast._ext.data.hints cimport find_hint
 from dynafast._ext.data.record cimport HINTS_MAX, covers_context, gone_at, stored_bytes
 from dynafast._ext.invariants cimport violated
 
+cdef enum:
+    HINT_SIZE_STEP = 64             # the precision with which hints count the bytes of values
+
 DEFAULT_HINT_BYTES_MAX = 1 << 30
 DEFAULT_CACHE_BYTES = 64 << 20
 DEFAULT_PIECE_KEYS = 256
@@ -42,6 +45,11 @@ cdef inline int _check_successor(Record held, Record record, bint atomic) except
     elif not covers_context(record, held):
         violated("a write would replace a record that it has not seen")
     return 0
+
+
+cdef inline bint _is_resized(Record held, Record record) noexcept:
+    """Whether a record's hints must be counted again. That costs a batch of its own, so small changes may not do it."""
+    return held.value_bytes() // HINT_SIZE_STEP != record.value_bytes() // HINT_SIZE_STEP
 
 
 cdef class Replica(Records):
@@ -114,7 +122,8 @@ cdef class Replica(Records):
         """
         cdef Py_ssize_t mark = self.journal.pending.size
         cdef bytes data = None
-        cdef bint hinted = target != 0 and find_hint(local, target) < 0
+        cdef uint64_t new_target = target if target != 0 and find_hint(local, target) < 0 else 0
+        cdef bint hinted = new_target != 0 or (local.hint_count > 0 and _is_resized(held, record))
         cdef bint atomic = is_atomic(object_key)
         cdef int i
         _check_successor(held, record, atomic)
@@ -123,7 +132,7 @@ cdef class Replica(Records):
         try:
             self.log(object_key, held, record)
             if hinted:
-                self.hints.add(object_key, record, local, target)
+                self.hints.add(object_key, record, local, new_target)
             elif stage:
                 data = self.staged[object_key] = self.sealed(object_key, record, local)
             else:
@@ -134,10 +143,10 @@ cdef class Replica(Records):
             raise
         if self.damaged:
             self.damaged.discard(object_key)
+        if atomic:
+            self.unsynced[object_key] = self.disk.sequence + (stage and not hinted)
         if hinted:
             return False
-        if atomic:
-            self.unsynced[object_key] = self.disk.sequence + stage
         self.remember(object_key, record, local, data, SEAL_BYTES if stage else 0)
         return stage
 
@@ -312,7 +321,7 @@ cdef class Replica(Records):
     def write_round(self, uint64_t number):
         """Write *number* as the round number to the store; call `take_round` once it is on disk."""
         if number > self.round_written:
-            batch = Batch()
+            batch = Batch(frees_space=True)     # or one full disk would stop all GC
             batch.put(_META, _ROUND, (<object>number).to_bytes(8, "big"))
             self.disk.write(batch)
             self.round_written = number

@@ -10,6 +10,8 @@ from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.atomic cimport accepted, is_atomic, is_decided, promise_of, promised, with_promise
+from dynafast._ext.data.full_disk cimport commit_from_reserve, is_garbage, with_lean_promise
+from dynafast._ext.data.reaping cimport has_atomic_value
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
 from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of, position_in
@@ -57,6 +59,8 @@ cdef bint cast_vote(
         raise RefusedError(
             f"this node is at GC epoch {table.replica.round}", {"round": table.replica.round}, code="stale-round"
         )
+    if table.me.full:
+        table.commits.commit()              # other writes may not use the reserve
     held = table.peek(voter.object_key, &local)
     if held is None:
         return False
@@ -64,11 +68,26 @@ cdef bint cast_vote(
     if not (may_promise(held, ballot) if proposal is None else may_accept(held, ballot)):
         raise RefusedError("a higher ballot was promised", {"ballot": max(promise, state)}, code="outbid")
     voter.held = held
+    if table.me.full and is_garbage(held, table.clock):
+        if proposal is None or not has_atomic_value(voter.object_key, proposal):
+            return _vote_from_reserve(table, voter, ballot, proposal, &local)
     if proposal is None:
         table.commits.keep(voter.object_key, held, with_promise(held, ballot), &local, target=0)
     elif ballot != state or promise != promise_of(ballot):
         table.commits.keep(voter.object_key, held, proposal, &local, target=0)
     table.commits.stage(voter)
+    return True
+
+
+cdef bint _vote_from_reserve(
+    RequestTable table, Operation voter, uint64_t ballot, Record proposal, Local *local
+) except -1:
+    """Store a vote that leaves no value behind, although the disk may be full. Nothing else may be staged."""
+    cdef Record record = with_lean_promise(voter.held, ballot, table.clock) if proposal is None else proposal
+    table.replica.keep(voter.object_key, voter.held, record, local, 0, True)
+    commit_from_reserve(table.replica, can_wait=False)
+    table.commits.stage(voter)
+    table.commits.commit()                  # at once, or the refusal of a later write would reject the voter too
     return True
 
 

@@ -43,6 +43,7 @@ from dynafast._ext.data.atomic cimport (
     with_register,
 )
 from dynafast._ext.data.change cimport READ, Change
+from dynafast._ext.data.full_disk cimport is_garbage
 from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
@@ -196,7 +197,7 @@ cdef class Agreement(Ballot):
             return self.rest()
         if self.promise.status == SHED:
             self.promise.recall(self.table, self.object_key)
-        if self.promise.status == HELD and self.may_step() and self.expects_majority():
+        if self.promise.status == HELD and self.may_step() and self.expects_majority(from_reserve=False):
             return self.propose(self.promise.register, self.promise.ballot + 1)
         return self.prepare()
 
@@ -204,20 +205,45 @@ cdef class Agreement(Ballot):
         """Whether the promise allows another proposal: no GC has begun since, and its ballots are not used up."""
         return self.round == self.table.replica.round and (self.promise.ballot + 1) % STEPS != 0
 
-    cdef bint expects_majority(self) except -1:
+    cdef bint expects_majority(self, bint from_reserve) except -1:
         """Whether a majority of the replicas is up and takes writes, as far as this node knows.
 
         If not, nothing is sent. A failed ACCEPT leaves the outcome unknown, and a failed PREPARE leaves promises that
-        keep the key from being read. Peers that cannot write are marked as failed.
+        keep the key from being read. Peers that cannot write are marked as failed, unless they may vote
+        *from_reserve*.
         """
         cdef Peer peer
         cdef int i
         self.enter_holders()
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
-            if peer.full and not peer.me:
+            if peer.full and not (peer.me or from_reserve):
                 self.slots[i].state = FAILED
         return self.majority(pending=True, same=False, digest=0)
+
+    cdef bint reads_garbage(self, Record own) except -1:
+        """Whether only reads wait, and this node has no valid value. Full disks can vote in such an agreement."""
+        if injected("full-disk-refuses-reads"): return False
+        return own is not None and (own.entry_count == 0 or is_garbage(own, self.table.clock)) and self.only_reads()
+
+    cdef bint only_reads(self) except -1:
+        cdef ChangeRequest request
+        cdef Change change
+        for request in self.queue.waiting:
+            change = request.change
+            if change.name or (change.action != READ and change.argument is None):  # see `settle`
+                return False
+        return True
+
+    cdef uint64_t timestamp(self) except? 0:
+        """Return a new timestamp. Raises StoreError if it cannot be saved, unless no change is to get it."""
+        try:
+            return self.table.clock.tick()
+        except StoreError:
+            if not (self.table.replica.disk.full and self.only_reads()):
+                raise
+            self.table.me.full = True
+            return self.table.clock.now()
 
     cdef int rest(self) except -1:
         """Wait for the next change, without large values in memory."""
@@ -253,7 +279,7 @@ cdef class Agreement(Ballot):
             return self.pause(BUCKET_NS)
         self.round = table.replica.round
         try:
-            self.promise.ballot = promise_of(max(table.clock.tick(), self.contention.highest, self.round)) + STEPS
+            self.promise.ballot = promise_of(max(self.timestamp(), self.contention.highest, self.round)) + STEPS
         except StoreError as error:
             return self.refuse_all(error)
         # `need` does not tell: it is also 1 if several workers on one host serve the seats.
@@ -263,7 +289,7 @@ cdef class Agreement(Ballot):
             self.promise.is_implied = True
             self.queue.note_unsent()
             return self.propose_over(own)
-        if not self.expects_majority():
+        if not self.expects_majority(from_reserve=self.reads_garbage(own)):
             return self.abandon("unavailable", no_majority(self.holders))
         self.queue.early = len(self.queue.waiting)
         return self.ask_all(None)
@@ -332,7 +358,7 @@ cdef class Agreement(Ballot):
         if table.view.mine(self.partition) == 0:    # before any change counts as tried, so that it can go elsewhere
             return self.abandon("no-seat", "this node serves no seat of the key's partition")
         try:
-            now = table.clock.tick()
+            now = self.timestamp()
         except StoreError as error:
             return self.refuse_all(error)
         unsure = register.is_over(now) and not table.clock.verified

@@ -11,7 +11,7 @@ from dynafast.cli.members import short_id
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
 from dynafast.config import OPTIONS, default_of
-from dynafast.wording import availability_lines, duration_text, estimate_text, size_text, streaming_text
+from dynafast.wording import availability_lines, duration_text, estimate_text, garbage_text, size_text, streaming_text
 
 # The columns of the two tables of members. The second table is shown only if the members differ in it.
 _MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size", "free")
@@ -164,7 +164,10 @@ def _show_work(status: dict[str, Any]) -> None:
         click.echo("")
         print_text(f"partitions whose replicas differ: {some_of(status['differ'])}")
     waiting = status.get("tombstones", {})
-    if waiting.get("reason"):
+    if backlog := garbage_text(status):
+        click.echo("")
+        print_text(f"garbage backlog of this node: {backlog}")
+    elif waiting.get("reason"):
         click.echo("")
         print_text(f"garbage collection is waiting, with at least {waiting['waiting']} queued ({waiting['reason']})")
 

@@ -22,6 +22,11 @@ from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.check import Checks
 from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.repair.files import FileRepair
+from dynafast.core.repair.garbage.backlog import Backlog
+from dynafast.core.repair.garbage.collection import PageCollection
+from dynafast.core.repair.garbage.expiry import AtomicExpiry
+from dynafast.core.repair.garbage.fence import Fences
+from dynafast.core.repair.garbage.steps import PageSteps
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.sweep import Sweep
@@ -73,15 +78,20 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Offers,
     HintedHandoff,
     AntiEntropy,
-    Sweep,
+    StorageAnswers,
+    PageSteps,
+    Backlog,
+    Fences,
     TombstoneCollection,
+    PageCollection,
+    AtomicExpiry,
+    Sweep,
     Checkpoints,
     Scrub,
     Checks,
     Leave,
     Plan,
     StatusAnswers,
-    StorageAnswers,
     Top,
     Usage,
     Channels,

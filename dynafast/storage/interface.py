@@ -80,10 +80,12 @@ class Batch:
 
     Attributes:
         frees_space: the batch serves to delete data, so even a store that is `full` takes it if it can.
+        can_wait: such a batch gets only half of the space that is left, so that reads and deletions keep the rest.
     """
 
     ops: list[tuple[Family, bytes, bytes | Until | None]] = field(default_factory=list)  # None: delete
     frees_space: bool = False
+    can_wait: bool = False
 
     def put(self, family: Family, key: bytes, value: bytes) -> None:
         """Add or replace one entry."""

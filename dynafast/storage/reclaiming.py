@@ -29,17 +29,22 @@ class Reclaimer:
         self._eraser = eraser
         self._written = written
         self._allowed = 0  # `written` up to which deletions need no new look at the free space
+        self._halfway: int | None = None  # `written` from which on batches that can wait do so, until the next pass
         self._erased = 0  # `written` when the last pass began: until it changes, another pass would free nothing
         self._begun: float | None = None  # when the current pass began
         self._took_s = 0.0  # how long the last one took
         self._wanted: float | None = None  # since when the next one is wanted
         self._deletions: int | None = None  # `Eraser.deletions` at the last pass; None if the disk had space since
 
-    def admits_deletions(self) -> bool:
+    def admits_deletions(self, *, can_wait: bool) -> bool:
         """Return whether a full disk can take a batch that frees space. Raises StoreError."""
         if self._written() >= self._allowed and self._borrow():
             self._allowed = self._written() + self._spare() // COPIES
-        return self._written() < self._allowed
+        if self._written() >= self._allowed:
+            return False
+        if self._halfway is None:
+            self._halfway = (self._written() + self._allowed) // 2
+        return not can_wait or self._written() < self._halfway
 
     def tick(self, now: float) -> None:
         """Begin a pass if one is due, and give the reserve back once it is not needed. Raises StoreError."""
@@ -57,9 +62,9 @@ class Reclaimer:
 
     def _plan(self, now: float) -> None:
         if self._begun is not None:
-            self._took_s, self._begun = now - self._begun, None
+            self._took_s, self._begun, self._halfway = now - self._begun, None, None
         if not self._database.full:
-            self._deletions = None
+            self._deletions = self._halfway = None
             return
         if self._database.corrupt_files or self._written() == self._erased:
             return

@@ -169,20 +169,23 @@ class RocksStore(Database):
         if not batch.ops and not (self.journal and self.journal.entry()):
             self._check_open()
             return self.sequence
-        sequence = self._submit(partial(self._add, batch), frees_space=batch.frees_space and not self.staged)
+        frees_space = batch.frees_space and not self.staged
+        sequence = self._submit(partial(self._add, batch), frees_space=frees_space, can_wait=batch.can_wait)
         self._gauge.accepted(batch)
         self.eraser.deletions += any(
             family in _ERASED and not isinstance(change, bytes) for family, _, change in batch.ops
         )
         return sequence
 
-    def _submit(self, add_more: Callable[[WriteBatch], int] | None, *, frees_space: bool = False) -> int:
+    def _submit(
+        self, add_more: Callable[[WriteBatch], int] | None, *, frees_space: bool = False, can_wait: bool = False
+    ) -> int:
         """Write the staged writes and what *add_more* adds as one change. Return its sequence number."""
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
         is_full = self.accepted_bytes >= self._allowed and not self._has_space()
-        if is_full and not (frees_space and self._reclaimer.admits_deletions()):
+        if is_full and not (frees_space and self._reclaimer.admits_deletions(can_wait=can_wait)):
             raise self._withheld()
         size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
         self.accepted_bytes += size

@@ -33,6 +33,11 @@ def _storage(field: str, scale: float = 1) -> Callable[[Told], float | None]:
     return lambda told: told["storage"][field] * scale if field in told.get("storage", ()) else None
 
 
+def _garbage(field: str, scale: float = 1) -> Callable[[Told], float | None]:
+    """Return how to find *field* in a node's backlog of garbage."""
+    return lambda told: told["garbage"][field] * scale if "garbage" in told else None
+
+
 def _feed(field: str) -> Callable[[Told], float | None]:
     """Return how to find *field* in the metrics of a node's change log."""
     return lambda told: told.get("feed", {}).get(field)
@@ -59,9 +64,13 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ),
     (
         "dynafast_tombstones",
-        "Length of the garbage collection queue, which holds at most 8,192 tombstones of the backlog.",
+        "Tombstones that the node is collecting as their leader. This queue is bounded.",
         lambda told: told.get("tombstones", {}).get("waiting"),
     ),
+    ("dynafast_garbage_tombstones", "Tombstones on the node that should be gone by now.", _garbage("tombstones")),
+    ("dynafast_garbage_expired", "Expired values on the node that should be gone by now.", _garbage("expired")),
+    ("dynafast_garbage_unswept", "Records that the node is late in checking for expiry.", _garbage("unswept")),
+    ("dynafast_garbage_oldest_seconds", "Age of the node's oldest overdue garbage.", _garbage("oldest_ms", 0.001)),
     ("dynafast_damaged_records", "Records that cannot be read and wait for repair.", lambda told: told.get("damaged")),
     (
         "dynafast_background_bytes_per_second",

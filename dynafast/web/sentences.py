@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from dynafast.wording import streaming_text
+from dynafast.wording import garbage_text, streaming_text
 
 SHOWN_MAX = 50
 
@@ -61,8 +61,10 @@ def _waiting(told: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
             yield f"{name} will delete {count(dropping, 'partition')} once their new owners have them."
         if differ := status.get("differ"):
             yield f"In {count(len(differ), 'partition')} a replica differed from that of {name}, and is being repaired."
+        if backlog := garbage_text(status):
+            yield f"Garbage backlog of {name}: {backlog}."
     tombstones = [status["tombstones"] for status in told.values() if "tombstones" in status]
-    if why := _why(row["reason"] for row in tombstones):
+    if (why := _why(row["reason"] for row in tombstones)) and not any(map(garbage_text, told.values())):
         queued = count(sum(row["waiting"] for row in tombstones), "deleted key")  # each key has one leader
         yield f"At least {queued} cannot be garbage collected yet{why}."
 

@@ -60,6 +60,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has had unrepaired corrupt records for an hour."
           description: The disk may be failing. The repair needs all other replicas, so start any that are down.
+      - alert: DynafastGarbagePilesUp
+        expr: dynafast_garbage_oldest_seconds > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} has tombstones or expired values that are over an hour old."
+          description: Run `dynafast status` at that node. Tombstones wait for every member, so start, replace or remove any that is down.
       - alert: DynafastStandbyLags
         expr: min without (node) (dynafast_standby_lag_seconds) > 60
         for: 5m

@@ -11,6 +11,8 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.repair import tombstones as rounds
 from dynafast.core.repair.anti_entropy import AntiEntropy
+from dynafast.core.repair.garbage.collection import PageCollection
+from dynafast.core.repair.garbage.epochs import view_hash
 from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.repair.tombstones import TombstoneCollection, plan
 from dynafast.errors import StoreError
@@ -38,6 +40,12 @@ def no_repair(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(task, "tick", lambda _self, _now_ns: None)
 
 
+@pytest.fixture
+def in_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As beside a release without fences."""
+    monkeypatch.setattr(PageCollection, "_knows_pages", lambda _self, _peer: False)
+
+
 def delete(cluster: Cluster, key: bytes = b"k", via: int = 0, *, write_id: bytes = W2) -> None:
     client = pipe(cluster.members[via])
     context = client.ask(Op.GET, key, {"r": 3})[CONTEXT]
@@ -59,9 +67,8 @@ def run(cluster: Cluster, ms: int) -> None:
 
 
 def waits(member: Member) -> tuple[int, str | None]:
-    figures = member.node.runner.task(TombstoneCollection).figures()["tombstones"]
-    assert isinstance(figures, dict)
-    return figures["waiting"], figures["reason"]
+    status = member.node.runner.figures()
+    return status["tombstones"]["waiting"] or status["garbage"]["tombstones"], status["tombstones"]["reason"]
 
 
 def records(count: int) -> list[Record]:
@@ -229,6 +236,7 @@ def test_nothing_goes_while_an_outsider_holds_the_old_value() -> None:
     cluster.run_until(lambda: nowhere(cluster), limit_ms=40_000)
 
 
+@pytest.mark.usefixtures("in_rounds")
 def test_what_counts_for_nothing_is_deleted_on_the_way() -> None:
     cluster = Cluster(5)
     put_and_delete(cluster)
@@ -271,6 +279,7 @@ def test_nothing_goes_while_a_target_lacks_the_tombstone() -> None:
     assert waits(first) == (1, f"{second.name} does not have the tombstone yet")
 
 
+@pytest.mark.usefixtures("in_rounds")
 def test_nothing_goes_while_a_request_for_the_key_is_under_way() -> None:
     cluster = Cluster(3)
     put_and_delete(cluster)
@@ -297,7 +306,7 @@ def test_nothing_goes_while_views_differ() -> None:
     run(cluster, 100)
     request = {
         "round": 1,
-        "view": first.node.runner.task(TombstoneCollection)._view(),
+        "view": view_hash(first.node.cluster),
         "keys": [[KEY, _record(first).digest()]],
     }
     link = next(end for end in first.ends.values() if isinstance(end, Link) and end.far is second)
@@ -559,6 +568,7 @@ def test_broken_rule_reap_targets_only_leaves_the_old_value_behind() -> None:
     assert values_of(other) == {b"old"}
 
 
+@pytest.mark.usefixtures("in_rounds")
 @injected(["confirm-before-flush"])
 def test_broken_rule_confirm_before_flush_answers_at_once() -> None:
     cluster = Cluster(3)

@@ -59,7 +59,7 @@ def sweep(replica: Replica, now: int) -> list[bytes]:
     """Sweep until nothing is due; return the keys that were offered for a round."""
     offered: list[bytes] = []
     replica.gc.index.store(now, everything=True)
-    while replica.gc.sweep(now, lambda found, _record: offered.append(found) or 0):  # type: ignore[func-returns-value]
+    while replica.gc.sweep(now, lambda found, _record, _: offered.append(found) or 0):  # type: ignore[func-returns-value]
         replica.gc.index.store(now, everything=True)
     return offered
 
@@ -202,7 +202,7 @@ def test_a_tombstone_stays_a_candidate_until_it_is_collected() -> None:
     def review() -> None:
         after: bytes | None = b""
         while after is not None:
-            after = replica.gc.review(after, NOW, lambda _key, record: offered.append(record) or 0)  # type: ignore[func-returns-value]
+            after = replica.gc.review(after, NOW, lambda _key, record, _: offered.append(record) or 0)  # type: ignore[func-returns-value]
 
     review()
     review()
@@ -226,7 +226,7 @@ def test_a_key_that_is_deleted_again_and_again_is_a_candidate_once() -> None:
         offered: list[bytes] = []
         after: bytes | None = b""
         while after is not None:
-            after = replica.gc.review(after, NOW, lambda found, _record: offered.append(found) or 0)  # type: ignore[func-returns-value]
+            after = replica.gc.review(after, NOW, lambda found, _record, _: offered.append(found) or 0)  # type: ignore[func-returns-value]
         return offered
 
     for counter in range(1, 20):
@@ -248,6 +248,8 @@ def test_a_sweep_continues_past_a_corrupt_record() -> None:
         replica.merge(key(number), value(end=NOW + 10 * SECOND))
     disk.damage(key(0))
     disk.put(key(1), b"")
+    disk.reopen()
+    replica = started(disk)  # or the sweep would find the records in the cache
     sweep(replica, NOW + DAY)
     assert replica.gc.expired == 2
     assert replica.damaged == {key(0), key(1)}

@@ -75,6 +75,9 @@ class Held:
     def size(self) -> int:
         return HEAD + 8 * len(self.hints) + len(self.record.encode())
 
+    def size_class(self) -> int:
+        return sum(len(version[4] or b"") for version in self.record.versions) // 64
+
     def copy(self) -> "Held":
         return Held(self.record, list(self.hints))
 
@@ -84,7 +87,7 @@ class Model:
     """What a replica holds, said plainly: what it holds for nothing is not in it."""
 
     held: dict[bytes, Held] = field(default_factory=dict)
-    sizes: dict[tuple[bytes, bytes], int] = field(default_factory=dict)  # (target, key) -> size when it was hinted
+    sizes: dict[tuple[bytes, bytes], int] = field(default_factory=dict)  # (target, key) -> size when last counted
     modes: list[int] = field(default_factory=lambda: [MODE_NONE] * PARTITIONS)
     round: int = 0
     damaged: set[bytes] = field(default_factory=set)
@@ -109,7 +112,11 @@ class Model:
         if capped and self.kept_for(target)[1] + it.size() > CAP:
             it.hints.pop()
             raise HintsFullError("")
-        self.sizes[target, key] = it.size()
+        self.recount(key)
+
+    def recount(self, key: bytes) -> None:
+        it = self.held[key]
+        self.sizes |= {(target, key): it.size() for target in it.hints}
 
     def clear(self, partition: int) -> None:
         """Forget what is kept for nobody else."""
@@ -153,6 +160,8 @@ class ReplicaMachine(RuleBasedStateMachine):
             try:
                 if node is not None and not known:
                     model.hint(key, node, capped=True)
+                elif it.hints and it.size_class() != before.held[key].size_class():
+                    model.recount(key)
             except HintsFullError:
                 self.model = before
                 with pytest.raises(HintsFullError):

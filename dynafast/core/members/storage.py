@@ -1,5 +1,6 @@
 """Reports the store's metrics in STATUS, and answers COMPACT."""
 
+from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
@@ -27,19 +28,29 @@ def space_from_wire(disk: object) -> Space | None:
 
 
 class StorageAnswers(BackgroundTask):
-    """Lets operators see the store's state and compact it."""
+    """Lets operators see the store's state and compact it.
+
+    Attributes:
+        is_expiring: whether atomic values that the sweep had found by a given time still wait for their agreement.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.is_expiring: Callable[[int], bool] = lambda _found_ns: False
         self._asked: tuple[int, int] | None = None  # timestamp and deadline of a compaction that waits for the sweep
+        self._swept_ns: int | None = None  # since when it waits only for the agreements on atomic values
 
     def tick(self, now_ns: int) -> None:
         """Begin a compaction once all values are deleted that had expired when it was requested."""
         if self._asked is not None:
             time, deadline_ns = self._asked
-            if now_ns < deadline_ns and not self.cluster.replica.gc.index.is_pending(time):
+            if now_ns >= deadline_ns or self.cluster.replica.gc.index.is_pending(time):
+                self._swept_ns = None
+                return
+            self._swept_ns = self._swept_ns or now_ns
+            if not self.is_expiring(self._swept_ns):
                 self.cluster.store.compact()
-                self._asked = None
+                self._asked = self._swept_ns = None
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""

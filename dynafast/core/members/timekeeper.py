@@ -63,10 +63,15 @@ class _Majority:
 
 
 class Timekeeper(BackgroundTask):
-    """Steps the clock of this node, verifies it, and warns of wrong clocks."""
+    """Steps the clock of this node, verifies it, and warns of wrong clocks.
+
+    Attributes:
+        unverified: the ids of the peers whose clock was not verified at their last report.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.unverified: set[bytes] = set()
         self._clock = cluster.clock
         self._reports: dict[bytes, _Report] = {}
         self._hosts = 0
@@ -109,6 +114,10 @@ class Timekeeper(BackgroundTask):
         clock, now_ns = self._clock, self.runner.now_ns
         vote_ns = max(steady_ms, system_ms) * MS - now_ns
         self._reports[peer.id] = _Report(requested_ns, steady_ms * MS - now_ns, vote_ns, verified)
+        if verified:
+            self.unverified.discard(peer.id)
+        else:
+            self.unverified.add(peer.id)
         self._check_gap()
         if not clock.verified:
             self._count()

@@ -47,6 +47,7 @@ FAN_OUT = 16
 INNER_MAX = 4  # if more inner nodes differ, all leaves are asked for at once
 HELD_BACK_NS = 5_000_000_000  # how long a tombstone that the peer lacks is held back
 HELD_BACK_MAX = 10_000
+FORGET_NS = 60_000_000_000  # by then, a tombstone that was held back and not met again has been collected
 
 
 class Pair:
@@ -296,9 +297,14 @@ class AntiEntropy(BackgroundTask):
         self.runner.admission.run(send)
 
     def _hold_back(self, pair: Pair, key: bytes) -> bool:
-        """Whether to hold back a tombstone that the peer lacks: the peer may just have collected it."""
+        """Whether to hold back a tombstone that the peer lacks: the peer may just have collected it.
+
+        Replicas collect in step. So if the peer lacks very many, it has missed them, and GC waits until it gets them.
+        """
         now_ns = self.runner.now_ns
-        if len(self._held_back) > HELD_BACK_MAX:
+        if len(self._held_back) >= HELD_BACK_MAX and (pair.peer.id, key) not in self._held_back:
+            if now_ns - next(iter(self._held_back.values())) < FORGET_NS:
+                return False
             self._held_back.clear()
         since_ns = self._held_back.setdefault((pair.peer.id, key), now_ns)
         if now_ns - since_ns < HELD_BACK_NS:

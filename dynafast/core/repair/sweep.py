@@ -14,33 +14,48 @@ May not: delete anything that a client could still see anywhere. The simulator h
 from contextlib import suppress
 from functools import partial
 
+from dynafast._ext.request.triage import Triage
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.timekeeper import Timekeeper
+from dynafast.core.repair.garbage import epochs
+from dynafast.core.repair.garbage.backlog import Backlog
+from dynafast.core.repair.garbage.collection import PageCollection
+from dynafast.core.repair.garbage.expiry import AtomicExpiry
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import StoreError
 
 MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
-STEPS_MAX = 8  # pages of the index per tick, with requests in between
+STEP_PAGES = 2  # of the index, between which no request is served
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
-FOREIGN_NS = 500_000  # plus this for each that another node must collect, which takes about so long,
+CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
 REVIEW_MAX_NS = 600_000_000_000  # but no more than this
 
 
 class Sweep(BackgroundTask):
     """Reads the pages of the index whose time has come, and now and then those with candidates for GC.
 
-    Every replica keeps a tombstone among its candidates until it is collected, since any of them may come to lead.
+    Every replica keeps a tombstone in its index until it is collected, since any of them may come to lead.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._steps = 0  # left in this tick
+        self._expiry, self._collection = runner.task(AtomicExpiry), runner.task(PageCollection)
+        self._backlog, self._timekeeper = runner.task(Backlog), runner.task(Timekeeper)
+        self._triage = Triage(
+            runner.requests,
+            expired=self._expiry.queue,
+            tombstones=self._collection.queue,
+            trim=runner.task(TombstoneCollection).add,
+            unverified=self._timekeeper.unverified,
+        )
+        self._offer = self._triage.offer
         self._waiting = False  # whether the next step waits for a gap, or for its records
         self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
         self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
         self._again = False  # whether seats have moved since it began
-        self._review_ns = 0  # when the next pass begins
+        self._reviewed_ns = 0  # when the last pass ended
+        self._was_blocked = False  # whether GC has had to wait for a member since it began
 
     def changed(self, partitions: set[int]) -> None:
         """Review the candidates soon, since this node may lead their collection now."""
@@ -52,32 +67,39 @@ class Sweep(BackgroundTask):
 
     def tick(self, _now_ns: int) -> None:
         """Read some more pages."""
-        self._steps = STEPS_MAX
         if not self._waiting:
             self._step()
 
     def _step(self, *, prefetched: bool = False) -> None:
         self._waiting = False
-        now = self.runner.task(Timekeeper).expired_by(MARGIN_MS)
-        if now is None:
+        now = self._timekeeper.expired_by(MARGIN_MS)
+        is_slow = self.cluster.store.is_slow
+        if now is None or (is_slow and not prefetched and self._prefetch(now)):
             return
-        tombstones = self.runner.task(TombstoneCollection)
-        if self.cluster.store.is_slow and not prefetched and self._prefetch(now, tombstones):
-            return
-        self._steps -= 1
-        swept = self.cluster.replica.gc.sweep(now, tombstones.offer)
-        reviewed = self._review(now, tombstones)
-        if (swept or reviewed) and self._steps:
-            self._waiting = True
-            self.runner.requests.after_gap(self._resume)  # not throttled: expiry must keep up with writers
+        self._triage.rest_ms = self.runner.rest_ms
+        try:
+            self._waiting = all(self._read_pages(now) for _ in range(1 if is_slow else STEP_PAGES))
+        finally:
+            if self._waiting:
+                self.runner.requests.after_gap(self._resume)  # not throttled: expiry must keep up with writers
+            else:
+                self._expiry.queue.seal()
+                self._collection.queue.seal()
+
+    def _read_pages(self, now: int) -> bool:
+        """Read a page that is due, and one of candidates. Return whether more are to come."""
+        if self._expiry.is_behind:
+            return False
+        swept = self.cluster.replica.gc.sweep(now, self._offer)
+        return self._review(now) or swept
 
     def _resume(self) -> None:
         with suppress(StoreError):  # the next tick meets the error again, and reports it
             self.runner.admission.charge(self._step)
 
-    def _prefetch(self, now: int, tombstones: TombstoneCollection) -> bool:
+    def _prefetch(self, now: int) -> bool:
         """Have threads load the records of the next step, and take that step afterwards. False: it needs none."""
-        gc, after = self.cluster.replica.gc, self._review_position(tombstones)
+        gc, after = self.cluster.replica.gc, self._review_position()
         keys = gc.keys_to_sweep(now) + ([] if after is None else gc.keys_to_review(after))
         wanted = [key for key in keys if key not in self._prefetched]  # a page may take several steps
         self._prefetched = set(keys)
@@ -86,19 +108,30 @@ class Sweep(BackgroundTask):
             self.runner.prefetch(wanted, partial(self._step, prefetched=True))
         return self._waiting
 
-    def _review_position(self, tombstones: TombstoneCollection) -> bytes | None:
+    def _review_position(self) -> bytes | None:
         """Begin a pass through the candidates if one is due. Return where it continues; None: that is of no use now."""
         if self._after is None:
-            if not self._again and (self.runner.now_ns < self._review_ns or tombstones.blocked):
+            if not (self._again or self._is_review_due()):
                 return None
-            self._after, self._again, tombstones.foreign = b"", False, 0
-        return None if tombstones.full else self._after
+            self._after, self._again, self._was_blocked = b"", False, False
+        return None if self._collection.is_behind or self._backlog.is_counting else self._after
 
-    def _review(self, now: int, tombstones: TombstoneCollection) -> bool:
+    def _is_review_due(self) -> bool:
+        """While a member is away, a pass helps only expired values. Once it is back, the tombstones need one."""
+        waited_ns = self.runner.now_ns - self._reviewed_ns
+        if not REVIEW_NS <= waited_ns < REVIEW_MAX_NS:
+            return waited_ns >= REVIEW_MAX_NS
+        has_paused = waited_ns >= REVIEW_NS + self._backlog.total * CANDIDATE_NS
+        if epochs.obstacle(self) is None:
+            return has_paused or self._was_blocked
+        self._was_blocked = True
+        return has_paused and self._backlog.expired > 0
+
+    def _review(self, now: int) -> bool:
         """Offer the next page of candidates, if that is of any use now. Return whether more are to come."""
-        after = self._review_position(tombstones)
+        after = self._review_position()
         if after is None:
             return False
-        self._after = self.cluster.replica.gc.review(after, now, tombstones.offer)
-        self._review_ns = self.runner.now_ns + min(REVIEW_MAX_NS, REVIEW_NS + tombstones.foreign * FOREIGN_NS)
+        self._after = self.cluster.replica.gc.review(after, now, self._offer, self._backlog.note_unlisted)
+        self._reviewed_ns = self.runner.now_ns
         return self._after is not None

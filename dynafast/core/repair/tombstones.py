@@ -1,4 +1,7 @@
-"""Garbage collection (GC): deletes tombstones and trims contexts, only when all members agree.
+"""Garbage collection (GC) in rounds, in which every member looks at every key.
+
+Most tombstones go in pages instead (`dynafast.core.repair.garbage.collection`). Rounds trim long contexts. They also
+take the tombstones for which a fence is not enough, and all of them while a member runs a release without fences.
 
 If one replica deletes a tombstone while an older value is left anywhere, that value comes back. The same happens if one
 replica drops an entry of a context. So one target of a partition leads a *collection* (a round, in the code): it lists
@@ -22,7 +25,7 @@ A collection that fails costs nothing but time. A member that is away delays GC,
 have agreed to a deletion, it stays right permanently: the leader retries it until every member has done it, and a
 replica that is sent the record again does not merge it (`TombstoneCollection.reaped`).
 
-`Sweep` finds the records. This task leads the collections in the partitions that this node leads, and takes part in
+This task leads the collections in the partitions that this node leads, and takes part in
 those of others. It may not decide anything by the age of a record. The simulator has an injected bug for each
 safeguard: `trim-early`, `reap-targets-only`, `late-frame`, `late-put`, `confirm-before-flush` and `lead-unverified`.
 """
@@ -32,26 +35,21 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from xxhash import xxh3_64_intdigest
-
-from dynafast._ext.clock import from_ms
-from dynafast._ext.codec import dumps
-from dynafast._ext.data.atomic import holds_value, is_atomic_key
 from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
-from dynafast._ext.data.record import CONTEXT_MAX_COUNT, NEVER, Record
+from dynafast._ext.data.record import CONTEXT_MAX_COUNT, Record
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
-from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
+from dynafast.core.repair.garbage import epochs
+from dynafast.core.repair.garbage.backlog import Backlog
+from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, StoreError
+from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op, is_uint
 
 REST_NS = 2_000_000_000  # how long a record is left alone after it was found, and after it changed
-BALLOTS_MS = 1_000  # how far above an epoch of the far future the ballots under it can be
 ROUND_KEYS_MAX = 1024  # in one collection
 ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one collection, about
 WAITING_MAX = 8192  # records waiting for a collection; others are offered again later
-PAGE_KEYS = 128  # that `Sweep` offers at once, at most
 PAUSE_NS = 200_000_000  # between collections: after each, the writes in flight must be retried
 PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not meet again and again
 SPACING_TRIPS = (
@@ -64,7 +62,7 @@ ANSWER_MS = 3_000
 
 HOLDS_BUSY = 4  # a request for the key is in flight; the other HOLDS_ numbers are those of `GarbageCollector.compare`
 
-_WHY = {
+OBJECTIONS = {
     HOLDS_NOTHING: "does not have the tombstone yet",
     HOLDS_OTHER: "has a different record",
     HOLDS_HINT: "keeps a hint",
@@ -126,15 +124,10 @@ def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
 
 
 class TombstoneCollection(BackgroundTask):
-    """Leads the collections in some partitions, and takes part in the collections of other nodes.
-
-    Attributes:
-        foreign: how many of the offered records were ripe, but for other nodes to collect.
-    """
+    """Leads the collections in some partitions, and takes part in the collections of other nodes."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.foreign = 0
         self._waiting: dict[bytes, _Waiting] = {}
         self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
         self._round: _Round | None = None
@@ -151,16 +144,21 @@ class TombstoneCollection(BackgroundTask):
         """See `BackgroundTask`."""
         return {Op.ROUND: self._answer_round, Op.REAP: self._answer_reap, Op.PREFETCH: self._answer_prefetch}
 
-    def figures(self) -> dict[str, object]:
-        """See `BackgroundTask`."""
+    @property
+    def waiting(self) -> int:
+        """How many records wait for a collection."""
+        return len(self._waiting)
+
+    @property
+    def reason(self) -> str | None:
+        """Why they wait, if anything has failed."""
         reasons = [self._reason, *(waiting.reason for waiting in self._waiting.values())]
-        reason = next((reason for reason in reasons if reason is not None), None)
-        return {"tombstones": {"waiting": len(self._waiting), "reason": reason if self._waiting else None}}
+        return next(filter(None, reasons), None) if self._waiting else None
 
     def changed(self, partitions: set[int]) -> None:
         """See `BackgroundTask`."""
         for partition in partitions:
-            self._led[partition] = self._leads(partition)
+            self._led[partition] = self.leads(partition)
 
     def tick(self, now_ns: int) -> None:
         """Continue the collection in progress, or begin one."""
@@ -176,7 +174,7 @@ class TombstoneCollection(BackgroundTask):
             ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
         ):
             self._next_round_ns = now_ns + PAUSE_NS
-            if self.cluster.store.is_slow and not self.blocked:
+            if self.cluster.store.is_slow and epochs.obstacle(self) is None:
                 self._prefetch(now_ns)
             else:
                 self._begin(now_ns)
@@ -195,53 +193,13 @@ class TombstoneCollection(BackgroundTask):
             items[key] = Item(key, *known)
         return True
 
-    @property
-    def full(self) -> bool:
-        """Whether `offer` may have no room for another page of the index."""
-        return len(self._waiting) + PAGE_KEYS > WAITING_MAX
+    def add(self, key: bytes, digest: int) -> None:
+        """Queue a record that is ripe, unless the queue is full."""
+        known = self._waiting.get(key)
+        if len(self._waiting) < WAITING_MAX and (known is None or known.digest != digest):
+            self._waiting[key] = _Waiting(digest, self.runner.now_ns + REST_NS)
 
-    @property
-    def blocked(self) -> bool:
-        """Whether no collection can begin now."""
-        return self._obstacle() is not None
-
-    def offer(self, key: bytes, record: Record) -> int:
-        """Take a record that may be collected, if this node leads, it has rested, and there is room.
-
-        Return the timestamp at which to offer it again; 0: now and then, until it is gone.
-        """
-        led, over = self._led[self.cluster.partition_of(key)], self.cluster.replica.gc.over
-        if led and is_atomic_key(key) and holds_value(record):
-            self.runner.requests.end_value(key)  # the nodes must agree that it has expired, or it could be seen again
-            return self.runner.requests.time + (REST_NS >> 4)
-        ripe = self._ripe(key, record)
-        if ripe > over:
-            return 0 if ripe > over + from_ms(2 * TIMEOUT_MAX_MS) else ripe  # a wrong clock's time may ripen sooner
-        self.foreign += not led
-        if led and len(self._waiting) < WAITING_MAX and key not in self._waiting and plan(record, over) != ():
-            self._waiting[key] = _Waiting(record.digest(), self.runner.now_ns + REST_NS)
-        return 0
-
-    def _ripe(self, key: bytes, record: Record) -> int:
-        """Return the timestamp from which on *record* may be collected.
-
-        The epoch rises to the newest time in it, and puts that were first sent before that are refused as late. So no
-        client may wait for one any more, and a time from the far future must wait until it has come.
-
-        If the epoch itself is from the far future, only their age makes puts late, and the ballots of all atomic keys
-        lie just above the epoch.
-        """
-        clock, epoch, rest_ms = self.cluster.clock, self.cluster.replica.round, self.runner.rest_ms
-        newest = max(time for _, _, time in record.context)
-        if clock.is_future(epoch):
-            if is_atomic_key(key) and clock.is_future(newest) and newest <= epoch + from_ms(BALLOTS_MS):
-                return 0
-            rest_ms = max(rest_ms, TIMEOUT_MAX_MS)
-        if rest_ms == 0 and not clock.is_future(newest):
-            return 0
-        return min(NEVER, newest + from_ms(rest_ms))
-
-    def _leads(self, partition: int) -> bool:
+    def leads(self, partition: int) -> bool:
         """Whether this node leads GC in *partition*: each has one leader, so that collections seldom clash."""
         holders = self.cluster.view.holders[partition]
         return bool(holders) and holders[0].me and self.cluster.own.id in self.cluster.targets(partition)
@@ -268,7 +226,7 @@ class TombstoneCollection(BackgroundTask):
     def _begin(self, now_ns: int) -> None:
         """Begin a collection of the records that have rested long enough, if every member can be asked."""
         cluster, runner = self.cluster, self.runner
-        self._reason = self._obstacle()
+        self._reason = epochs.obstacle(self)
         if self._reason is not None:
             return
         items, newest = self._due(now_ns)
@@ -278,33 +236,18 @@ class TombstoneCollection(BackgroundTask):
         own = [self._judge(item.key, item.digest, busy) for item in items]
         for item, holds in zip(items, own, strict=True):
             if holds != HOLDS_SAME:
-                self._put_off(item.key, f"{cluster.own.name} {_WHY[holds]}")
+                self._put_off(item.key, f"{cluster.own.name} {OBJECTIONS[holds]}")
         items = [item for item, holds in zip(items, own, strict=True) if holds == HOLDS_SAME]
         if not items:
             return
         number = max(cluster.replica.round + 1, newest)
         cluster.replica.raise_round(number)
         others = [entry.id for entry in cluster.membership.members() if entry.id != cluster.own.id]
-        this = _Round(number=number, view=self._view(), items=items, members=[cluster.own.id, *others])
+        this = _Round(number=number, view=epochs.view_hash(cluster), items=items, members=[cluster.own.id, *others])
         this.answers[cluster.own.id] = bytes([HOLDS_SAME]) * len(items)
         self._round = this
         runner.trace("round.begun", number=number, keys=len(items))
         runner.after_flush(lambda: self._ask(this))
-
-    def _obstacle(self) -> str | None:
-        cluster = self.cluster
-        if self.runner.requests.draining:
-            return "this node is stopping"
-        if not cluster.clock.verified:
-            return "the clock of this node is not verified"
-        for entry in cluster.membership.members():
-            if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
-                return f"{entry.name} cannot be reached"
-            if self.runner.progress.flows[entry.id].pauses_gc:
-                return f"{entry.name} is moving records over a narrow link"
-        if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
-            return "this node is moving records over a narrow link"
-        return None
 
     def _due_keys(self, now_ns: int) -> list[bytes]:
         """Return the waiting keys that are due, as many as fit into one collection."""
@@ -321,7 +264,8 @@ class TombstoneCollection(BackgroundTask):
     def _due(self, now_ns: int) -> tuple[list[Item], int]:
         """Return the items of the next collection, and the newest time of anything that it would delete.
 
-        Forgets the waiting records with which nothing is to be done any more, or not by this node.
+        Forgets the waiting records with which nothing is to be done any more, or not by this node. So it does with
+        one that has changed: that may have a value again, or not be ripe. The index offers it when it is.
         """
         items: list[Item] = []
         newest = 0
@@ -331,10 +275,8 @@ class TombstoneCollection(BackgroundTask):
                 with suppress(CorruptRecordError):
                     record = self.cluster.replica.gc.read(key)
             actors = () if record is None else plan(record, self.cluster.replica.gc.over)
-            if record is None or actors == ():
+            if record is None or actors == () or record.digest() != waiting.digest:
                 del self._waiting[key]
-            elif record.digest() != waiting.digest:
-                self._waiting[key] = _Waiting(record.digest(), now_ns + REST_NS)
             else:
                 items.append(Item(key, waiting.digest, actors))
                 newest = max(newest, *(time for actor, _, time in record.context if actors is None or actor in actors))
@@ -365,10 +307,7 @@ class TombstoneCollection(BackgroundTask):
                 if len(this.answers) == len(this.members):
                     self._decide(this)
                 return
-            if isinstance(error, RequestError) and error.code == "stale-round":
-                number = error.details.get("round")
-                if is_uint(number) and number < 2**63:
-                    self.cluster.follow_round(number)
+            epochs.catch_up(self.cluster, error)
             self._fail(f"{name}: {error}")
 
         return done
@@ -395,7 +334,7 @@ class TombstoneCollection(BackgroundTask):
     def _decide(self, this: _Round) -> None:
         """Every member has responded: collect the records to which all agree."""
         self._space(this)
-        if self._view() != this.view:
+        if epochs.view_hash(self.cluster) != this.view:
             self._fail("the members have changed")
             return
         this.agreed = []
@@ -429,7 +368,7 @@ class TombstoneCollection(BackgroundTask):
             holds = this.answers[id][index]
             if holds == HOLDS_SAME or (holds == HOLDS_NOTHING and id not in targets):
                 continue
-            return f"{self.cluster.peers[id].name} {_WHY.get(holds, 'does not agree')}"
+            return f"{self.cluster.peers[id].name} {OBJECTIONS.get(holds, 'does not agree')}"
         return None
 
     def _put_off(self, key: bytes, reason: str) -> None:
@@ -480,14 +419,6 @@ class TombstoneCollection(BackgroundTask):
 
     # ---- taking part
 
-    def _view(self) -> int:
-        """Return a hash of everything that decides who is a member and who serves which seats."""
-        rows = []
-        for id, entry in sorted(self.cluster.membership.entries.items()):
-            shown = self.cluster.own if id == self.cluster.own.id else entry
-            rows.append([id, shown.generation, shown.version, shown.status.value])
-        return xxh3_64_intdigest(dumps(rows))
-
     def _judge(self, key: bytes, digest: int, busy: set[bytes]) -> int:
         return HOLDS_BUSY if key in busy else self.cluster.replica.gc.compare(key, digest)
 
@@ -501,17 +432,7 @@ class TombstoneCollection(BackgroundTask):
     def _answer_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
         cluster, runner = self.cluster, self.runner
         number, view, keys = _read_round(fields[0])
-        if view != self._view():
-            raise RefusedError(f"{cluster.own.name} has a different view of the members or seats", code="view-differs")
-        if number <= cluster.replica.round:
-            raise RefusedError(
-                f"{cluster.own.name} is at GC epoch {cluster.replica.round}",
-                {"round": cluster.replica.round},
-                code="stale-round",
-            )
-        if not cluster.clock.accepts_epoch(number):
-            raise RefusedError(f"the GC epoch is far ahead of {cluster.own.name}'s clock", code="future-time")
-        cluster.replica.raise_round(number)
+        epochs.enter(cluster, number, view)
         busy = runner.requests.busy_keys()
         answer = bytes(self._judge(key, digest, busy) for key, digest in keys)
         self._pause(PAUSE_NS)  # another node leads now
@@ -523,12 +444,14 @@ class TombstoneCollection(BackgroundTask):
 
     def _take_away(self, items: list[Item]) -> None:
         """Carry out what was agreed. Raises StoreError: a part is not done, and the leader must ask again."""
-        count = 0
+        done = []
         for item in items:
             with suppress(CorruptRecordError):  # `CorruptionRepair` replaces it, or finds that no replica has it
-                count += self.cluster.replica.gc.reap(item.key, item.digest, item.actors)
-        if count:
-            self.runner.trace("round.reaped", keys=count)
+                if self.cluster.replica.gc.reap(item.key, item.digest, item.actors):
+                    done.append(item)
+        if done:
+            self.runner.task(Backlog).note_reaped([item.key for item in done if item.actors is None])
+            self.runner.trace("round.reaped", keys=len(done))
 
     def _tell(self) -> None:
         """Send the end of earlier collections again to the nodes that have missed it."""

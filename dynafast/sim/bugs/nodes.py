@@ -20,7 +20,11 @@ from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.core.repair import corruption, files
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.files import FileRepair
+from dynafast.core.repair.garbage import epochs
+from dynafast.core.repair.garbage.collection import _Verified
+from dynafast.core.repair.garbage.fence import Fences
 from dynafast.core.repair.hinted_handoff import HintedHandoff
+from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.repair.trees import Checkpoints
@@ -100,8 +104,10 @@ def _drop_undeliverable(go_on: Function, handoff: HintedHandoff, delivery: Any, 
                 cluster.replica.hints.end(target, key, record.digest())
 
 
-def _offer_if_leader(offer: Function, gc: TombstoneCollection, key: bytes, record: object) -> object:
-    return offer(gc, key, record) if gc._led[gc.cluster.partition_of(key)] else NEVER
+def _offer_if_leader(init: Function, sweep: Any, *given: object) -> None:
+    init(sweep, *given)
+    offer, leads = sweep._offer, sweep.runner.task(TombstoneCollection).leads
+    sweep._offer = lambda key, *more: offer(key, *more) if leads(sweep.cluster.partition_of(key)) else NEVER
 
 
 def _hear_targets_only(objection: Function, gc: TombstoneCollection, collection: Any, index: int, item: Any) -> object:
@@ -169,7 +175,7 @@ BUGS = {
     "forget-unindexed": Bug("crash-before-the-index-is-written", ("index-complete",)),
     "index-skips-cached": Bug("tombstone-outlives-its-leader", ("index-complete",)),
     "index-leader-only": Bug(
-        "tombstone-outlives-its-leader", ("index-complete",), around(TombstoneCollection, "offer", _offer_if_leader)
+        "tombstone-outlives-its-leader", ("index-complete",), around(Sweep, "__init__", _offer_if_leader)
     ),
     # The next bugs concern the pieces of large leaves.
     "trust-stale-pieces": Bug("record-lost-from-a-large-leaf", ("trees-true",)),
@@ -210,6 +216,8 @@ BUGS = {
         "repeated-after-a-reaping",
         (*BACK, "story: the retry is refused"),
         around(TombstoneCollection, "_due", lambda due, *given: (due(*given)[0], 0)),
+        instead(Fences, "_next_epoch", lambda fences, _newest: fences.cluster.replica.round + 1),
+        instead(_Verified, "is_covered", lambda *_: True),
     ),
     # The next bugs concern values that end.
     "ends-apart": Bug("retried-later-with-a-ttl", ("ends-agree", *BACK, "story: the copies expire")),
@@ -305,7 +313,7 @@ BUGS = {
     "lead-unverified": Bug(
         "leader-of-gc-loses-its-clock",
         ("story: leads no collection",),
-        around(TombstoneCollection, "_obstacle", _as_if_verified),
+        around(epochs, "obstacle", _as_if_verified),
     ),
     "expire-unverified": Bug("minority-with-a-wrong-time", ("story: the lock is not released",)),
     "trust-saved-time": Bug(

@@ -7,7 +7,7 @@ from functools import reduce
 from typing import Any
 
 from dynafast._ext.clock import from_ms
-from dynafast._ext.data.atomic import Register, register_of
+from dynafast._ext.data.atomic import Register, holds_value, is_atomic_key, is_decided, register_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE, MODE_SEATED
 from dynafast.core.repair.tombstones import REST_NS
@@ -132,12 +132,24 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
                 return f"{host.name} holds a record of partition {partition} that has expired"
         if any(content != contents[0] and _plain(content) != _plain(contents[0]) for content in contents):
             who = " ".join(host.name for host in holders)
-            if len(set(roots)) == 1:
+            if len(set(roots)) == 1 and not _is_expiry_half_done(contents):
                 raise ViolationError("merkle-tells", f"equal roots of partition {partition}, unequal records: {who}")
             return f"replicas of partition {partition} differ: {who}"
         if len(set(roots)) != 1:
             raise ViolationError("merkle-tells", f"equal records of partition {partition}, unequal roots")
     return None
+
+
+def _is_expiry_half_done(contents: list[dict[bytes, bytes]]) -> bool:
+    """Whether some replicas have dropped an atomic value with a lean promise, and others with that promise have not.
+
+    Their digests are equal. The sweep must finish that agreement, so the cluster is not at rest yet.
+    """
+    for key in filter(is_atomic_key, set(contents[0]).intersection(*contents)):
+        records = [Record.decode(content[key]) for content in contents]
+        if not any(map(is_decided, records)) and len(set(map(holds_value, records))) == 2:
+            return True
+    return False
 
 
 def _by_partition(disk: Disk, partitions: int) -> dict[int, dict[bytes, bytes]]:

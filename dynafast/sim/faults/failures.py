@@ -17,6 +17,8 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.workloads.ranges import label
 
+RESERVES = (0, 2000, 1 << 20)  # bytes that a full disk still takes
+
 
 def a_while(rng: Random) -> int:
     """Return how long a fault lasts: mostly briefly, sometimes longer than any timeout in the core."""
@@ -294,7 +296,9 @@ def _spoil(sim: SimulatedCluster, rng: Random, how: str) -> str:
 
 @fault("disks")
 def full(sim: SimulatedCluster, rng: Random) -> str:
-    """Fill a disk for a while: it refuses writes."""
+    """Fill a disk for a while: it refuses writes, except those that free space and fit into its reserve."""
+    for host in sim.hosts:
+        host.disk.reserve = rng.choice(RESERVES)
     return _spoil(sim, rng, "full")
 
 
@@ -304,7 +308,7 @@ def full_most(sim: SimulatedCluster, rng: Random) -> str:
     hosts = rng.sample(sim.hosts, min(len(sim.hosts) - 1, 2 * len(sim.hosts) // 3 + rng.randrange(2)))
     assume(disks := [host.disk for host in hosts if not host.disk.full])
     for disk in disks:
-        disk.full = True
+        disk.full, disk.reserve = True, rng.choice(RESERVES)
         sim.heal_later(a_while(rng), partial(setattr, disk, "full", False))
     return " ".join(host.name for host in hosts)
 

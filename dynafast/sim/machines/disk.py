@@ -49,6 +49,7 @@ class Disk(MemoryStore):
 
     Attributes:
         full: whether writes are refused. unreadable: whether reads of single objects fail (scans do not).
+        reserve: how many more bytes a full disk takes in batches that free space.
         tampered: whether a record was removed behind the node's back.
         recovered: whether the next check finds the corrupt file readable again.
         ever: every object key that has been written.
@@ -60,6 +61,7 @@ class Disk(MemoryStore):
 
     def __init__(self) -> None:
         self.full = False
+        self.reserve = 0
         self.unreadable = False
         self.away: Callable[[], bool] = lambda: False
         self.watch: Callable[[bytes], None] = lambda _key: None
@@ -208,7 +210,7 @@ class Disk(MemoryStore):
 
     def write(self, batch: Batch) -> int:
         """See `Store`."""
-        sequence = super().write(batch)
+        sequence = self._write_from_reserve(batch) if self.full and batch.frees_space else super().write(batch)
         for family, key, change in batch.ops if self.corrupt_files else ():
             if family is Family.OBJECTS and isinstance(change, Until):
                 self._covered.append((sequence, key, change.end))
@@ -218,6 +220,15 @@ class Disk(MemoryStore):
         """See `Store`."""
         if self.recovered:
             self.corrupt_files, self.recovered = [], False
+
+    def _write_from_reserve(self, batch: Batch) -> int:
+        size = sum(len(key) + (len(value) if isinstance(value, bytes) else 0) for _, key, value in batch.ops)
+        if size < self.reserve and not self.staged:
+            self.full, self.reserve = False, self.reserve - size
+        try:
+            return super().write(batch)
+        finally:
+            self.full = True
 
     def discard(self, file: CorruptFile) -> None:
         """See `Store`. Keys that no durable range deletion covers get their older values back."""

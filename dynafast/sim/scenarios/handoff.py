@@ -1,6 +1,7 @@
 """Scenarios in which records or seats pass from one node to another: by a hint, a handover, repair or a stream."""
 
 from dynafast._ext.sim.wires import End
+from dynafast.core.repair.garbage.steps import PageSteps
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.take import Take
 from dynafast.protocol import Op
@@ -8,7 +9,7 @@ from dynafast.sim.checks.history import Shown, ViolationError
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
-from dynafast.sim.machines.world import SECOND
+from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.scenarios.stage import KEY, SLOW, Stage
 from dynafast.storage.interface import Family
 
@@ -150,6 +151,8 @@ def page_merged_over_a_corrupt_record(stage: Stage) -> None:
 def page_merged_after_garbage_collection(stage: Stage) -> None:
     """Keys are deleted and their tombstones collected while their values wait in a page."""
     joiner, seen = _hold_pages(stage)
+    steps = joiner.node.runner.task(PageSteps)
+    vars(steps)["_schedule"] = lambda: stage.world.after(MS, steps._run_first)  # GC alone is not starved
     for key, shown in seen.items():
         stage.put(stage.holders(key)[0], key, None, shown, w=3)
     stage.until(lambda: not any(map(_values, [joiner, *stage.hosts])), "the tombstones are collected", 120 * SECOND)

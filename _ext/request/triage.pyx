@@ -1,0 +1,234 @@
+"""Sorts the garbage that the sweep finds into pages, for the agreements that this node leads.
+
+The pages are only in memory, and may be dropped at any time. The expiry index of every replica keeps a record until it
+is gone, and offers it again.
+"""
+
+from collections import deque
+
+from dynafast.limits import KEY_MAX
+
+from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
+
+cimport cython
+
+from dynafast._ext.bugs cimport injected
+from dynafast._ext.clock cimport Clock, ms_to_time
+from dynafast._ext.codec cimport Buffer, put_raw, store_be
+from dynafast._ext.data.atomic cimport is_atomic, is_decided
+from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
+from dynafast._ext.data.record cimport RETRY_MS, Record, gc_due
+from dynafast._ext.data.records cimport POSITION_SIZE
+from dynafast._ext.request.table cimport RequestTable
+from dynafast._ext.request.view cimport Peer
+
+cdef enum:
+    PAGE_KEYS_MAX = 256             # a node serves no request while it works on a page
+    PAGE_BYTES = 256 * 1024         # of keys and values, at which a page is complete
+    KEY_OVERHEAD = 200              # bytes of memory that a queued key takes besides itself
+    PAGE_OVERHEAD = 1024
+    BALLOTS_MS = 1000               # how far above an epoch of the far future the ballots under it can be
+    GRACE_MIN_MS = 2000
+
+cdef Py_ssize_t _OBJECT_KEY_MAX = POSITION_SIZE + KEY_MAX
+
+__all__ = ["Page", "PageQueue", "Triage", "is_page_of_keys"]
+
+
+def is_page_of_keys(keys):
+    """Whether a peer has sent a list of ascending object keys that fits into a page."""
+    cdef bytes before = b""
+    if type(keys) is not list or len(keys) > PAGE_KEYS_MAX:
+        return False
+    for key in <list>keys:
+        if type(key) is not bytes or not POSITION_SIZE < len(<bytes>key) <= _OBJECT_KEY_MAX or <bytes>key <= before:
+            return False
+        before = key
+    return True
+
+
+@cython.final
+cdef class Page:
+    """Records that have the same replicas.
+
+    Attributes:
+        peers: these replicas, this node included.
+        digests: object key -> the digest of its record.
+        partitions: those of the keys.
+        newest: the newest timestamp in any of the records.
+        found_ns: when the last record was added.
+    """
+
+    cdef readonly tuple peers
+    cdef readonly dict digests
+    cdef readonly set partitions
+    cdef readonly uint64_t newest
+    cdef readonly int64_t found_ns
+    cdef Py_ssize_t stored_bytes, memory_bytes
+
+    def pack(self, list keys not None):
+        """Return the digests of some of the keys, in 8 bytes each."""
+        cdef Buffer out = Buffer()
+        cdef uint8_t[8] digest
+        for key in keys:
+            store_be(digest, self.digests[key], 8)
+            put_raw(out, <const char *>digest, 8)
+        return out.take()
+
+
+@cython.final
+cdef class PageQueue:
+    """The pages of one task. They take about *capacity* bytes of memory at most, and count until `release`.
+
+    Attributes:
+        routes: for each partition, the `Page.peers` of its records; None: the queue takes none of them.
+        ready: the pages that are complete, oldest first.
+        size: the bytes of memory in use.
+    """
+
+    cdef readonly list routes
+    cdef readonly object ready
+    cdef readonly Py_ssize_t size
+    cdef Py_ssize_t capacity
+    cdef dict filling               # route -> the page that takes its next record
+    cdef dict queued                # object key -> the latest page that has it
+
+    def __init__(self, Py_ssize_t partitions, Py_ssize_t capacity):
+        self.routes, self.capacity = [None] * partitions, capacity
+        self.ready, self.filling, self.queued = deque(), {}, {}
+
+    def __len__(self):
+        return len(self.queued)
+
+    @property
+    def is_crowded(self):
+        """Whether the queue will soon have to turn records away."""
+        return 2 * self.size >= self.capacity
+
+    cdef int add(self, Py_ssize_t partition, bytes key, Record record, int64_t now_ns) except -1:
+        cdef tuple route = self.routes[partition]
+        cdef Py_ssize_t size = KEY_OVERHEAD + len(key)
+        cdef Page page
+        if route is None or self.size >= self.capacity:
+            return 0
+        digest, page = record.hash(), self.queued.get(key)
+        if page is not None and page.digests[key] == digest:
+            return 0
+        if (page := self.filling.get(route)) is None:
+            page = self.filling[route] = Page()
+            page.peers, page.digests, page.partitions = route, {}, set()
+            size += PAGE_OVERHEAD
+        self.queued[key], page.digests[key] = page, digest
+        page.partitions.add(partition)
+        page.newest, page.found_ns = max(page.newest, newest_time(record)), now_ns
+        page.stored_bytes += len(key) + record.value_bytes()
+        page.memory_bytes += size
+        self.size += size
+        if len(page.digests) == PAGE_KEYS_MAX or page.stored_bytes >= PAGE_BYTES:
+            self.ready.append(self.filling.pop(route))
+        return 0
+
+    def seal(self):
+        """Make the incomplete pages `ready` too, since no more records are about to come."""
+        if self.filling:
+            self.ready.extend(self.filling.values())
+            self.filling = {}
+
+    def is_current(self, Page page not None):
+        """Whether the keys of a page still have its replicas."""
+        return all(self.routes[partition] == page.peers for partition in page.partitions)
+
+    def release(self, Page page not None):
+        """Forget a page that was taken from `ready`."""
+        for key in page.digests:
+            if self.queued.get(key) is page:
+                del self.queued[key]
+        self.size -= page.memory_bytes
+
+
+@cython.final
+cdef class Triage:
+    """Decides what becomes of a record that only an agreement can delete.
+
+    Args:
+        table: the request path of the node.
+        expired: takes the atomic values that have expired.
+        tombstones: takes the records that have no value left. It has routes where this node leads GC.
+        trim: ``trim(object key, digest)`` takes the records whose context is too long.
+        unverified: the ids of the peers whose clock is not verified. Its owner keeps it up to date.
+
+    Attributes:
+        rest_ms: how old a record must be before it is collected.
+    """
+
+    cdef RequestTable table
+    cdef PageQueue expired, tombstones
+    cdef object trim
+    cdef set unverified
+    cdef public uint64_t rest_ms
+
+    def __init__(
+        self, RequestTable table not None, *, PageQueue expired not None, PageQueue tombstones not None, trim,
+        set unverified not None,
+    ):
+        self.table, self.expired, self.tombstones = table, expired, tombstones
+        self.trim, self.unverified = trim, unverified
+
+    def offer(self, bytes key not None, Record record not None, uint64_t filed):
+        """Take a record whose item in the index had the timestamp *filed*; see `GarbageCollector.sweep`.
+
+        Every replica looks once more after a grace period, by when the record is usually gone. Only otherwise does it
+        become a candidate, which costs a write for each key.
+        """
+        cdef Py_ssize_t partition = self.table.replica.partition_of(key)
+        cdef uint64_t now = self.table.replica.gc.over, due = gc_due(record)
+        cdef uint64_t grace = ms_to_time(max(<uint64_t>GRACE_MIN_MS, self.rest_ms // 3))
+        cdef bint has_value = has_atomic_value(key, record)
+        if injected("collect-atomic-value"): has_value = False
+        if has_value:
+            if self.leads_expiry(partition) or (filed >= due + grace and self.takes_over(partition, record)):
+                self.expired.add(partition, key, record, self.table.now_ns)
+        else:
+            due = max(due, self.ripe_at(key, record))
+            if due > now:
+                return 0 if due > now + ms_to_time(2 * RETRY_MS) else due   # a wrong clock's time may ripen sooner
+            if record.expiry() <= now:
+                self.tombstones.add(partition, key, record, self.table.now_ns)
+            elif self.tombstones.routes[partition] is not None:
+                self.trim(key, record.hash())
+        return now + grace if filed < due + grace else 0
+
+    cdef bint leads_expiry(self, Py_ssize_t partition) except -1:
+        """Whether this node is the first replica that is up and has a verified clock."""
+        cdef Peer peer
+        for peer in <tuple>self.table.view.holders[partition]:
+            if injected("expire-at-first-replica"): return peer.me
+            if peer.me or (peer.reachable() and peer.id not in self.unverified):
+                return peer.me
+        return False
+
+    cdef bint takes_over(self, Py_ssize_t partition, Record record) except -1:
+        """Whether the usual leader may never come to an overdue value, because its own copy may have none.
+
+        It may have left an agreement half done, or a full disk may keep repair from making the replicas equal.
+        """
+        return not is_decided(record) or any([(<Peer>peer).full for peer in self.table.view.holders[partition]])
+
+    cdef uint64_t ripe_at(self, bytes key, Record record) noexcept:
+        """Return the timestamp from which on *record* may be collected.
+
+        The epoch rises to the newest time in it, and puts that were first sent before that are refused as late. So no
+        client may wait for one any more, and a time from the far future must wait until it has come.
+
+        If the epoch itself is from the far future, only their age makes puts late, and the ballots of all atomic keys
+        lie just above the epoch.
+        """
+        cdef Clock clock = self.table.clock
+        cdef uint64_t epoch = self.table.replica.round, newest = newest_time(record), rest = ms_to_time(self.rest_ms)
+        if clock.is_future(epoch):
+            if is_atomic(key) and clock.is_future(newest) and newest <= epoch + ms_to_time(BALLOTS_MS):
+                return 0
+            rest = max(rest, ms_to_time(RETRY_MS))
+        if rest == 0 and not clock.is_future(newest):
+            return 0
+        return min(newest, UINT64_MAX - rest) + rest

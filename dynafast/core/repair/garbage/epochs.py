@@ -1,0 +1,64 @@
+"""The rules by which all members enter a new GC epoch. Fences and rounds share them."""
+
+from xxhash import xxh3_64_intdigest
+
+from dynafast._ext.codec import dumps
+from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.cluster.state import ClusterState
+from dynafast.errors import DynafastError, RefusedError, RequestError
+from dynafast.protocol import is_uint
+
+
+def view_hash(cluster: ClusterState) -> int:
+    """Return a hash of everything that decides who is a member and who serves which seats. A restart changes it too."""
+    rows = []
+    for id, entry in sorted(cluster.membership.entries.items()):
+        shown = cluster.own if id == cluster.own.id else entry
+        rows.append([id, shown.generation, shown.version, shown.status.value])
+    return xxh3_64_intdigest(dumps(rows))
+
+
+def check_view(cluster: ClusterState, view: int) -> None:
+    """Raise RefusedError unless this node has the `view_hash` of a leader."""
+    if view != view_hash(cluster):
+        raise RefusedError(f"{cluster.own.name} has a different view of the members or seats", code="view-differs")
+
+
+def check_new(cluster: ClusterState, epoch: int) -> None:
+    """Raise RefusedError if this node is at *epoch* already, since it may have sent old values under it."""
+    if epoch <= (own := cluster.replica.round):
+        raise RefusedError(f"{cluster.own.name} is at GC epoch {own}", {"round": own}, code="stale-round")
+
+
+def enter(cluster: ClusterState, epoch: int, view: int) -> None:
+    """Refuse all frames from before *epoch*. Sync before telling the leader. Raises RefusedError, StoreError."""
+    check_view(cluster, view)
+    check_new(cluster, epoch)
+    if not cluster.clock.accepts_epoch(epoch):
+        raise RefusedError(f"the GC epoch is far ahead of {cluster.own.name}'s clock", code="future-time")
+    cluster.replica.raise_round(epoch)
+
+
+def catch_up(cluster: ClusterState, error: DynafastError | None) -> None:
+    """Adopt the epoch of a member that has refused a lower one, so that the next attempt exceeds it."""
+    if isinstance(error, RequestError) and error.code == "stale-round":
+        epoch = error.details.get("round")
+        if is_uint(epoch) and epoch < 2**63:
+            cluster.follow_round(epoch)
+
+
+def obstacle(task: BackgroundTask) -> str | None:
+    """Return why this node cannot begin a new epoch now, or None."""
+    cluster, runner = task.cluster, task.runner
+    if runner.requests.draining:
+        return "this node is stopping"
+    if not cluster.clock.verified:
+        return "the clock of this node is not verified"
+    for entry in cluster.membership.members():
+        if entry.id != cluster.own.id and not cluster.peers[entry.id].usable:
+            return f"{entry.name} cannot be reached"
+        if runner.progress.flows[entry.id].pauses_gc:
+            return f"{entry.name} is moving records over a narrow link"
+    if runner.now_ns < runner.progress.pauses_gc_until_ns:
+        return "this node is moving records over a narrow link"
+    return None

@@ -1,0 +1,125 @@
+"""Runs the steps of expiry and garbage collection (GC) on pages, for this node and for its peers.
+
+A step is a request whose first field lists the object keys of a page. A leader is a replica too, and takes its own
+steps through the same code. One step runs in each gap between requests. They are not throttled further, since garbage
+must go as fast as writers make it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from dynafast._ext.request.triage import is_page_of_keys
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.admission import Piece
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
+from dynafast.protocol import Op
+
+TIMEOUT_MS = 3_000
+WINDOW_PAGES = 4  # that a leader has in flight in each phase
+WAITING_MAX = 512  # steps, above which those of peers are refused
+
+Step = Callable[..., object]  # gets the id of the leader and the fields of the request, and returns the result
+Respond = Callable[[Any, RequestError | None], None]
+
+
+def route(peers: Iterable[Peer]) -> tuple[Peer, ...]:
+    """Return replicas in a fixed order, so that all partitions with the same ones share their pages."""
+    return tuple(sorted(peers, key=lambda peer: peer.id))
+
+
+@dataclass(slots=True)
+class Responses:
+    """Gathers the responses of *count* nodes to one request, and then passes itself to *done*."""
+
+    count: int
+    done: Callable[["Responses"], None]
+    results: dict[Peer, Any] = field(default_factory=dict)
+    errors: dict[Peer, DynafastError] = field(default_factory=dict)
+
+    def add(self, peer: Peer, result: Any, error: DynafastError | None) -> None:
+        """Take the response of one node."""
+        if error is None:
+            self.results[peer] = result
+        else:
+            self.errors[peer] = error
+        if len(self.results) + len(self.errors) == self.count:
+            self.done(self)
+
+    @property
+    def problem(self) -> str | None:
+        """The first error, with the name of its node."""
+        return next((f"{peer.name}: {error}" for peer, error in self.errors.items()), None)
+
+
+class PageSteps(BackgroundTask):
+    """The steps that wait at this node."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._steps: dict[Op, Step] = {}
+        self._waiting: deque[tuple[list[bytes], Piece]] = deque()  # the first one is about to run
+
+    def serve(self, steps: dict[Op, Step]) -> Ops:
+        """Register the steps of a task, and return the handlers for its `ops`."""
+        self._steps |= steps
+        return {op: partial(self._handle, op) for op in steps}
+
+    def ask(self, peers: Sequence[Peer], op: Op, fields: list[Any], done: Callable[[Responses], None]) -> None:
+        """Have some replicas take a step. Each one responds after an fsync."""
+        responses = Responses(len(peers), done)
+        for peer in peers:
+            respond = partial(responses.add, peer)
+            if peer.me:
+                self.run(fields[0], partial(self._take, op, peer.id, fields, respond))
+            else:
+                self.runner.call(peer, op, fields, TIMEOUT_MS, respond)
+
+    def run(self, keys: list[bytes], piece: Piece) -> None:
+        """Run *piece* in a gap of its own. On a slow disk, threads load the records of *keys* first."""
+        self._waiting.append((keys, piece))
+        if len(self._waiting) == 1:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        if self.cluster.store.is_slow:
+            self.runner.prefetch(self._waiting[0][0], self._run_first)
+        else:
+            self.runner.requests.after_gap(partial(self.runner.admission.charge, self._run_first))
+
+    def _run_first(self) -> None:
+        self.runner.requests.commit()  # a step may use the reserve, which the staged writes of clients may not
+        self._waiting[0][1]()
+        self._waiting.popleft()
+        if self._waiting:
+            self._schedule()
+
+    def _handle(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
+        def respond(result: Any, error: RequestError | None) -> None:
+            if error is None:
+                connection.reply(id, result)
+            else:
+                connection.fail(id, error.code, str(error), error.details)
+
+        if not is_page_of_keys(fields[0]):
+            raise BadRequestError(f"{op.name} must begin with a page of ascending object keys")
+        if len(self._waiting) >= WAITING_MAX:
+            raise RefusedError("this node's queue of garbage collection is full", code="overloaded")
+        self.run(fields[0], partial(self._take, op, connection.peer, fields, respond))
+
+    def _take(self, op: Op, leader: bytes, fields: list[Any], respond: Respond) -> None:
+        try:
+            result = self._steps[op](leader, *fields)
+        except RequestError as error:
+            respond(None, error)
+        except StoreError as error:
+            respond(None, self.cluster.refusal(error))
+        except (OverflowError, TypeError, ValueError) as error:  # the compiled functions check their arguments
+            respond(None, BadRequestError(f"malformed {op.name}: {error}"))
+        else:
+            self.runner.when_synced(partial(respond, result, None))

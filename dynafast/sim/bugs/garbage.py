@@ -1,0 +1,100 @@
+"""The injected bugs of expiry and GC in pages. Those without a patch are fault points in compiled code."""
+
+from typing import Any
+
+from dynafast._ext.data import reaping, replica
+from dynafast._ext.data.record import NEVER
+from dynafast.core.repair.garbage import epochs, fence
+from dynafast.core.repair.garbage.collection import PageCollection, _ReapedPages, _Verified
+from dynafast.core.repair.garbage.expiry import AtomicExpiry
+from dynafast.core.repair.garbage.fence import Fence, Fences
+from dynafast.core.repair.garbage.steps import PageSteps
+from dynafast.core.repair.sweep import Sweep
+from dynafast.core.repair.tombstones import TombstoneCollection
+from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, Patch, around, during, instead, nothing, showing
+from dynafast.storage.interface import Batch
+
+revives = showing("story: stays deleted")
+reaps_early = showing("story: the tombstone stays")
+stops_gc = showing("story: the tombstone is collected")
+loses_renewal = showing("story: the renewal holds")
+
+
+def _always(owner: object, rule: str) -> Patch:
+    return instead(owner, rule, lambda *_: True)
+
+
+def _unreported(kind: str) -> Patch:
+    return instead(Fences, kind, lambda *_: set())
+
+
+def _without_reserve(module: object) -> Patch:
+    return instead(module, "Batch", lambda *given, **_: Batch(*given))
+
+
+def _without_grace(init: Function, sweep: Any, *given: object) -> None:
+    init(sweep, *given)
+    sweep._offer = lambda key, record, _filed: sweep._triage.offer(key, record, NEVER)
+
+
+def _take_changed_records(due: Function, rounds: TombstoneCollection, now_ns: int) -> object:
+    for key, waiting in rounds._waiting.items():
+        if (record := rounds.cluster.replica.read(key)) is not None:
+            waiting.digest = record.digest()
+    return due(rounds, now_ns)
+
+
+BUGS = {
+    "reap-disputed": revives("replica-without-the-tombstone", instead(PageCollection, "_disputed", lambda *_: [])),
+    "verify-after-fence": revives("verified-after-the-fence", _always(_Verified, "precedes")),
+    "verified-despite-healing": revives("healed-before-the-fence", _always(_Verified, "is_intact")),
+    "verified-despite-clearance": revives("cleared-before-the-fence", instead(fence, "count_clearances", lambda _: 0)),
+    "verified-despite-restart": revives(
+        "restarted-before-the-fence", _always(_Verified, "is_intact"), _always(_Verified, "has_same_replicas")
+    ),
+    "verified-despite-move": revives("target-changes-before-the-fence", _always(_Verified, "has_same_replicas")),
+    "fence-at-its-epoch": revives("epoch-adopted-before-the-fence", instead(epochs, "check_new", nothing)),
+    "fence-without-hints": revives("hint-arrives-before-the-fence", _unreported("_hinted")),
+    "fence-without-leftovers": revives("former-owner-at-the-fence", _unreported("_left_over")),
+    "fence-without-corruption": reaps_early("corrupt-at-the-fence", _unreported("_corrupt")),
+    "reap-busy": reaps_early("request-in-flight-at-the-fence", instead(Fence, "without_busy", lambda _, keys: keys)),
+    "fence-before-sync": reaps_early("fence-before-its-sync", during(Fences, "_handle_fence", WITHOUT_SYNC)),
+    "reap-above-fence": reaps_early("fence-older-than-the-tombstone", _always(_Verified, "is_covered")),
+    "fence-at-now": Bug(
+        "slow-put-across-a-fence",
+        ("story: the put is on time",),
+        instead(Fences, "_next_epoch", lambda fences, _newest: fences.cluster.clock.now()),
+    ),
+    "reap-unchecked": Bug("written-before-the-reap", ("story: the new value survives",)),
+    "forget-reaped": Bug("repair-during-a-reap", ("story: does not spread",), instead(_ReapedPages, "add", nothing)),
+    "fence-without-reserve": stops_gc("tombstone-on-full-disks", _without_reserve(replica)),
+    "reap-without-reserve": stops_gc("tombstone-on-full-disks", _without_reserve(reaping)),
+    "candidate-at-once": Bug("tombstone-goes-in-time", ("story: pointer",), around(Sweep, "__init__", _without_grace)),
+    "fence-to-earlier-release": stops_gc(
+        "tombstone-beside-an-earlier-release", _always(PageCollection, "_knows_pages")
+    ),
+    "round-takes-changed": reaps_early(
+        "deleted-again-before-its-round", around(TombstoneCollection, "_due", _take_changed_records)
+    ),
+    # The next bugs concern the expiry of atomic values.
+    "expire-at-first-replica": Bug("expiry-without-the-first-replica", ("story: the value is deleted",)),
+    "expire-any-state": loses_renewal("expiry-at-a-stale-leader"),
+    "expire-without-majority": loses_renewal(
+        "expiry-at-a-stale-leader", instead(AtomicExpiry, "_majorities", lambda _task, _page, count, _: [True] * count)
+    ),
+    "expire-as-if-alone": loses_renewal("expiry-at-a-stale-leader", _always(AtomicExpiry, "_is_alone")),
+    "promise-accepts-expiry": loses_renewal("expiry-at-a-stale-and-full-leader"),
+    "expire-without-promise": Bug("renewal-between-the-phases-of-expiry", ("story: the renewal is refused",)),
+    "collect-atomic-value": Bug("renewal-before-the-fence", ("story: stays expired",)),
+    "expire-promised-below": Bug("expiry-below-a-promise", ("story: keeps its promise",)),
+    "expire-accepted-below": Bug("expiry-below-a-promise", ("story: keeps its promise",)),
+    "expire-across-epochs": Bug(
+        "expiry-from-an-earlier-epoch", ("story: is refused",), instead(AtomicExpiry, "_check_may_vote", nothing)
+    ),
+    "expire-before-sync": Bug("expiry-before-its-sync", ("story: waits",), during(PageSteps, "_take", WITHOUT_SYNC)),
+    "expire-page-unverified": Bug(
+        "leader-of-expiry-loses-its-clock", ("story: proposes nothing",), _always(AtomicExpiry, "_may_lead")
+    ),
+    "promise-rewrites-value": Bug("expiry-on-full-disks", ("story: the value is deleted",)),
+    "full-disk-refuses-reads": Bug("expired-key-read-on-full-disks", ("story: the read succeeds",)),
+}

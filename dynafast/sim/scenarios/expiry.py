@@ -1,0 +1,183 @@
+"""Scenarios in which atomic values expire in pages. A node without a seat plays the slow leader of a renewal."""
+
+from collections.abc import Callable
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.atomic import Register, accepted_record, holds_value, is_decided
+from dynafast._ext.data.record import Record
+from dynafast.core.repair.anti_entropy import AntiEntropy
+from dynafast.core.repair.garbage.expiry import AtomicExpiry
+from dynafast.protocol import Op
+from dynafast.sim.faults.operators import told
+from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.ballots import ANSWERED, KEY, NAME, OBJECT_KEY, SILENT, _accept, _ballot, _prepare, _send
+from dynafast.sim.scenarios.handoff import NEVER_NS
+from dynafast.sim.scenarios.stage import SLOW, Stage, shaped
+
+VALUE = bytes(20_000)
+RESERVE_BYTES = len(VALUE) // 2
+
+
+def _plant(stage: Stage, *, age_s: int = 10) -> int:
+    """Give all replicas a value that expired *age_s* ago, and return its ballot. The sweep lags by six seconds."""
+    promise = _ballot(stage, -age_s - 1)
+    record = accepted_record(Register(VALUE, end=promise + from_ms(1000), version=promise), promise + 1)
+    for host in stage.holders(KEY):
+        host.node.cluster.replica.merge(OBJECT_KEY, record)
+    return promise + 1
+
+
+def _renew(hosts: list[Host], state: int) -> None:
+    """Let some replicas have accepted a renewal, under the same promise as the ballot *state*."""
+    for host in hosts:
+        host.node.cluster.replica.merge(OBJECT_KEY, accepted_record(Register(b"renewed", version=state), state + 1))
+
+
+def _record(host: Host) -> Record:
+    return host.node.cluster.replica.read(OBJECT_KEY) or Record()
+
+
+def _is_deleted(hosts: list[Host]) -> Callable[[], bool]:
+    return lambda: all(is_decided(record) and not holds_value(record) for record in map(_record, hosts))
+
+
+def _read(stage: Stage, host: Host) -> object:
+    response = stage.change(host, NAME, "get")
+    stage.expect(told(response) == "ok", f"the read succeeds: {response}")
+    return response[2][0]
+
+
+def _fill(*hosts: Host) -> None:
+    for host in hosts:
+        host.disk.full, host.disk.reserve = True, RESERVE_BYTES
+
+
+def _ask_promise(stage: Stage, host: Host, ballot: int, state: int) -> str:
+    return _send(stage, host, Op.GC_PROMISE, [OBJECT_KEY], 0, ballot, state.to_bytes(8, "big"))
+
+
+@shaped(nodes=3)
+def expiry_without_the_first_replica(stage: Stage) -> None:
+    """The first replica is dead. The value must leave the other disks all the same."""
+    first, *others = stage.holders(KEY)
+    _plant(stage)
+    first.kill()
+    stage.until(_is_deleted(others), "the value is deleted", 10 * SECOND)
+
+
+@shaped(nodes=3)
+def expiry_at_a_stale_leader(stage: Stage) -> None:
+    """A value has expired at the leader, which has missed its renewal."""
+    leader, *others = stage.holders(KEY)
+    _renew(others, _plant(stage))
+    stage.wait(1)
+    stage.rest()
+    stage.expect(_read(stage, leader) == b"renewed", "the renewal holds")
+
+
+@shaped(nodes=3)
+def expiry_at_a_stale_and_full_leader(stage: Stage) -> None:
+    """The leader has missed a renewal, and drops the expired value with its promise. The renewal must still win."""
+    leader, *others = stage.holders(KEY)
+    _renew(others, _plant(stage))
+    _fill(leader)
+    others[0].kill()  # so every majority includes the leader
+    stage.wait(1)
+    stage.expect(not holds_value(_record(leader)), "the leader has promised")
+    stage.heal()
+    stage.expect(_read(stage, leader) == b"renewed", "the renewal holds")
+
+
+@shaped(nodes=4)
+def renewal_between_the_phases_of_expiry(stage: Stage) -> None:
+    """A delayed renewal reaches a seat that has promised a page. The expiry would overwrite it."""
+    host, state = stage.holders(KEY)[1], _plant(stage, age_s=0)
+    stage.expect(_ask_promise(stage, host, _ballot(stage, 0), state) == ANSWERED, "the seat promises")
+    stage.expect(_accept(stage, host, state, b"renewed") == "outbid", "the renewal is refused")
+
+
+@shaped(nodes=4)
+def renewal_before_the_fence(stage: Stage) -> None:
+    """A delayed renewal reaches one replica just before GC. It must not surface after the others have shown nothing."""
+    (leader, second, last), state = stage.holders(KEY), _plant(stage)
+    leader.slow = 400  # the replicas verify a while before the leader begins its fence
+    for host in stage.hosts:
+        host.node.runner.task(AntiEntropy)._next_ns = NEVER_NS
+    stage.wait(2.15)
+    _accept(stage, last, state, b"renewed")
+    stage.wait(2)
+    stage.part([last])
+    shown = _read(stage, second)
+    for host in stage.hosts:
+        host.node.runner.task(AntiEntropy)._next_ns = 0
+    stage.heal()
+    stage.expect(_read(stage, last) == shown, "what has expired stays expired")
+
+
+@shaped(nodes=4)
+def expiry_below_a_promise(stage: Stage) -> None:
+    """Both phases of a page reach a seat that has promised more."""
+    host, state, ballot = stage.holders(KEY)[1], _plant(stage, age_s=0), _ballot(stage, 0)
+    _prepare(stage, host, _ballot(stage, 1))
+    before = _record(host).digest()
+    _ask_promise(stage, host, ballot, state)
+    proposal = accepted_record(Register(version=ballot), ballot + 1)
+    _send(stage, host, Op.GC_ACCEPT, [OBJECT_KEY], 0, [proposal.encode()])
+    stage.expect(_record(host).digest() == before, "the seat keeps its promise")
+
+
+@shaped(nodes=4)
+def expiry_from_an_earlier_epoch(stage: Stage) -> None:
+    """A page arrives after a new GC epoch, before which another seat may have lost its vote."""
+    host, state = stage.holders(KEY)[1], _plant(stage, age_s=0)
+    host.node.cluster.replica.raise_round(1)
+    stage.expect(_ask_promise(stage, host, _ballot(stage, 0), state) == "stale-round", "the page is refused")
+
+
+@shaped(nodes=4)
+def expiry_before_its_sync(stage: Stage) -> None:
+    """A seat's disk is slow. It must not report a promise that a power cut would undo."""
+    host, state = stage.holders(KEY)[1], _plant(stage, age_s=0)
+    host.slow = SLOW
+    stage.expect(_ask_promise(stage, host, _ballot(stage, 0), state) == SILENT, "the seat waits for its disk")
+    host.lose_power()
+
+
+@shaped(nodes=3)
+def leader_of_expiry_loses_its_clock(stage: Stage) -> None:
+    """The leader's clock ceases to be verified while a page waits. It must not judge expiry by that clock."""
+    leader, *others = stage.holders(KEY)
+    _plant(stage)
+    stage.as_soon_as(lambda: len(leader.node.runner.task(AtomicExpiry).queue), "the page waits")
+    leader.node.cluster.clock.verified = False
+    leader.node.runner.task(AtomicExpiry).tick(leader.node.runner.now_ns)
+    leader.running.pump()
+    stage.wait(0.015)
+    stage.expect(all(map(holds_value, map(_record, others))), "the leader proposes nothing")
+    stage.until(_is_deleted(others), "the value is deleted later")
+
+
+@shaped(nodes=3)
+def expiry_on_full_disks(stage: Stage) -> None:
+    """All disks are full, and their reserves are smaller than the value that has expired."""
+    _plant(stage)
+    _fill(*stage.hosts)
+    stage.until(_is_deleted(stage.hosts), "the value is deleted", 3 * SECOND)
+
+
+@shaped(nodes=3)
+def expired_key_read_on_full_disks(stage: Stage) -> None:
+    """All disks are full, and a client reads an expired key before the sweep comes to it. Writes stay refused."""
+    _plant(stage, age_s=0)
+    _fill(*stage.hosts)
+    stage.wait(2)
+    stage.expect(_read(stage, stage.hosts[0]) is None, "the key has no value")
+    outcome = told(stage.change(stage.hosts[0], NAME, "set", b"new"))
+    stage.expect(outcome in ("store-error", "unavailable"), f"a write is refused: {outcome}")
+
+
+@shaped(nodes=1)
+def expired_key_read_on_the_only_disk(stage: Stage) -> None:
+    """The disk of a single node is full, and a client reads an expired key."""
+    expired_key_read_on_full_disks(stage)

@@ -1,0 +1,369 @@
+"""Scenarios for the collection of tombstones in pages.
+
+Most plant a tombstone, and the value that it has deleted, directly into the stores. Repair and fences are held back
+until the scenario calls for them.
+"""
+
+from collections.abc import Callable
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.record import Record
+from dynafast._ext.data.replica import MODE_GIVEN, Replica
+from dynafast.core.repair.anti_entropy import AntiEntropy
+from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.repair.garbage.collection import PageCollection
+from dynafast.core.repair.garbage.fence import Fences
+from dynafast.core.repair.hinted_handoff import HintedHandoff
+from dynafast.core.repair.tombstones import TombstoneCollection
+from dynafast.core.transfer.drop import Drop
+from dynafast.core.transfer.take import Take
+from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.protocol import Op
+from dynafast.sim.faults.operators import told
+from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.handoff import NEVER_NS
+from dynafast.sim.scenarios.stage import KEY, SLOW, Stage, shaped
+from dynafast.storage.interface import Batch, Family
+
+RESERVE_BYTES = 1 << 20
+
+
+def _replica(host: Host) -> Replica:
+    return host.node.cluster.replica
+
+
+def _hold(stage: Stage, *, held: bool = True) -> None:
+    """Stop repair, transfers and fences on all nodes, or let them continue."""
+    for host in stage.sim.running:
+        runner = host.node.runner
+        runner.task(Fences)._is_leading = held
+        for kind in (AntiEntropy, HintedHandoff, CorruptionRepair, Drop, Take):
+            vars(runner.task(kind))["_next_ns"] = NEVER_NS if held else 0
+
+
+def _rest_as_servers_do(stage: Stage) -> None:
+    for host in stage.hosts:
+        host.node.runner.rest_ms = TIMEOUT_MAX_MS
+
+
+class _Deletion:
+    """A key that was deleted *age_s* ago. All replicas have the tombstone, except the last one if it is *stale*."""
+
+    def __init__(self, stage: Stage, key: bytes = KEY, *, stale: bool = False, age_s: int = 0) -> None:
+        self.stage, self.name, self.key, self.partition = stage, key, stage.stored(key), stage.partition(key)
+        self.leader, self.second, self.last = self.replicas = stage.holders(key)
+        time = self.leader.node.coordinator.time - from_ms(1000 * age_s)
+        self.old = Record().put(actor=1, counter=1, time=time - 1, write_id=b"the old value...", value=b"old")
+        self.tombstone = self.successor(self.old, None, time)
+        for host in self.replicas:
+            _replica(host).merge(self.key, self.old if stale and host is self.last else self.tombstone)
+
+    @staticmethod
+    def successor(record: Record, value: bytes | None, time: int) -> Record:
+        """Return the record of a write that replaces *record*."""
+        counter = record.context[0][1] + 1
+        id = counter.to_bytes(16, "big")
+        return record.put(actor=1, counter=counter, time=time, write_id=id, value=value, context=record.context)
+
+    def await_verification(self) -> None:
+        """Wait until the tombstone needs only a fence."""
+        collection = self.leader.node.runner.task(PageCollection)
+        self.stage.as_soon_as(lambda: any(self.key in page.keys for page in collection._verified), "it is verified")
+
+    def fence(self, epoch: int | None = None) -> None:
+        """Let the leader begin one fence, and wait for what follows from it."""
+        self.leader.node.runner.task(Fences).begin(self.leader.node.coordinator.time if epoch is None else epoch)
+        self.stage.wait(0.15)
+        _hold(self.stage)
+
+    def delayed_frame(self, sender: Host) -> Callable[[], None]:
+        """Have a node read its record for the second replica. Return a function that lets this MERGE arrive."""
+        record = _replica(sender).read(self.key)
+        assert record is not None
+        fields = [self.partition, _replica(sender).round, [[self.key, record.encode()]]]
+
+        def arrive() -> None:
+            peer = sender.node.cluster.peers[self.second.id]
+            sender.node.runner.call(peer, Op.MERGE, fields, 1000, lambda _result, _error: None)
+            self.stage.wait(0.1)
+
+        return arrive
+
+    def is_gone(self) -> bool:
+        """Whether no disk has a record of the key."""
+        return not any(self.stage.stores(host, self.name) for host in self.stage.hosts)
+
+    def expect_kept(self) -> None:
+        """Check that the tombstone is still there, and let the nodes continue."""
+        self.stage.expect(self.stage.stores(self.leader, self.name), "the tombstone stays")
+        _hold(self.stage, held=False)
+
+    def values(self) -> list[bytes]:
+        """Let the cluster heal, and return the values of the key."""
+        _hold(self.stage, held=False)
+        self.stage.heal()
+        record = _replica(self.stage.holders(self.name)[0]).read(self.key) or Record()
+        return [version[4] for version in record.versions if version[4] is not None]
+
+    def expect_deleted(self) -> None:
+        """Check that the old value does not come back, and that the tombstone goes in the end."""
+        self.stage.expect(not self.values(), "what was deleted stays deleted")
+        self.stage.until(self.is_gone, "the tombstone is collected")
+
+
+def _verified(stage: Stage) -> _Deletion:
+    _hold(stage)
+    deletion = _Deletion(stage)
+    deletion.await_verification()
+    return deletion
+
+
+# ---- the verification
+
+
+@shaped(nodes=3)
+def replica_without_the_tombstone(stage: Stage) -> None:
+    """One replica has missed a delete. The others must keep the tombstone."""
+    _hold(stage)
+    deletion = _Deletion(stage, stale=True)
+    stage.wait(3)
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=4)
+def verified_after_the_fence(stage: Stage) -> None:
+    """A replica enters a fence, sends its old value, and only then gets the tombstone. That fence must not count."""
+    _hold(stage)
+    deletion, [other] = _Deletion(stage, stale=True), stage.others(KEY)
+    stage.wait(1.8)
+    other.slow = 100  # so that its result can be held back
+    other.node.runner.task(Fences).begin(epoch := other.node.coordinator.time)
+    stage.as_soon_as(lambda: all(_replica(host).round == epoch for host in stage.hosts), "all enter the fence")
+    stage.sim.network.clog(*(held := stage.sim.network.between(other.name, deletion.leader.name)))
+    arrive = deletion.delayed_frame(deletion.last)
+    _replica(deletion.last).merge(deletion.key, deletion.tombstone)
+    deletion.await_verification()
+    stage.sim.network.unclog(*held)
+    stage.wait(0.2)
+    arrive()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=3)
+def healed_before_the_fence(stage: Stage) -> None:
+    """A verified tombstone becomes corrupt, and an older copy replaces it."""
+    deletion = _verified(stage)
+    repair = deletion.last.node.runner.task(CorruptionRepair)
+    deletion.last.disk.damage(deletion.key)
+    repair._lost.add(deletion.key)
+    repair.offer(deletion.key, deletion.old)
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=3)
+def cleared_before_the_fence(stage: Stage) -> None:
+    """A replica clears the partition of a verified tombstone, and a late frame brings it the old value."""
+    deletion, batch = _verified(stage), Batch()
+    replica = _replica(deletion.last)
+    replica.put_clearance(batch, deletion.partition)
+    deletion.last.disk.write(batch)
+    replica.cleared(deletion.partition)
+    replica.merge(deletion.key, deletion.old)
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=3)
+def restarted_before_the_fence(stage: Stage) -> None:
+    """A replica verifies a tombstone, and restarts on a disk that has lost it."""
+    _hold(stage)
+    deletion = _Deletion(stage, stale=True)
+    before = deletion.last.disk.copy()
+    _replica(deletion.last).merge(deletion.key, deletion.tombstone)
+    deletion.await_verification()
+    deletion.last.kill()
+    deletion.last.disk = before
+    deletion.last.start()
+    _hold(stage)
+    stage.wait(3)
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=4)
+def target_changes_before_the_fence(stage: Stage) -> None:
+    """A node with a hint of the old value becomes a target, and so reports nothing, but it has not verified."""
+    _hold(stage)
+    taker = stage.hosts[0]
+    key = next(key for key in map(stage.key_in, range(stage.sim.options.partitions)) if taker in stage.others(key))
+    deletion = _Deletion(stage, key)
+    _replica(taker).merge(deletion.key, deletion.old, deletion.second.id)
+    deletion.await_verification()
+    stage.operate(taker, Op.WEIGHT, taker.name, 4)
+    stage.wait(3)
+    stage.expect(taker in stage.holders(key), "the node is a target")
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+# ---- the fence
+
+
+@shaped(nodes=4)
+def epoch_adopted_before_the_fence(stage: Stage) -> None:
+    """A fallback adopts the epoch early and sends its hint twice. One copy is confirmed, so it reports nothing."""
+    deletion, [other] = _verified(stage), stage.others(KEY)
+    _replica(other).merge(deletion.key, deletion.old, deletion.second.id)
+    _replica(other).raise_round(epoch := other.node.coordinator.time)
+    arrive = deletion.delayed_frame(other)
+    _replica(other).hints.end(deletion.second.id, deletion.key, deletion.old.digest())
+    deletion.fence(epoch)
+    arrive()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=4)
+def hint_arrives_before_the_fence(stage: Stage) -> None:
+    """A late write reaches a fallback after the replicas have verified its tombstone."""
+    deletion, [other] = _verified(stage), stage.others(KEY)
+    _replica(other).merge(deletion.key, deletion.old, deletion.second.id)
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=4)
+def former_owner_at_the_fence(stage: Stage) -> None:
+    """A node that has given its seat away still has the old value, which it pushes before it drops the partition."""
+    deletion, [other] = _verified(stage), stage.others(KEY)
+    other.node.cluster.change_modes(Batch(), {deletion.partition: (MODE_GIVEN, b"")})
+    other.node.runner.partitions_changed({deletion.partition})
+    _hold(stage)
+    _replica(other).merge(deletion.key, deletion.old)
+    deletion.fence()
+    deletion.expect_deleted()
+
+
+@shaped(nodes=3)
+def corrupt_at_the_fence(stage: Stage) -> None:
+    """A verified tombstone is corrupt at the fence. Its repair may already have fetched an older copy."""
+    deletion = _verified(stage)
+    deletion.last.disk.damage(deletion.key)
+    _replica(deletion.last).scan(deletion.partition, b"", 1)
+    deletion.fence()
+    deletion.expect_kept()
+
+
+@shaped(nodes=3)
+def request_in_flight_at_the_fence(stage: Stage) -> None:
+    """A get waits for a replica. It may hold an old value, with which it would repair the others."""
+    deletion = _verified(stage)
+    stage.part([deletion.second], [deletion.last])
+    stage.send(deletion.second, Op.GET, KEY, {"r": 3})
+    stage.wait(0.01)
+    deletion.fence()
+    deletion.expect_kept()
+
+
+@shaped(nodes=4)
+def fence_before_its_sync(stage: Stage) -> None:
+    """A member's disk is slow. After a power cut it would accept old frames again, so the fence must wait."""
+    deletion, [other] = _verified(stage), stage.others(KEY)
+    other.slow = SLOW
+    deletion.fence()
+    deletion.expect_kept()
+    other.lose_power()
+
+
+@shaped(nodes=3)
+def fence_older_than_the_tombstone(stage: Stage) -> None:
+    """A fence for older records would not make a retry of the deleted put late."""
+    deletion = _verified(stage)
+    deletion.fence(0)
+    deletion.expect_kept()
+
+
+@shaped(nodes=3)
+def slow_put_across_a_fence(stage: Stage) -> None:
+    """A put takes half a minute to arrive, during which another key is collected. It must not be late."""
+    _rest_as_servers_do(stage)
+    deletion = _Deletion(stage, b"other", age_s=70)
+    stage.until(deletion.is_gone, "the tombstone is collected")
+    options = {"time": deletion.leader.node.coordinator.time - from_ms(30_000)}
+    response = stage.ask(deletion.leader, Op.PUT, KEY, b"value", None, b"the delayed put.", options)
+    stage.expect(told(response) == "ok", f"the put is on time: {response}")
+
+
+# ---- the reap
+
+
+@shaped(nodes=3)
+def written_before_the_reap(stage: Stage) -> None:
+    """A key is written again after its tombstone was verified."""
+    deletion = _verified(stage)
+    written = deletion.successor(deletion.tombstone, b"new", deletion.leader.node.coordinator.time)
+    for host in deletion.replicas:
+        _replica(host).merge(deletion.key, written)
+    deletion.fence()
+    stage.expect(deletion.values() == [b"new"], "the new value survives")
+
+
+@shaped(nodes=3)
+def repair_during_a_reap(stage: Stage) -> None:
+    """One replica cannot reap yet, and repair sends its tombstone to one that has. It must not spread again."""
+    deletion = _verified(stage)
+    deletion.leader.node.runner.task(Fences).begin(epoch := deletion.leader.node.coordinator.time)
+    stage.as_soon_as(lambda: _replica(deletion.last).round == epoch, "the replica enters the fence")
+    stage.fill_disks(deletion.last)
+    stage.wait(2)
+    deletion.delayed_frame(deletion.last)()
+    stage.expect(not stage.stores(deletion.second, KEY), "the tombstone does not spread")
+    deletion.expect_deleted()
+
+
+@shaped(nodes=3)
+def tombstone_on_full_disks(stage: Stage) -> None:
+    """All disks are full. Fence and reap use the reserve."""
+    deletion = _Deletion(stage)
+    for host in stage.hosts:
+        host.disk.full, host.disk.reserve = True, RESERVE_BYTES
+    stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
+
+
+@shaped(nodes=4)
+def tombstone_goes_in_time(stage: Stage) -> None:
+    """In a healthy cluster, no replica makes a tombstone a candidate, and no other member reads anything."""
+    _rest_as_servers_do(stage)
+    deletion, [other] = _Deletion(stage, age_s=70), stage.others(KEY)
+    other.disk.unreadable = True
+    stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
+    pointers = [host.disk.scan(Family.META, b"index/k", b"index/l", limit=1) for host in stage.hosts]
+    stage.expect(not any(pointers), "no replica has written a pointer")
+
+
+# ---- rounds
+
+
+@shaped(nodes=3)
+def tombstone_beside_an_earlier_release(stage: Stage) -> None:
+    """One member knows no fences, so a round collects the tombstone."""
+    deletion = _Deletion(stage)
+    del deletion.last.node.runner._answers[Op.GC_FENCE]
+    deletion.leader.node.cluster.peer_ops[deletion.last.id] -= {Op.GC_FENCE}
+    stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
+
+
+@shaped(nodes=3)
+def deleted_again_before_its_round(stage: Stage) -> None:
+    """A record changes while it waits for a round. The new tombstone must rest for its own minute."""
+    _rest_as_servers_do(stage)
+    _hold(stage)
+    deletion = _Deletion(stage, age_s=70)
+    deletion.leader.node.runner.task(TombstoneCollection).add(deletion.key, deletion.tombstone.digest())
+    again = deletion.successor(deletion.tombstone, None, deletion.leader.node.coordinator.time)
+    for host in deletion.replicas:
+        _replica(host).merge(deletion.key, again)
+    stage.wait(6)
+    deletion.expect_kept()

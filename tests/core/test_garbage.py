@@ -1,0 +1,154 @@
+"""Garbage in bulk: the backlog that operators see, bounded queues, and malformed pages. The rules have scenarios."""
+
+import pytest
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.atomic import Register, accepted_record
+from dynafast._ext.data.record import Record
+from dynafast._ext.data.replica import Replica
+from dynafast.core.repair import anti_entropy
+from dynafast.core.repair.garbage import collection, fence
+from dynafast.errors import HintsFullError
+from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.machines.disk import stored_as
+from dynafast.sim.scenarios.stage import Stage
+from dynafast.storage.memory import MemoryStore
+from dynafast.web.metrics import GAUGES
+from dynafast.wording import garbage_text
+from tests.core.harness import Cluster
+from tests.core.test_requests import CODE, W1, W2
+from tests.core.test_tombstones import KEY, pipe_of_peer
+
+NO_GARBAGE = {"tombstones": 0, "expired": 0, "unswept": 0, "oldest_ms": 0}
+
+
+def started(nodes=3):
+    stage = Stage(nodes=nodes)
+    stage.begin()
+    return stage
+
+
+def plant(hosts, count, value=None):
+    """Store atomic keys that were deleted, or whose value expired, 100 s ago."""
+    time = (hosts[0].node.coordinator.time - from_ms(100_000)) & ~0xFFFF
+    record = accepted_record(Register(value, end=time, version=time), time + 1)
+    for number in range(count):
+        for host in hosts:
+            host.node.cluster.replica.merge(stored_as(ATOMIC_PREFIX + b"%r %d" % (value, number)), record)
+
+
+def status(stage, host):
+    return stage.ok(host, Op.STATUS, None)
+
+
+def await_empty_disks(stage):
+    stage.until(lambda: not any(host.disk.usage()[0] for host in stage.hosts), "all garbage is gone")
+
+
+def test_the_backlog_is_exact_beyond_the_queue_and_across_a_restart(monkeypatch):
+    monkeypatch.setattr(collection, "QUEUE_BYTES", 20_000)
+    stage = started()
+    one, two, three = stage.hosts
+    plant(stage.hosts, 900)
+    plant(stage.hosts, 300, b"value")
+    stage.kill(two, three)
+    stage.wait(12)
+    told = status(stage, one)
+    assert told["garbage"] == {**NO_GARBAGE, "tombstones": 900, "expired": 300, "oldest_ms": pytest.approx(112e3, 0.01)}
+    assert 0 < told["tombstones"]["waiting"] < 100
+    assert garbage_text(told).startswith("900 tombstones, 300 expired values; the oldest has waited 2 min (n")
+    gauges = [value(told) for name, _, value in GAUGES if name.startswith("dynafast_garbage")]
+    assert gauges == [900, 300, 0, pytest.approx(112, 0.01)]
+    one.restart()
+    two.start()  # a majority deletes the values, but the tombstones need every member
+    stage.wait(40)
+    assert [status(stage, host)["garbage"] | {"oldest_ms": 0} for host in (one, two)] == [
+        NO_GARBAGE | {"tombstones": 1200}
+    ] * 2
+    three.start()
+    await_empty_disks(stage)
+    stage.wait(14)
+    assert [status(stage, host)["garbage"] for host in stage.hosts] == [NO_GARBAGE] * 3
+    assert garbage_text(status(stage, one)) is None
+
+
+def test_a_node_that_cannot_sweep_says_how_much_is_due():
+    stage = started(1)
+    [host] = stage.hosts
+    plant([host], 200, b"value")
+    host.node.cluster.replica.gc.index.store(host.node.coordinator.time, everything=True)
+    host.disk.unreadable = host.disk.full = True
+    stage.wait(20)
+    assert status(stage, host)["garbage"]["unswept"] == 200
+
+
+def test_one_fence_serves_all_leaders():
+    stage = started()
+    plant(stage.hosts, 3000)
+    for host in stage.hosts:
+        host.node.runner.task(fence.Fences)._is_leading = True
+    stage.wait(3)
+    stage.hosts[0].node.runner.task(fence.Fences).begin(0)
+    stage.wait(0.19)
+    assert [host.disk.usage()[0] for host in stage.hosts] == [0, 0, 0]
+
+
+def test_a_replica_that_has_missed_many_tombstones_gets_them(monkeypatch):
+    monkeypatch.setattr(anti_entropy, "HELD_BACK_MAX", 10)
+    stage = started()
+    lacking = stage.hosts[2]
+    lacking.node.runner.task(anti_entropy.AntiEntropy)._next_ns = 2**62
+    monkeypatch.setattr(anti_entropy, "_works_for", lambda *_: True)  # so the others must push
+    for host in stage.hosts:
+        host.node.runner.task(anti_entropy.AntiEntropy).changed({0})
+    plant(stage.hosts[:2], 100)
+    await_empty_disks(stage)
+
+
+@pytest.mark.parametrize(("seeks", "expected"), [(64, {2, 5}), (1, {2, 3, 5, 7})])
+def test_a_fence_reports_the_partitions_with_hints_or_more(monkeypatch, seeks, expected):
+    monkeypatch.setattr(fence, "HINT_SEEKS_MAX", seeks)
+    stage = started(1)
+    node, record = stage.hosts[0].node, Record().put(actor=1, counter=1, time=1, write_id=W1, value=b"v")
+    for partition in (2, 4, 5):
+        node.cluster.replica.merge(stored_as(stage.key_in(partition)), record, b"a target")
+    assert node.runner.task(fence.Fences)._hinted([0, 2, 3, 5, 7]) == expected
+
+
+@pytest.mark.parametrize("value", [None, b"short"])
+def test_a_hint_that_is_overwritten_or_deleted_frees_its_quota(value):
+    store = MemoryStore()
+    replica = Replica(store, partitions=1, hint_bytes_max=15_000)
+    replica.start(b"\0")
+    large = Record().put(actor=1, counter=1, time=1, write_id=W1, value=bytes(10_000))
+    replica.merge(KEY, large, b"a target")
+    with pytest.raises(HintsFullError):
+        replica.merge(KEY + b"2", large, b"a target")
+    replica.merge(KEY, large.put(actor=1, counter=2, time=2, write_id=W2, value=value, context=large.context))
+    replica.merge(KEY + b"2", large, b"a target")
+    expected = {b"a target": [2, len(store.get(KEY)) + len(store.get(KEY + b"2"))]}
+    assert replica.hints.pending == Replica(store, partitions=1).hints.pending == expected
+
+
+def test_malformed_pages_are_refused_and_the_next_one_is_served():
+    cluster = Cluster(2, replicas=2)
+    peer, valued = pipe_of_peer(*cluster.members), accepted_record(Register(b"v"), 257).encode()
+    for request in [
+        (Op.GC_VERIFY, None, b"", 0),
+        (Op.GC_REAP, [b"short"], bytes(8), 0),
+        (Op.GC_REAP, [KEY, KEY], bytes(16), 0),
+        (Op.GC_REAP, [KEY + b"%03d" % number for number in range(257)], bytes(8 * 257), 0),
+        (Op.GC_REAP, [KEY], bytes(7), 0),
+        (Op.GC_REAP, [KEY], None, 0),
+        (Op.GC_REAP, [KEY], bytes(8), 4),
+        (Op.GC_PROMISE, [KEY], "0", 256, bytes(8)),
+        (Op.GC_PROMISE, [KEY], 0, 257, bytes(8)),
+        (Op.GC_PROMISE, [KEY], 0, -256, bytes(8)),
+        (Op.GC_ACCEPT, [KEY], 0, [None]),
+        (Op.GC_ACCEPT, [KEY], 0, [b"no record"]),
+        (Op.GC_ACCEPT, [stored_as(ATOMIC_PREFIX + b"k")], 0, [valued]),
+        (Op.GC_FENCE, 2**63, 0),
+        (Op.GC_FENCED, 1, 1, [[b"node", [0, [None], []]]]),
+    ]:
+        assert peer.ask(*request)[CODE] == "bad-request", request
+    assert peer.ask(Op.GC_REAP, [KEY], bytes(8), 3)[0] == Op.OK
