@@ -115,7 +115,8 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures and regenerates the published results: about an hour, on an idle machine. QUICK=--quick takes minutes.
+# Measures and regenerates the published results: about three hours on an idle machine, two of them for churn.
+# QUICK=--quick takes minutes.
 # A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
@@ -129,6 +130,7 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) shop $(QUICK) --json $(RESULTS)/shop.json
 	-$(BENCH) failover --jobs 3 --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json
+	-$(BENCH) churn $(QUICK) --json $(RESULTS)/churn.json
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
 	-$(BENCH) client --rounds 41 --json $(RESULTS)/client.json
 	-$(BENCH) dynamodb $(call SIZED,--rounds 3) --json $(RESULTS)/dynamodb.json

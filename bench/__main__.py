@@ -8,6 +8,7 @@ from importlib import import_module
 BENCHMARKS = {
     "account": "bench.account",
     "capacity": "bench.capacity",
+    "churn": "bench.churn",
     "client": "bench.client",
     "cold": "bench.cold",
     "copies": "bench.copies",
