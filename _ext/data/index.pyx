@@ -114,18 +114,22 @@ cdef class ExpiryIndex:
         cdef Journal journal = self.journal
         cdef Py_ssize_t size = journal.unindexed.size, first
         cdef uint64_t indexed = journal.last
-        cdef dict pages = {}
+        cdef dict page = None, pages = {}
+        cdef uint64_t due, page_time = 0
         cdef bint urgent = journal.earliest <= now and now - self.stored_at >= ms_to_time(GATHER_MS)
         if size == 0 or not (everything or urgent or size >= UNINDEXED_MAX):
             return
         for key, due in _decode(journal.unindexed.data, size):
             if due <= now and is_needless is not None and is_needless(key, due):
                 continue
-            page = pages.setdefault(_page_time(due, now), {})
-            page[key] = min(due, page.get(key, due))
+            if page is None or _page_time(due, now) != page_time:
+                page_time = _page_time(due, now)
+                page = pages.setdefault(page_time, {})
+            if due < <uint64_t>page.setdefault(key, due):
+                page[key] = due
         batch = Batch(frees_space=True)     # the sweep finds expired records only through pages
         for time, page in pages.items():
-            items = sorted(page.items())    # in the order of the store, so that neighbours share blocks
+            items = [(key, page[key]) for key in sorted(page)]      # as in the store, so that neighbours share blocks
             prefix = _TIMED + _number(time) + _number(indexed + 1)
             for first in range(0, len(items), PAGE_ITEMS):
                 self.put_page(batch, prefix + _number(first)[4:], items[first:first + PAGE_ITEMS])

@@ -96,6 +96,7 @@ def test_a_read_takes_one_round_trip_and_no_write_on_a_slow_network(trip_ms: int
     for number in range(2, 12) if is_known else ():
         add(client, b"other", number)
     run_ms(cluster, 1_000)
+    cluster.run_until(lambda: not any(member.node.cluster.replica.gc.index.items() for member in cluster.members))
     before, begun_ns = writes(cluster), cluster.now_ns
     assert get(client, b"key")[2][0] == b"1"
     assert cluster.now_ns - begun_ns < 1.5 * trip_ms * MS

@@ -82,6 +82,14 @@ def test_a_node_that_cannot_sweep_says_how_much_is_due():
     assert status(stage, host)["garbage"]["unswept"] == 200
 
 
+def test_a_single_node_syncs_what_it_expires_although_no_client_writes():
+    stage = started(1)
+    plant(stage.hosts, 600, b"value")
+    stage.wait(1)
+    replica = stage.hosts[0].node.cluster.replica
+    assert (replica.outdated, replica.unsynced) == (600, {})
+
+
 def test_one_fence_serves_all_leaders():
     stage = started()
     plant(stage.hosts, 3000)

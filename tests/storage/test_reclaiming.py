@@ -66,6 +66,21 @@ def test_deletions_free_a_full_disk(store, family, size):
     assert all(store.read(family, key) for key in keys[1::2])
 
 
+def test_work_that_can_wait_leaves_half_of_the_reserve(store):
+    def count_batches(*, can_wait):
+        for count in range(10_000):
+            try:
+                changes = [(Family.OBJECTS, os.urandom(12), os.urandom(3000))]
+                store.write(Batch(changes, frees_space=True, can_wait=can_wait))
+            except StoreError:
+                return count
+        pytest.fail("the reserve has no end")
+
+    fill(store, Family.OBJECTS, 100_000)
+    patient = count_batches(can_wait=True)
+    assert 10 < patient <= count_batches(can_wait=False) + 2
+
+
 def test_a_disk_that_is_full_of_live_data_is_compacted_once(store):
     fill(store, Family.OBJECTS, 100_000)
     store.tick()

@@ -121,8 +121,10 @@ class PageCollection(BackgroundTask):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the queue is crowded, but will soon have space again."""
-        return self.queue.is_crowded and self._hindrance() is None
+        """Whether a review of the backlog should wait for this task. Expired values do not wait for its failures."""
+        if not self.queue.is_crowded or epochs.obstacle(self) is not None:
+            return False
+        return self._backlog.expired == 0 or self._hindrance() is None
 
     def _hindrance(self) -> str | None:
         for reap in self._reaps.values():

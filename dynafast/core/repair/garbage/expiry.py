@@ -112,8 +112,8 @@ class AtomicExpiry(BackgroundTask):
         if proposal.keys:
             fields = [proposal.keys, proposal.epoch, proposal.ballot, proposal.states]
             self._steps.ask(voters, Op.GC_PROMISE, fields, partial(self._promised, attempt, proposal))
-        else:
-            self._agree_singly(attempt, proposal.contested)
+        else:  # a lone voter is done, but its records stay in `Replica.unsynced` until a sync
+            self.runner.when_synced(partial(self._agree_singly, attempt, proposal.contested))
 
     def _promised(self, attempt: _Attempt, proposal: Proposal, responses: Responses) -> None:
         if self._has_failed(attempt, responses):
