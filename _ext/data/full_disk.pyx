@@ -8,6 +8,9 @@ disk, the promise for an expired value is therefore *lean*: it stores the state 
 accepted ballot. Nobody reads that state directly, since it lies below a promise. Only a leader can pick it up, and
 then proposes what it would have proposed by itself: the accepted state, followed by its expiry. A renewal that other
 seats have accepted has a higher ballot, and still wins.
+
+Such a record is no tombstone yet, since nothing was agreed. Its mark is a state whose version is later than the time
+of its dot, which no accepted state has.
 """
 
 from dynafast.storage.interface import Batch, Family
@@ -30,7 +33,7 @@ cdef Record with_lean_promise(Record held, uint64_t ballot, Clock clock):
     if not (is_garbage(held, clock) and register.is_over(ballot)):
         return with_promise(held, ballot)
     if injected("promise-accepts-expiry"): return with_register(register.ended(ballot, ballot), ballot + 1, ballot)
-    lean = with_register(register.ended(ballot, register.end), accepted(held), register.end)
+    lean = with_register(register.ended(ballot, held.dots[0].time + 1), accepted(held), register.end)
     lean.dots[0].time = held.dots[0].time   # all copies of a dot have the same time
     return with_promise(lean, ballot)
 

@@ -13,7 +13,7 @@ from libc.stdint cimport uint8_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
-from dynafast._ext.data.atomic cimport is_atomic, register_of
+from dynafast._ext.data.atomic cimport Register, is_atomic, register_of
 from dynafast._ext.data.record cimport load_stored
 from dynafast._ext.data.records cimport NONE
 from dynafast._ext.data.trees cimport Trees
@@ -22,11 +22,19 @@ cdef object _OBJECTS = Family.OBJECTS
 
 
 cdef bint has_atomic_value(bytes object_key, Record record) except -1:
-    """Whether a record may have an atomic value, expired or not. GC must leave that to an agreement of its seats."""
+    """Whether a record may have an atomic value, expired or not. GC must leave that to an agreement of its seats.
+
+    So it must if only a lean promise has dropped the value (``_ext/data/full_disk.pyx``).
+    """
+    cdef Register register
+    if not is_atomic(object_key) or record.dot_count == 0:
+        return False
     try:
-        return is_atomic(object_key) and register_of(record).value is not None
+        register = register_of(record)
     except CorruptRecordError:
         return True
+    if injected("collect-lean-promise"): return register.value is not None
+    return register.value is not None or register.version > record.dots[0].time
 
 
 cdef Record look_up(Records records, bytes object_key, Local *local):

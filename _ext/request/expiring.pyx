@@ -76,7 +76,7 @@ cdef class Proposal:
         try:
             for key in keys:
                 held = _load(coordinator, key, &local)
-                if held is None or (record := self.without_value(held, now)) is None:
+                if held is None or (record := self.without_value(key, held, now)) is None:
                     continue
                 if not (may_promise(held, self.ballot) and release(coordinator.proposer, key)):
                     self.contested.append(key)
@@ -92,16 +92,16 @@ cdef class Proposal:
             commit_from_reserve(coordinator.replica, can_wait=True)
         self.states = states.take()
 
-    cdef Record without_value(self, Record held, uint64_t now):
+    cdef Record without_value(self, bytes key, Record held, uint64_t now):
         """Return the record that follows *held*; None unless its value has expired by the timestamp *now*."""
         cdef Register register
+        if held.expiry() > now or not has_atomic_value(key, held):
+            return None
         try:
             register = register_of(held)
         except CorruptRecordError:
             return None
-        if not register.is_over(now):
-            return None
-        return with_register(register.ended(now, max(now, self.epoch + 1)), self.ballot + 1, now)
+        return with_register(register.with_value(None, 0, max(now, self.epoch + 1)), self.ballot + 1, now)
 
 
 def promise(Coordinator coordinator not None, list keys not None, uint64_t ballot, bytes states not None):

@@ -212,6 +212,7 @@ cdef class Triage:
 
         It may have left an agreement half done, or a full disk may keep repair from making the replicas equal.
         """
+        if injected("expire-without-takeover"): return False
         return not is_decided(record) or any([(<Peer>peer).full for peer in self.table.view.holders[partition]])
 
     cdef uint64_t ripe_at(self, bytes key, Record record) noexcept:

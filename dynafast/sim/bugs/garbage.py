@@ -95,6 +95,8 @@ BUGS = {
     "expire-page-unverified": Bug(
         "leader-of-expiry-loses-its-clock", ("story: proposes nothing",), _always(AtomicExpiry, "_may_lead")
     ),
+    "collect-lean-promise": Bug("leader-lost-after-lean-promises", ("story: comes before GC",)),
+    "expire-without-takeover": Bug("full-leader-without-the-value", ("story: the value is deleted",)),
     "promise-rewrites-value": Bug("expiry-on-full-disks", ("story: the value is deleted",)),
     "full-disk-refuses-reads": Bug("expired-key-read-on-full-disks", ("story: the read succeeds",)),
 }

@@ -19,11 +19,11 @@ VALUE = bytes(20_000)
 RESERVE_BYTES = len(VALUE) // 2
 
 
-def _plant(stage: Stage, *, age_s: int = 10) -> int:
-    """Give all replicas a value that expired *age_s* ago, and return its ballot. The sweep lags by six seconds."""
+def _plant(stage: Stage, *, age_s: int = 10, hosts: list[Host] | None = None) -> int:
+    """Give the replicas a value that expired *age_s* ago, and return its ballot. The sweep lags by six seconds."""
     promise = _ballot(stage, -age_s - 1)
     record = accepted_record(Register(VALUE, end=promise + from_ms(1000), version=promise), promise + 1)
-    for host in stage.holders(KEY):
+    for host in hosts or stage.holders(KEY):
         host.node.cluster.replica.merge(OBJECT_KEY, record)
     return promise + 1
 
@@ -164,6 +164,26 @@ def expiry_on_full_disks(stage: Stage) -> None:
     _plant(stage)
     _fill(*stage.hosts)
     stage.until(_is_deleted(stage.hosts), "the value is deleted", 3 * SECOND)
+
+
+@shaped(nodes=4)
+def leader_lost_after_lean_promises(stage: Stage) -> None:
+    """All seats have dropped a value with their promise. Its leader may yet send a renewal, so GC must not take it."""
+    holders, state, ballot = stage.holders(KEY), _plant(stage, age_s=1), _ballot(stage, 0)
+    _fill(*holders)
+    for host in holders:
+        _ask_promise(stage, host, ballot, state)
+    stage.until(_is_deleted(holders), "the value is deleted")
+    stage.expect(all(stage.stores(host, KEY) for host in holders), "an agreement comes before GC")
+
+
+@shaped(nodes=3)
+def full_leader_without_the_value(stage: Stage) -> None:
+    """The first replica was full before a value came, so repair cannot bring it there. Another one must lead."""
+    first, *others = stage.holders(KEY)
+    _plant(stage, hosts=others)
+    _fill(first)
+    stage.until(_is_deleted(others), "the value is deleted", 8 * SECOND)
 
 
 @shaped(nodes=3)
