@@ -149,6 +149,7 @@ class Op(IntEnum):
     ROUND = 26, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     REAP = 27, "request", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PREFETCH = 75, "keys", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    HOME = 76, "partitions", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_PROMISE = 84, "keys round ballot states", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_ACCEPT = 85, "keys round records", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     GC_VERIFY = 86, "keys digests view", Role.PEER, Level.ADMIN, Scope.ALL_KEYS

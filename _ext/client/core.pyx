@@ -255,7 +255,7 @@ cdef class Core:
     cdef uint64_t present(self, double now) noexcept:
         if not self.heard:
             return 0
-        return self.heard + ms_to_time(<uint64_t>((now - self.heard_at) * 1000))
+        return self.heard + <uint64_t>((now - self.heard_at) * ms_to_time(1000))
 
     cdef double now(self) except? -1:
         return self.clock()

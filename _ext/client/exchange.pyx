@@ -26,7 +26,7 @@ from cpython.ref cimport Py_DECREF
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport CHANGE, GET, Answer, Done, Receipted
+from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
@@ -352,6 +352,8 @@ cdef class Exchange(Steps):
         if (time > self.request.first_sent) != (error.code == "late"):
             return False
         self.request.first_sent = time
+        if self.request.op == PUT and is_uint(error.details.get("rank")):
+            self.request.options = {**self.request.options, "rank": error.details["rank"]}
         return True
 
     cdef str next(self, bint poor):

@@ -28,6 +28,7 @@ from dynafast._ext.client.messages cimport (
     CHANGE,
     GET,
     PART,
+    PUT,
     PING,
     PUT,
     Receipted,
@@ -191,6 +192,8 @@ cdef class Link:
                 if request.preferred is not None and request.preferred.op in self.ops:
                     request = request.preferred
                 request.encode(self.out, ticket.number, max(1, <int>(left_s * 1000)), time)
+                if request.op == PUT and time:
+                    time += 1               # so that pipelined writes of one key rank in their order
                 ticket.size = self.out.size - before
                 ticket.handed = True
                 del self.queue[ticket.number]

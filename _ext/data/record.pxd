@@ -16,6 +16,11 @@ cdef enum:
     REPLACED_MAX = 4                # names of replaced writes that a version keeps
 
 
+cdef struct Rank:                   # orders the writes of one key
+    uint64_t stamp                  # a timestamp; 0: below every write
+    uint64_t name                   # of the write, which breaks ties
+
+
 cdef struct Version:
     uint64_t actor
     uint64_t counter
@@ -23,11 +28,13 @@ cdef struct Version:
     uint64_t expiry                 # the HLC timestamp at which the value expires; 0: never
     uint64_t rank                   # its place among concurrent writes, as a timestamp; 0: `time`
     uint64_t floor                  # the rank of the latest overwrite that it is or descends from; 0: none
+    uint64_t floor_name             # the name of that overwrite, if `ranked_once`
     uint64_t touched                # the timestamp of the touch that has set `expiry`; 0: its write has set it
     uint8_t id[16]                  # write id, chosen by the client
     const uint8_t *value            # inside `owner`
     Py_ssize_t size                 # -1: tombstone
     PyObject *owner                 # the bytes object, by a reference that the record owns; NULL: tombstone, or borrowed
+    bint ranked_once                # it was written in format 5, so all copies of its write have this rank and floor
     int replaced_count
     uint64_t[REPLACED_MAX] replaced     # names of the writes that this one replaced, the newest first; not hashed
 
@@ -73,8 +80,9 @@ cdef class Record:
     cdef uint64_t leaf              # what the record adds to its leaf of a Merkle tree under the object key `leaf_key`
     cdef bytes leaf_key
     cdef bytes named                # in a client's context: names of the writes that the client was shown, 8 bytes each
-    cdef uint64_t seen_floor        # in a client's context: the highest `floor` of the versions that it covers
-    cdef uint64_t seen_touch        # likewise, of `touched`
+    cdef Rank seen_floor            # in a client's context: the highest floor of the versions that it covers
+    cdef uint64_t seen_top          # likewise, a stamp that none of their ranks exceeds
+    cdef uint64_t seen_touch        # likewise, the latest `touched`
     cdef int allocate_entries(self, Py_ssize_t count) except -1
     cdef int allocate_dots(self, Py_ssize_t count) except -1
     cdef void keep(self, const Version *version) noexcept
@@ -98,6 +106,14 @@ cdef inline uint64_t rank_of(const Version *version) noexcept:
     return version.rank or version.time
 
 
+cdef inline bint is_overwrite(const Version *version) noexcept:
+    return version.floor != 0 and version.floor == version.rank
+
+
+cdef inline bint is_above(Rank one, Rank other) noexcept:
+    return one.stamp > other.stamp or (one.stamp == other.stamp and one.name > other.name)
+
+
 # record_merge.pxi
 cdef bint covers_context(Record record, Record other) noexcept
 cdef Record with_put(Record record, const Version *version, Record seen)
@@ -107,13 +123,23 @@ cdef uint64_t write_name(const uint8_t *id) noexcept
 cdef bint supersedes(Record seen, const Version *version) noexcept
 cdef bint outlived(Record record, const uint8_t *id) noexcept
 cdef bint forgets(Record record, uint64_t since) noexcept
-cdef bytes names_beyond(Record record, Record seen)
+cdef bint is_heir(const Version *version, uint64_t name) noexcept
 
 # record_ranks.pxi
+cdef Rank named_rank(const Version *version) noexcept
+cdef Rank named_floor(const Version *version) noexcept
+cdef Rank floor_of(Record record) noexcept
+cdef Rank top_of(Record record) noexcept
+cdef bint has_format_5(Record record) noexcept
+
+# record_touches.pxi
+cdef Record with_touch(Record record, Version *touch, uint64_t name)
+
+# record_format4.pxi
+cdef bytes names_beyond(Record record, Record seen)
 cdef bint may_have_hidden(Record record, const Version *version) noexcept
 cdef bint is_outranked(Record record, const uint8_t *id) noexcept
-cdef uint64_t floor_of(Record record) noexcept
-cdef Record with_touch(Record record, Version *touch, Record seen, uint64_t now)
+cdef uint64_t name_by_value(Record record, const Version *touch, Record seen, uint64_t now) noexcept
 
 # record_expiry.pxi
 cdef uint64_t last_of(const Version *version) noexcept
@@ -132,5 +158,6 @@ cdef int borrow_stored(Record record, Cursor stored, Local *local) except -1
 
 # record_context.pxi
 cdef uint64_t context_seal(bytes cluster) except? 0
-cdef bytes close_context(Record record, bytes key, uint64_t seal)
+cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now)
+cdef uint64_t shown_name(Record seen) noexcept
 cdef Record read_context(bytes sealed, bytes key, uint64_t seal)

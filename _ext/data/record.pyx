@@ -40,7 +40,9 @@ cdef enum:
 
 include "record_merge.pxi"          # put, merge and compare
 include "record_names.pxi"          # idempotent retries
-include "record_ranks.pxi"          # last write wins, and changes of TTL
+include "record_ranks.pxi"          # last write wins
+include "record_touches.pxi"        # changes of TTL
+include "record_format4.pxi"        # versions from before format 5
 include "record_expiry.pxi"         # expiry and garbage collection
 include "record_cbor.pxi"           # the encoding between nodes
 include "record_stored.pxi"         # the encoding in the store
@@ -98,7 +100,8 @@ cdef class Record:
             for name in more[0] if more else ():
                 _add_name(&version, name)
             version.expiry = more[1] if len(more) > 1 else 0
-            version.rank, version.floor, version.touched = more[2] if len(more) > 2 else (0, 0, 0)
+            if len(more) > 2:
+                _set_marks(&version, more[2])
             self.keep(&version)
         _check(self)
 
@@ -192,8 +195,10 @@ cdef class Record:
         return self.hashed
 
     cdef bint hidden(self, Py_ssize_t index) noexcept:
-        """Whether a version has lost to a concurrent one. It stays until a write's context covers it."""
-        return self.dot_count > 1 and _is_hidden(self, &self.dots[index])
+        """Whether a version is a copy that has missed a touch, or has lost to an overwrite of format 4."""
+        if self.dot_count == 1:
+            return False
+        return _missed_a_touch(self, &self.dots[index]) or _is_outranked(&self.dots[index], _floor_holder(self))
 
     cdef bint shown(self, Py_ssize_t index, uint64_t now) noexcept:
         """Whether a client sees a version at the timestamp *now*: it has a value, and is neither expired nor hidden.
@@ -303,18 +308,18 @@ cdef class Record:
 
     @property
     def marks(self):
-        """For each version ``(rank, floor, touched)``; see ``record.pxd``."""
+        """For each version ``(rank, floor, touched)``, and in format 5 ``floor_name``; see ``record.pxd``."""
         cdef Py_ssize_t i
-        return tuple([(self.dots[i].rank, self.dots[i].floor, self.dots[i].touched) for i in range(self.dot_count)])
+        return tuple([_marks(&self.dots[i]) for i in range(self.dot_count)])
 
     def merge(self, Record other not None):
         """Return the union of both records: every version that neither of them has seen replaced.
 
         A version survives if both records have it, or if the record that lacks it neither covers it (its context has
-        the dot) nor has outlived it (it knows that the write was replaced, under whatever dot).
+        the dot) nor has outlived it (it knows that the write was replaced, under whatever dot). Of these versions,
+        those below the highest floor are then dropped.
 
-        A merge is commutative and idempotent, and never truncates. It is associative too, except for retried writes;
-        the replicas become equal all the same. Cost: O(versions + entries).
+        A merge is commutative, associative and idempotent, and never truncates. Cost: O(versions + entries).
         """
         return self.merged(other)
 
@@ -442,6 +447,19 @@ cdef object _version_tuple(const Version *dot):
     return (dot.actor, dot.counter, dot.time, PyBytes_FromStringAndSize(<const char *>dot.id, ID_SIZE), value)
 
 
+cdef tuple _marks(const Version *version):
+    if version.ranked_once:
+        return version.rank, version.floor, version.touched, version.floor_name
+    return version.rank, version.floor, version.touched
+
+
+cdef int _set_marks(Version *to, object marks) except -1:
+    to.rank, to.floor, to.touched = marks[:3]
+    to.ranked_once = len(marks) > 3
+    to.floor_name = marks[3] if to.ranked_once else 0
+    return 0
+
+
 cdef int _fill_version(Version *to, uint64_t actor, uint64_t counter, uint64_t time, bytes write_id, value) except -1:
     """Fill *to*. It points into the caller's objects, which must live longer."""
     if len(write_id) != ID_SIZE:
@@ -449,7 +467,8 @@ cdef int _fill_version(Version *to, uint64_t actor, uint64_t counter, uint64_t t
     to.actor = actor
     to.counter = counter
     to.time = time
-    to.expiry = to.rank = to.floor = to.touched = 0
+    to.expiry = to.rank = to.floor = to.floor_name = to.touched = 0
+    to.ranked_once = False
     to.replaced_count = 0
     memcpy(to.id, PyBytes_AS_STRING(write_id), ID_SIZE)
     if value is None:

@@ -23,6 +23,8 @@ from dynafast._ext.codec cimport (
 
 cdef inline uint64_t _field_count(const Version *version) noexcept:
     """Return the length of a version's array, which ends with its last field that has more than the default."""
+    if version.ranked_once:
+        return 9 if not version.touched and (version.floor == 0 or is_overwrite(version)) else 11
     if _has_marks(version):
         return 8 if version.floor == version.rank and not version.touched else 10
     return 7 if version.expiry else 6 if version.replaced_count else 5
@@ -38,7 +40,7 @@ cdef int put_record(Buffer out, Record record) except -1:
     reserve(
         out,
         HEAD_MAX * (4 + 4 * record.entry_count)
-        + (11 * HEAD_MAX + ID_SIZE + REPLACED_MAX * NAME_SIZE) * record.dot_count + record.value_bytes(),
+        + (12 * HEAD_MAX + ID_SIZE + REPLACED_MAX * NAME_SIZE) * record.dot_count + record.value_bytes(),
     )
     if record.last == UINT64_MAX or record.entry_count == 0:
         to = head_at(out.data + out.size, ARRAY, 2)
@@ -78,8 +80,12 @@ cdef int put_record(Buffer out, Record record) except -1:
             to = head_at(to, UINT, dot.expiry)
         if fields > 7:
             to = head_at(to, UINT, dot.rank ^ dot.time)    # the two are close, so this is short
-        if fields > 8:
+        if fields == 9:
+            to = head_at(to, UINT, is_overwrite(dot))
+        elif fields > 9:
             to = head_at(head_at(to, UINT, dot.floor), UINT, dot.touched)
+        if fields > 10:
+            to = head_at(to, UINT, dot.floor_name)
     out.size = to - out.data
     return 0
 
@@ -137,7 +143,7 @@ cdef bint _read_version(Cursor *c, Version *to) noexcept:
     cdef uint64_t length
     cdef const uint8_t *id
     cdef Py_ssize_t size
-    if not read_expect(c, ARRAY, &length) or not 5 <= length <= 10:
+    if not read_expect(c, ARRAY, &length) or not 5 <= length <= 11:
         return False
     if not (_read_wide(c, &to.actor) and read_uint(c, &to.counter) and _read_wide(c, &to.time)):
         return False
@@ -151,13 +157,28 @@ cdef bint _read_version(Cursor *c, Version *to) noexcept:
         return False
     if (length > 5 and not _read_names(c, to)) or (length > 6 and not read_uint(c, &to.expiry)):
         return False
-    if length > 7:
-        if not read_uint(c, &to.rank):
-            return False
-        to.rank = to.floor = to.rank ^ to.time
-    if length > 9 and not (read_uint(c, &to.floor) and read_uint(c, &to.touched)):
+    if length > 7 and not _read_marks(c, to, length):
         return False
     return length == _field_count(to)
+
+
+cdef inline bint _read_marks(Cursor *c, Version *to, uint64_t length) noexcept:
+    """Read the fields after the expiry. A version of format 4 has 8 or 10 fields in all, one of format 5 has 9 or 11."""
+    cdef uint64_t overwrites
+    if not read_uint(c, &to.rank):
+        return False
+    to.rank ^= to.time
+    to.ranked_once = length in (9, 11)
+    if length == 8:
+        to.floor = to.rank
+        return True
+    if length == 9:
+        if not read_uint(c, &overwrites):
+            return False
+        if overwrites:
+            to.floor, to.floor_name = to.rank, write_name(to.id)
+        return overwrites == <uint64_t>is_overwrite(to)
+    return read_uint(c, &to.floor) and read_uint(c, &to.touched) and (length == 10 or read_uint(c, &to.floor_name))
 
 
 cdef bint _read_names(Cursor *c, Version *to) noexcept:

@@ -2,6 +2,8 @@
 
 from dynafast.errors import BadContextError
 
+from libc.string cimport memmove
+
 from dynafast._ext.codec cimport load_be, store_be
 from dynafast._ext.xxh3 cimport hash_bytes, hash_under
 
@@ -10,6 +12,8 @@ cdef enum:
     HEADER_SIZE = 17                # format, number of entries, number of names, `Record.last`
     RANKED_FORMAT = 5               # of a record with a floor or a touch
     RANKED_HEADER_SIZE = 33         # the header above, the floor, the latest touch
+    NAMED_FORMAT = 6                # of a record in store format 5 with a floor, or with a rank above its version's time
+    NAMED_HEADER_SIZE = 49          # the header above, the name of the floor, the top stamp
     PLAIN_FORMAT = 2                # of contexts that programs may have saved: no names, and no `Record.last`
     PLAIN_HEADER_SIZE = 5           # format, number of entries
     ENTRY_SIZE = 24                 # actor, counter, time
@@ -32,18 +36,22 @@ cdef uint64_t _checksum(const uint8_t *body, Py_ssize_t size, bytes key, uint64_
     return hash_under(key, body, size, seal)
 
 
-cdef bytes close_context(Record record, bytes key, uint64_t seal):
+cdef bytes close_context(Record record, bytes key, uint64_t seal, uint64_t now):
     """Return a record's context as a client gets it: the entries, and the names of the writes that the client is shown.
 
     Layout: header, entries, names, checksum of all this and the key. The names of the versions' writes come first, the
-    newest ahead; some names of writes that those replaced follow. Hidden versions are covered, but not named.
+    newest ahead; some names of writes that those replaced follow. Hidden versions are covered, but not named. The very
+    first name is that of the newest value that has not expired by *now*: a touch with this context means that value.
 
-    The record keeps the result: a record is immutable and belongs to one node, and so to one cluster.
+    A record without siblings keeps the result, since it is immutable and belongs to one cluster.
     """
     cdef Version earlier
     cdef const Version *newest[REPLACED_MAX]
     cdef Py_ssize_t i, header, size, names = 0
-    cdef uint64_t floor = 0, touched = 0
+    cdef Rank floor
+    cdef uint64_t top = 0, touched = 0
+    cdef bint is_named = False
+    cdef const Version *dot
     cdef int j, count = 0
     cdef bytes body
     cdef uint8_t *to
@@ -52,13 +60,16 @@ cdef bytes close_context(Record record, bytes key, uint64_t seal):
         return record.sealed
     earlier.replaced_count = 0
     for i in range(record.dot_count):
-        floor, touched = max(floor, record.dots[i].floor), max(touched, record.dots[i].touched)
+        dot = &record.dots[i]
+        top, touched = max(top, rank_of(dot)), max(touched, dot.touched)
+        is_named |= dot.ranked_once and (dot.floor != 0 or dot.rank > dot.time)
         if not record.hidden(i):
             count = _newest_first(newest, count, &record.dots[i])
             names += 1
     _add_earlier(&earlier, newest, count)
     names += earlier.replaced_count
-    header = RANKED_HEADER_SIZE if floor or touched else HEADER_SIZE
+    floor = floor_of(record)
+    header = NAMED_HEADER_SIZE if is_named else RANKED_HEADER_SIZE if floor.stamp or touched else HEADER_SIZE
     size = header + ENTRY_SIZE * record.entry_count + NAME_SIZE * names
     body = PyBytes_FromStringAndSize(NULL, size + SEAL_SIZE)
     to = <uint8_t *>PyBytes_AS_STRING(body)
@@ -66,10 +77,14 @@ cdef bytes close_context(Record record, bytes key, uint64_t seal):
     store_be(to + 1, <uint64_t>record.entry_count, 4)
     store_be(to + 5, <uint64_t>names, 4)
     store_be(to + 9, record.last, 8)
-    if header == RANKED_HEADER_SIZE:
+    if header >= RANKED_HEADER_SIZE:
         to[0] = RANKED_FORMAT
-        store_be(to + 17, floor, 8)
+        store_be(to + 17, floor.stamp, 8)
         store_be(to + 25, touched, 8)
+    if header == NAMED_HEADER_SIZE:
+        to[0] = NAMED_FORMAT
+        store_be(to + 33, floor.name, 8)
+        store_be(to + 41, top, 8)
     at = to + header
     for i in range(record.entry_count):
         store_be(at, record.entries[i].actor, 8)
@@ -89,10 +104,41 @@ cdef bytes close_context(Record record, bytes key, uint64_t seal):
     for i in range(earlier.replaced_count):
         store_be(at, earlier.replaced[i], NAME_SIZE)
         at += NAME_SIZE
+    if record.dot_count > 1:
+        _lead_with_shown(at - NAME_SIZE * names, names, record, now)
     store_be(at, _checksum(to, size, key, seal), SEAL_SIZE)
-    record.sealed = body
-    record.sealed_key = key
-    return record.sealed
+    if record.dot_count <= 1:
+        record.sealed, record.sealed_key = body, key
+    return body
+
+
+cdef void _lead_with_shown(uint8_t *names, Py_ssize_t count, Record record, uint64_t now) noexcept:
+    """Move the name of the newest value that a client sees at *now* to the front of *names*."""
+    cdef const Version *shown = NULL
+    cdef Py_ssize_t i
+    if injected("touch-expired-twin"): return
+    for i in range(record.dot_count):
+        if (shown == NULL or record.dots[i].time >= shown.time) and _is_live(&record.dots[i], now):
+            if not record.hidden(i):
+                shown = &record.dots[i]
+    if shown == NULL:
+        return
+    for i in range(count):
+        if load_be(names + NAME_SIZE * i, NAME_SIZE) == write_name(shown.id):
+            memmove(names + NAME_SIZE, names, NAME_SIZE * i)
+            store_be(names, write_name(shown.id), NAME_SIZE)
+            return
+
+
+cdef uint64_t shown_name(Record seen) noexcept:
+    """Return the name of the write whose value came with a context; 0 if the context has no names."""
+    return 0 if seen.named is None else _name_at(seen.named, 0)
+
+
+cdef inline Py_ssize_t _header_size(uint8_t format) noexcept:
+    if format == NAMED_FORMAT:
+        return NAMED_HEADER_SIZE
+    return RANKED_HEADER_SIZE if format == RANKED_FORMAT else HEADER_SIZE
 
 
 cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
@@ -106,8 +152,8 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     cdef Py_ssize_t header = -1
     cdef uint64_t last = UINT64_MAX
     cdef Record record
-    if size >= HEADER_SIZE and at[0] in (CONTEXT_FORMAT, RANKED_FORMAT):
-        header = HEADER_SIZE if at[0] == CONTEXT_FORMAT else RANKED_HEADER_SIZE
+    if size >= HEADER_SIZE and at[0] in (CONTEXT_FORMAT, RANKED_FORMAT, NAMED_FORMAT):
+        header = _header_size(at[0])
         entries, names = <Py_ssize_t>load_be(at + 1, 4), <Py_ssize_t>load_be(at + 5, 4)
         last = load_be(at + 9, 8)
     elif size >= PLAIN_HEADER_SIZE and at[0] == PLAIN_FORMAT:
@@ -125,9 +171,13 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     record.last = last if entries else 0
     if record.last >> 63 and record.last != UINT64_MAX:
         raise BadContextError(f"{_INVALID} (a number is out of range)")
-    if header == RANKED_HEADER_SIZE:
-        record.seen_floor = min(load_be(at + 17, 8), _MARK_MAX)
+    if header >= RANKED_HEADER_SIZE:
+        record.seen_top = record.seen_floor.stamp = min(load_be(at + 17, 8), _MARK_MAX)
+        record.seen_floor.name = UINT64_MAX if record.seen_floor.stamp else 0
         record.seen_touch = min(load_be(at + 25, 8), _MARK_MAX)
+    if header == NAMED_HEADER_SIZE:
+        record.seen_floor.name = load_be(at + 33, 8) if record.seen_floor.stamp else 0
+        record.seen_top = max(record.seen_top, min(load_be(at + 41, 8), _MARK_MAX))
     at += header
     for i in range(entries):
         record.entries[i].actor = load_be(at, 8)
@@ -135,6 +185,8 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
         record.entries[i].time = load_be(at + 16, 8)
         if record.entries[i].counter >> 63 or record.entries[i].time >> 63:
             raise BadContextError(f"{_INVALID} (a number is out of range)")
+        if header != NAMED_HEADER_SIZE:
+            record.seen_top = max(record.seen_top, min(record.entries[i].time, _MARK_MAX))
         record.entry_count += 1
         at += ENTRY_SIZE
     if names:
@@ -144,9 +196,9 @@ cdef Record read_context(bytes sealed, bytes key, uint64_t seal):
     return record
 
 
-def seal_context(Record record not None, bytes key not None, bytes cluster not None):
+def seal_context(Record record not None, bytes key not None, bytes cluster not None, uint64_t now=0):
     """Return the opaque context of a record for a client, bound to *key* and the cluster's id by its checksum."""
-    return close_context(record, key, context_seal(cluster))
+    return close_context(record, key, context_seal(cluster), now)
 
 
 def open_context(bytes sealed not None, bytes key not None, bytes cluster not None):

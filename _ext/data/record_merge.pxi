@@ -2,7 +2,7 @@
 
 
 cdef Record with_put(Record record, const Version *version, Record seen):
-    """Return the record with *version*, and without the versions that the context of *seen* covers or names."""
+    """Return the record with *version*, and without what the context *seen* covers or names, or a floor drops."""
     cdef Record result = Record.__new__(Record)
     cdef Record joined = record
     cdef Version added = version[0]
@@ -16,14 +16,17 @@ cdef Record with_put(Record record, const Version *version, Record seen):
         joined.allocate_entries(record.entry_count + seen.entry_count)
         _join_entries(joined, record, seen)
     for i in range(record.dot_count):
-        left += not supersedes(seen, &record.dots[i])
-    _name_replaced(&added, record, seen)
+        left += not _replaces(version, seen, &record.dots[i])
+    if version.ranked_once:
+        _name_seen(&added, seen)
+    else:
+        _name_replaced(&added, record, seen)
     result.allocate_entries(joined.entry_count + (joined.counter_of(version.actor) == 0))
     result.allocate_dots(left + 1)
     _add_entry(result, joined, version)
     for i in range(record.dot_count):
         dot = &record.dots[i]
-        if supersedes(seen, dot):
+        if _replaces(version, seen, dot):
             continue
         if not placed and order(added.actor, added.counter, dot.actor, dot.counter) < 0:
             result.keep(&added)
@@ -31,8 +34,13 @@ cdef Record with_put(Record record, const Version *version, Record seen):
         result.keep(dot)
     if not placed:
         result.keep(&added)
+    _drop_below_floor(result)
     result.last = max(record.last, seen.last, last_of(&added))
     return result
+
+
+cdef inline bint _replaces(const Version *version, Record seen, const Version *other) noexcept:
+    return (version.ranked_once and version.floor > rank_of(other)) or supersedes(seen, other)
 
 
 cdef void _join_entries(Record result, Record a, Record b) noexcept:
@@ -86,65 +94,10 @@ cdef void _join_dots(Record result, Record a, Record b) noexcept:
             i += 1
         if side >= 0:
             j += 1
-    if injected("cycle-beside-a-sibling") and result.dot_count: return
+    if injected("cycle-beside-a-sibling") and result.dot_count: a_kept = a.dot_count
     if a_kept < a.dot_count and b_kept < b.dot_count:
-        _break_cycle(result, a, b)
-
-
-cdef void _break_cycle(Record result, Record a, Record b) noexcept:
-    """If both records have lost an orphan, keep one: the newest that is not covered, or else the newest.
-
-    Overwrites that are written again can replace each other, because each names the first copy of the next. If all were
-    dropped, the writes that they have replaced would be gone too, with nothing in their place.
-    """
-    cdef const Version *of_a = _newest_orphan(result, a, b, covered=True)
-    cdef const Version *of_b = _newest_orphan(result, b, a, covered=True)
-    cdef const Version *winner
-    cdef Py_ssize_t at = result.dot_count
-    if of_a == NULL or of_b == NULL:
-        return
-    winner = _newer(_newest_orphan(result, a, b, covered=False), _newest_orphan(result, b, a, covered=False))
-    if winner == NULL:
-        winner = _newer(of_a, of_b)
-    result.keep(winner)
-    while at and order(winner.actor, winner.counter, result.dots[at - 1].actor, result.dots[at - 1].counter) < 0:
-        result.dots[at] = result.dots[at - 1]
-        at -= 1
-    result.dots[at] = winner[0]
-
-
-cdef const Version *_newest_orphan(Record result, Record own, Record other, bint covered) noexcept:
-    """Return the newest orphan among the versions of *own*, or NULL. *covered*: include those that *other* covers."""
-    cdef const Version *newest = NULL
-    cdef const Version *dot
-    cdef Py_ssize_t i
-    for i in range(own.dot_count):
-        dot = &own.dots[i]
-        if (covered or not other.covers(dot.actor, dot.counter)) and _is_orphan(dot, result, other):
-            newest = _newer(newest, dot)
-    return newest
-
-
-cdef bint _is_orphan(const Version *version, Record result, Record other) noexcept:
-    """Whether the merge with *other* has dropped a version, although no survivor has taken its place.
-
-    A survivor may have forgotten the version's name, so it takes more evidence: a successor would have inherited the
-    floor, or the version that does carry the name was dropped too.
-    """
-    cdef uint64_t name = write_name(version.id)
-    if result.find_write(version.id) != NULL or _carries_name(result, name):
-        return False
-    return result.dot_count == 0 or version.floor > floor_of(result) or _carries_name(other, name)
-
-
-cdef const Version *_newer(const Version *one, const Version *two) noexcept:
-    if two == NULL:
-        return one
-    if one == NULL or one.time < two.time:
-        return two
-    if one.time == two.time and order(one.actor, one.counter, two.actor, two.counter) < 0:
-        return two
-    return one
+        _break_cycle(result, a, b)          # concerns only versions from before format 5
+    _drop_below_floor(result)
 
 
 cdef void _add_entry(Record result, Record joined, const Version *version) noexcept:

@@ -24,6 +24,19 @@ cdef inline uint64_t _name_at(bytes names, Py_ssize_t index) noexcept:
     return load_be(<const uint8_t *>PyBytes_AS_STRING(names) + NAME_SIZE * index, NAME_SIZE)
 
 
+cdef inline bint _is_same_write(const Version *one, const Version *two) noexcept:
+    return memcmp(one.id, two.id, ID_SIZE) == 0
+
+
+cdef bint _is_first_copy(Record record, Py_ssize_t index) noexcept:
+    """Whether a version is the first of its write that has a value and is not hidden."""
+    cdef Py_ssize_t i
+    for i in range(index + 1):
+        if record.dots[i].size >= 0 and _is_same_write(&record.dots[i], &record.dots[index]) and not record.hidden(i):
+            return i == index
+    return False
+
+
 cdef bint supersedes(Record seen, const Version *version) noexcept:
     """Whether a put with the context *seen* replaces *version*: the client was shown it, or a copy of its write."""
     cdef uint64_t name
@@ -48,14 +61,20 @@ cdef bint outlived(Record record, const uint8_t *id) noexcept:
     return False
 
 
-cdef inline bint _carries_name(Record record, uint64_t name) noexcept:
+cdef bint is_heir(const Version *version, uint64_t name) noexcept:
     """Whether a version has this name among those of the writes that it replaced."""
+    cdef int i
+    for i in range(version.replaced_count):
+        if version.replaced[i] == name:
+            return True
+    return False
+
+
+cdef inline bint _carries_name(Record record, uint64_t name) noexcept:
     cdef Py_ssize_t i
-    cdef int j
     for i in range(record.dot_count):
-        for j in range(record.dots[i].replaced_count):
-            if record.dots[i].replaced[j] == name:
-                return True
+        if is_heir(&record.dots[i], name):
+            return True
     return False
 
 
@@ -78,20 +97,6 @@ cdef bint forgets(Record record, uint64_t since) noexcept:
         if record.dots[i].replaced_count == REPLACED_MAX and record.dots[i].time > since:
             return True
     return False
-
-
-cdef bytes names_beyond(Record record, Record seen):
-    """Return the names of the newest versions that a client with the context *seen* was not shown, newest first."""
-    cdef const Version *newest[REPLACED_MAX]
-    cdef uint8_t[NAME_SIZE * REPLACED_MAX] names
-    cdef Py_ssize_t i
-    cdef int j, count = 0
-    for i in range(record.dot_count):
-        if not supersedes(seen, &record.dots[i]):
-            count = _newest_first(newest, count, &record.dots[i])
-    for j in range(count):
-        store_be(&names[NAME_SIZE * j], write_name(newest[j].id), NAME_SIZE)
-    return PyBytes_FromStringAndSize(<const char *>&names[0], NAME_SIZE * count)
 
 
 cdef int _add_name(Version *to, uint64_t name) noexcept:
@@ -131,27 +136,11 @@ cdef int _newest_first(const Version **chosen, int count, const Version *version
     return count if count == REPLACED_MAX else count + 1
 
 
-cdef int _name_replaced(Version *to, Record held, Record seen) noexcept:
-    """Give a new version the names of the writes that it replaces, then of the writes that those had replaced.
-
-    What the client was shown comes first: this node may lack the newest of it, and only a few names fit. Only an
-    overwrite names hidden writes, because such a write may still be in flight, and about to be written again.
-    """
-    cdef const Version *gone[REPLACED_MAX]
-    cdef uint64_t name
-    cdef int i, count = 0
+cdef int _name_seen(Version *to, Record seen) noexcept:
+    """Give a new version the first names in its client's context, so that all copies of the write get the same."""
+    cdef Py_ssize_t i
     to.replaced_count = 0
-    for i in range(held.dot_count):
-        if supersedes(seen, &held.dots[i]) and not _is_same_write(&held.dots[i], to):
-            if injected("name-hidden"): count = _newest_first(gone, count, &held.dots[i])
-            if to.floor == to.rank != 0 or not held.hidden(i):
-                count = _newest_first(gone, count, &held.dots[i])
     if seen.named is not None:
         for i in range(PyBytes_GET_SIZE(seen.named) // NAME_SIZE):
-            name = _name_at(seen.named, i)
-            if name != write_name(to.id):
-                _add_name(to, name)
-    for i in range(count):
-        _add_name(to, write_name(gone[i].id))
-    _add_earlier(to, gone, count)
+            _add_name(to, _name_at(seen.named, i))
     return 0

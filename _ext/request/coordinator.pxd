@@ -5,6 +5,7 @@ from libc.stdint cimport int64_t, uint64_t
 from dynafast._ext.codec cimport Cursor
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.get cimport Reader
+from dynafast._ext.request.homes cimport Homes
 from dynafast._ext.request.put cimport Writer
 from dynafast._ext.request.relay cimport Relayer
 from dynafast._ext.request.table cimport RequestTable
@@ -15,6 +16,7 @@ from dynafast._ext.wire.connection cimport Connection
 cdef class Coordinator(RequestTable):
     cdef Reader reader
     cdef Writer writer
+    cdef readonly Homes homes
     cdef Relayer relayer
     cdef Proposer proposer
     cdef object commands            # see `Coordinator`

@@ -4,6 +4,7 @@ from typing import Any, Protocol, final
 from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.request.activity import Sampler, SlowLog
+from dynafast._ext.request.homes import Homes
 from dynafast._ext.request.slices import Span
 from dynafast._ext.request.view import Peer, View
 from dynafast._ext.wire.connection import Connection, Handler
@@ -26,6 +27,7 @@ class Coordinator(Handler):
     new_format: bool
     has_items: bool
     has_ranks: bool
+    ranks_once: bool
     certain_until_ns: int
     write_guard: Callable[[Connection, int], bool] | None
     def __init__(
@@ -88,6 +90,9 @@ class Coordinator(Handler):
     @property
     def begun(self) -> int: ...
     def busy_keys(self) -> set[bytes]: ...
+    def updating(self) -> set[int]: ...
+    @property
+    def homes(self) -> Homes: ...
     def end_value(self, object_key: bytes) -> None: ...
     def call(
         self,

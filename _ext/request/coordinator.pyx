@@ -2,8 +2,9 @@
 
 Source: Dynamo (SOSP 2007), sections 4.3, 4.5, 4.6 and 5: one state machine per client request. The roles:
 
-* coordinator of a client's request: `get`, `put` and `retry`, on top of `quorum`; `dots` issues versions;
-* `relay`, for keys that this node does not serve, or cannot write;
+* coordinator of a client's request: `get`, `put` and `retry`, on top of `quorum`; `dots` issues versions, and `rules`
+  ranks them;
+* `relay` and `routing`, for requests that another node coordinates;
 * `responder`, the replica's side;
 * for ranges of items `ranges` and `page`, and on the replica's side `slices`;
 * for atomic keys `register`, `agreement` and `acceptor`, on top of `ballot`.
@@ -26,7 +27,7 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item
 from dynafast._ext.data.change cimport DELETE, READ, RUN, Change
-from dynafast._ext.data.record cimport Record, context_seal
+from dynafast._ext.data.record cimport context_seal
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport name_offset
 from dynafast._ext.request.acceptor cimport on_ballot
@@ -34,12 +35,16 @@ from dynafast._ext.request.activity cimport NOTABLE_NS, Sampler, SlowLog
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.dots cimport DotIssuer
 from dynafast._ext.request.get cimport Reader
-from dynafast._ext.request.put cimport Writer
+from dynafast._ext.request.homes cimport Homes
+from dynafast._ext.request.put cimport Put, Writer
+from dynafast._ext.request.put_format4 cimport Format4Put
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.ranges cimport Query, Range
 from dynafast._ext.request.register cimport coordinate_change
-from dynafast._ext.request.relay cimport Relay, Relayer, relays_writes
+from dynafast._ext.request.relay cimport Relay, Relayer
 from dynafast._ext.request.responder cimport on_fetch, on_store
+from dynafast._ext.request.retry cimport Inquiry
+from dynafast._ext.request.routing cimport HANDOVER_MS, PutRelay, Router
 from dynafast._ext.request.slices cimport Span, on_slice
 from dynafast._ext.request.table cimport (
     RETRY_AFTER_MS,
@@ -59,6 +64,7 @@ from dynafast._ext.request.table cimport (
     wake_crowded,
 )
 from dynafast._ext.request.view cimport Peer, View
+from dynafast._ext.request.write cimport Write, new_write
 from dynafast._ext.wire.connection cimport ERROR, OK, Connection, Options
 
 cdef enum:
@@ -116,7 +122,8 @@ cdef class Coordinator(RequestTable):
         self.sampler = Sampler()
         self.slow_log = SlowLog(clock)
         self.reader = Reader(self)
-        self.writer = Writer(self, DotIssuer(self, boot))
+        self.homes = Homes(self)
+        self.writer = Writer(self, DotIssuer(self, boot), Router(self, self.homes))
         self.relayer = Relayer(self)
         self.proposer = Proposer(self)
         self.pieces = []
@@ -144,33 +151,33 @@ cdef class Coordinator(RequestTable):
         self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
         const Options *options,
     ) except -1:
+        cdef Write write
         self.clock.observe(options.time)
         _sample(self, conn, key, atomic=False, writes=True)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, value is not None):
             return 0
         if self.write_guard is not None and self.write_guard(conn, id):
             return 0
-        if self.clock.is_future(options.sent) and (options.ttl_ms or options.retry):    # the record would store it
-            if injected("ttl-from-future"): return self.begin_put(conn, id, key, value, context, write_id, options)
-            conn.fail(id, "future-time", "the put's timestamp is too far in the future", {"time": self.clock.now()})
-            return 0
-        return self.begin_put(conn, id, key, value, context, write_id, options)
+        write = new_write(conn, id, key, value, context, write_id, options)
+        write.position = position_in(self, key)
+        write.partition = self.view.locate(write.position)
+        write.options.touch = options.touch and self.has_ranks
+        if options.only and self.ranks_once:
+            write.patient_until_ns = self.now_ns + min(<int64_t>HANDOVER_MS, options.timeout_ms // 2) * 1_000_000
+        if self.clock.is_future(options.sent):
+            if injected("ttl-from-future"): return self.begin_put(write)
+            if options.ttl_ms or options.retry:     # the record would store it
+                conn.fail(id, "future-time", "the put's timestamp is too far in the future", {"time": self.clock.now()})
+                return 0
+            write.options.sent = 0          # its retries are refused, so a node may stamp it
+        return self.begin_put(write)
 
-    cdef int begin_put(
-        self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
-        const Options *options,
-    ) except -1:
-        cdef uint64_t position = position_in(self, key)
-        cdef Py_ssize_t partition = self.view.locate(position)
-        if self.view.mine(partition) and not (self.me.full and relays_writes(self, conn, partition)):
-            return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, None)
-        return self.relayer.put(conn, id, key, partition, value, context, write_id, options)
-
-    cdef int coordinate_put(
-        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record remote,
-    ) except -1:
-        return self.writer.coordinate(conn, id, key, position, value, context, write_id, options, remote)
+    cdef int begin_put(self, Write write) except -1:
+        cdef Put put
+        if self.writer.router.sends_away(write):
+            return 1
+        put = Put.__new__(Put) if self.ranks_once else Format4Put.__new__(Format4Put)
+        return put.begin(self.writer, write)
 
     cdef int change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:
         _sample(self, conn, key, atomic=True, writes=change.name != 0)
@@ -311,7 +318,7 @@ cdef class Coordinator(RequestTable):
                 request.suspected(peer)
 
     def sweep(self):
-        """Fire the timers that are due, and retry what waits for the store, for memory or for a GC epoch."""
+        """Fire the timers that are due, and retry what waits for the store, memory, a GC epoch or a home."""
         self.sampler.tick(self.now_ns)
         self.slow_log.tick(self.now_ns)
         self.pending.expire(self.now_ns)
@@ -321,6 +328,8 @@ cdef class Coordinator(RequestTable):
             wake_crowded(self)
         if self.writer.stale:
             self.writer.retry_stale()
+        if self.writer.router.waiting:
+            self.writer.router.resume()
 
     cpdef int commit(self) except -1:
         """Have the store accept all staged writes."""
@@ -441,7 +450,22 @@ cdef class Coordinator(RequestTable):
             elif isinstance(request, Relay):
                 key = (<Relay>request).key
                 keys.add(object_key_of(position_in(self, key), key))
+            elif isinstance(request, PutRelay):
+                keys.add(object_key_of((<PutRelay>request).write.position, (<PutRelay>request).write.key))
         return keys
+
+    def updating(self):
+        """Return the partitions in which this node decides on an update that a quorum read could still miss."""
+        cdef Put put
+        partitions = set()
+        for request in self.pending.all():
+            if isinstance(request, Inquiry) and (<Inquiry>request).write.options.only:
+                partitions.add((<Inquiry>request).partition)
+            elif isinstance(request, Put):
+                put = request
+                if put.write.options.only and put.seats(primaries=True, pending=False, synced=False) < put.need:
+                    partitions.add(put.partition)
+        return partitions
 
     # ---- statistics
 

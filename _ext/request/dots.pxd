@@ -12,13 +12,11 @@ cdef class DotIssuer:
     cdef uint64_t boot
     cdef bint is_late(self, const Options *options) noexcept
     cdef Record settled(self, Version *version, Record known, const Options *options)
-    cdef Record new_version(
+    cdef int issue(
         self, bytes key, Version *version, Record held, Record seen, const Options *options, Local *local
-    )
-    cdef int _rank(self, Version *version, uint64_t floor, Record held, Record seen, const Options *options) except -1
-    cdef uint64_t _first_sent(self, const Version *version, const Options *options) noexcept
-    cdef uint64_t _lag(self) noexcept
-    cdef Record touched(self, Version *version, Record known, Record seen, const Options *options)
+    ) except -1
+    cdef Record added(self, const Version *version, Record held, Record seen)
+    cdef Record touched(self, Version *version, Record known, Record seen, const Options *options, uint64_t name)
     cdef int _repeat_dot(self, Version *version, Record seen, uint64_t sent) except -1
     cdef int _choose_dot(
         self, bytes key, Version *version, Record held, Record seen, const Local *local
@@ -26,4 +24,6 @@ cdef class DotIssuer:
     cdef int _check_limits(self, Py_ssize_t size, Record held, Record seen) except -1
 
 
-cdef object written_since()
+cdef int check_only(Record held, Record seen) except -1
+cdef int check_remembered(Record known, const Options *options) except -1
+cdef Record as_replaced(Version *version, Record known, const Options *options)

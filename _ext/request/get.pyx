@@ -53,7 +53,7 @@ cdef enum:
 
 
 cdef inline bytes _context(RequestTable table, bytes key, Record found):
-    return close_context(found, key, table.seal) if found.entry_count else None
+    return close_context(found, key, table.seal, table.clock.now()) if found.entry_count else None
 
 
 cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record found, bint newest, Get get) except -1:
@@ -62,7 +62,7 @@ cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record fou
     *get* is None if this node's record was enough.
     """
     cdef int count = put_live(out, found, table.clock.now(), newest)
-    put_context(out, found, key, table.seal)
+    put_context(out, found, key, table.seal, table.clock.now())
     if count:
         return FLAG_TOUCH if table.has_ranks else 0
     if injected("delete-nothing"): return 0

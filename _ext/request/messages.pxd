@@ -15,7 +15,7 @@ cdef enum:
 cdef Py_ssize_t DIRECT_MAX           # a response with more bytes of values may need several frames
 
 cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -1
-cdef int put_context(Buffer out, Record record, bytes key, uint64_t seal) except -1
+cdef int put_context(Buffer out, Record record, bytes key, uint64_t seal, uint64_t now) except -1
 cdef int put_written(
     Buffer out, Record record, const Version *version, bytes key, bint give, uint64_t seal, uint64_t now
 ) except -1

@@ -21,7 +21,7 @@ from dynafast._ext.codec cimport (
     reserve,
     store_be,
 )
-from dynafast._ext.data.record cimport Record, Version, close_context, put_record
+from dynafast._ext.data.record cimport Record, Version, close_context, is_overwrite, put_record, with_put, write_name
 from dynafast._ext.request.table cimport ID_SIZE
 from dynafast._ext.wire.connection cimport FETCH, REPLACE, STORE, Connection
 
@@ -55,11 +55,11 @@ cdef int put_live(Buffer out, Record record, uint64_t now, bint newest) except -
     return count
 
 
-cdef int put_context(Buffer out, Record record, bytes key, uint64_t seal) except -1:
+cdef int put_context(Buffer out, Record record, bytes key, uint64_t seal, uint64_t now) except -1:
     cdef bytes sealed
     if record.entry_count == 0:
         return put_byte(out, CBOR_NULL)
-    sealed = close_context(record, key, seal)
+    sealed = close_context(record, key, seal, now)
     return put_bytes(out, PyBytes_AS_STRING(sealed), PyBytes_GET_SIZE(sealed))
 
 
@@ -73,8 +73,16 @@ cdef int put_written(
     reserve(out, 5 * HEAD_MAX)
     out.size = head_at(_dot_at(head_at(out.data + out.size, ARRAY, 3), version), UINT, <uint64_t>live) - out.data
     if give or alone:
-        return put_context(out, record, key, seal)
+        return put_context(out, record, key, seal, now)
+    if version.ranked_once and is_overwrite(version):
+        return put_context(out, _by_itself(version[0]), key, seal, now)
     return put_byte(out, CBOR_NULL)         # with the context, the client would overwrite siblings that it has not seen
+
+
+cdef Record _by_itself(Version overwrite):
+    """Return a record whose context covers one write, and no other of its actor. The dot of a retry does that."""
+    overwrite.actor, overwrite.counter = write_name(overwrite.id), 1
+    return with_put(Record(), &overwrite, Record())
 
 
 cdef int put_given(Buffer out, Record record, bint give, uint64_t now) except -1:

@@ -132,7 +132,7 @@ cdef class RangePage(Request):
                 put_head(out, ARRAY, 3)
                 put_bytes(out, PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped)
                 put_live(out, self.rows[i], self.now, newest=False)
-                put_context(out, self.rows[i], key[POSITION_SIZE:], self.table.seal)
+                put_context(out, self.rows[i], key[POSITION_SIZE:], self.table.seal, self.table.clock.now())
                 continue
             register = self.rows[i]
             if register.value is not None:

@@ -1,8 +1,8 @@
 """See ``_ext/request/relay.pyx``."""
 
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
-from dynafast._ext.codec cimport Cursor
+from dynafast._ext.codec cimport Buffer, Cursor
 from dynafast._ext.request.table cimport Request, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport Connection, Options
@@ -18,11 +18,9 @@ cdef class Forward(Request):
     cdef Peer latest                # the last one of any others
     cdef int64_t latest_ns
     cdef Peer next_reachable(self)
+    cdef int note_asked(self, Peer peer) except -1
     cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1
     cdef int fail(self, str code, str message, object details) except -1
-
-
-cdef class Relay
 
 
 cdef class Relayer:
@@ -30,30 +28,17 @@ cdef class Relayer:
     cdef int64_t relayed            # gets that were relayed
     cdef int64_t hedged             # of these, gets that asked a second replica because the first was slow
     cdef int get(self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, const Options *options) except -1
-    cdef int put(
-        self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, object value, bytes context,
-        const uint8_t *write_id, const Options *options,
-    ) except -1
-    cdef Relay forward(
-        self, Connection conn, uint64_t id, int op, bytes key, Py_ssize_t partition, const Options *options
-    )
 
 
 cdef class Relay(Forward):
     cdef Relayer relayer
-    cdef int op
     cdef bytes key
-    cdef object value               # of a put
-    cdef bytes context
-    cdef uint8_t[16] write_id
-    cdef bytes fields               # of the message, between id and options; encoded
     cdef Options options
     cdef int need                   # for error messages only: the replica that coordinates does the counting
     cdef list asked                 # replicas whose answer may still come
     cdef int64_t started_ns         # after `arrived_ns` if the request was deferred
     cdef int next(self) except -1
     cdef int begin(self) except -1
-    cdef bint may_take_over(self) except -1
     cdef int take_over(self) except -1
     cdef int await_memory(self, Py_ssize_t size) except -1
 
@@ -62,3 +47,6 @@ cdef list by_speed(tuple holders, bint only)
 cdef bint asks_another(object code) except -1
 cdef bint relays_writes(RequestTable table, Connection conn, Py_ssize_t partition) except -1
 cdef str no_majority(tuple holders)
+cdef bint refuses_second_hop(Connection conn, uint64_t id) except -1
+cdef int put_number_option(Buffer out, const char *name, uint64_t number) except -1
+cdef int put_flag_option(Buffer out, const char *name, bint value, bint default) except -1

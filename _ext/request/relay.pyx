@@ -1,10 +1,10 @@
-"""Gets and puts for keys that this node does not serve, or cannot write: it passes them on to a replica."""
+"""Passes requests on to a replica of their key: what all relays share, and the relay of gets. See also ``routing``."""
 
 from dynafast.protocol import ERRORS, Next
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint8_t, uint64_t
-from libc.string cimport memcpy
+from libc.stdint cimport int64_t, uint64_t
+from libc.string cimport strlen
 
 from dynafast._ext.codec cimport (
     ARRAY,
@@ -15,23 +15,19 @@ from dynafast._ext.codec cimport (
     Buffer,
     Cursor,
     decode_item,
+    head_at,
     put_byte,
     put_bytes,
     put_head,
-    put_raw,
     put_text,
     put_uint,
     read_expect,
 )
 from dynafast._ext.request.activity cimport BACKPRESSURE, COORDINATOR, waited
 from dynafast._ext.request.get cimport DeferredGet, coordinate_get
-from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
-    ID_SIZE,
     READING,
-    REMOVING,
-    WRITING,
     Request,
     RequestTable,
     log_if_slow,
@@ -40,7 +36,7 @@ from dynafast._ext.request.table cimport (
     timeout_of,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, PUT, WRITTEN, Connection, Options
+from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, Connection, Options
 
 cdef enum:
     HEDGE_MIN_NS = 2_000_000
@@ -88,22 +84,6 @@ cdef str no_majority(tuple holders):
     return f"{message}, but {full} cannot write" if full else message
 
 
-cdef bytes _put_fields(bytes key, object value, bytes context, const uint8_t *write_id):
-    """Encode the fields of a PUT between its id and its options."""
-    cdef Buffer out = Buffer()
-    put_bytes(out, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-    if value is None:
-        put_byte(out, CBOR_NULL)
-    else:
-        put_bytes(out, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
-    if context is None:
-        put_byte(out, CBOR_NULL)
-    else:
-        put_bytes(out, PyBytes_AS_STRING(context), PyBytes_GET_SIZE(context))
-    put_bytes(out, write_id, ID_SIZE)
-    return out.take()
-
-
 cdef list by_speed(tuple holders, bint only):
     """Return the holders that can be reached, the best last. Slow ones come first, whatever their preference.
 
@@ -125,71 +105,56 @@ cdef list by_speed(tuple holders, bint only):
     return [*slow[::-1], *[peer for peer in reversed(reachable) if peer not in slow]]
 
 
+cdef bint refuses_second_hop(Connection conn, uint64_t id) except -1:
+    """Refuse a request that this node would relay, if it was relayed before. Return whether it was."""
+    if conn.role_code == PEER:
+        conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
+    return conn.role_code == PEER
+
+
+cdef int put_number_option(Buffer out, const char *name, uint64_t number) except -1:
+    """Append an option unless it is 0. Return how many were appended."""
+    if number:
+        put_text(out, name, strlen(name))
+        put_uint(out, number)
+    return number != 0
+
+
+cdef int put_flag_option(Buffer out, const char *name, bint value, bint default) except -1:
+    """Append an option unless it has its default. Return how many were appended."""
+    if value != default:
+        put_text(out, name, strlen(name))
+        put_byte(out, CBOR_TRUE if value else CBOR_FALSE)
+    return value != default
+
+
 cdef class Relayer:
-    """Starts the relays of one node, and keeps the budget for hedged gets."""
+    """Starts the relayed gets of one node, and keeps their budget for hedging."""
 
     def __init__(self, RequestTable table not None):
         self.table = table
 
     cdef int get(self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, const Options *options) except -1:
         """Relay a get; return 1, or 0 if it was refused."""
-        cdef Relay relay = self.forward(conn, id, GET, key, partition, options)
-        if relay is None:
-            return 0
-        self.table.scratch.size = 0
-        put_bytes(self.table.scratch, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-        relay.fields = self.table.scratch.take()
-        self.relayed += 1
-        relay.begin()
-        return 1
-
-    cdef int put(
-        self, Connection conn, uint64_t id, bytes key, Py_ssize_t partition, object value, bytes context,
-        const uint8_t *write_id, const Options *options,
-    ) except -1:
-        """Relay a put; return 1, or 0 if it was refused."""
-        cdef Py_ssize_t held
-        cdef Relay relay = self.forward(conn, id, PUT, key, partition, options)
-        if relay is None:
-            return 0
-        relay.value = value
-        relay.context = context
-        memcpy(relay.write_id, write_id, ID_SIZE)
-        relay.fields = _put_fields(key, value, context, write_id)
-        # The size of an answer with the live versions is not known yet: assume DIRECT_MAX.
-        held = PyBytes_GET_SIZE(relay.fields) + (DIRECT_MAX if options.returns else 0)
-        if held >= LARGE:
-            relay.memory = conn.hold(held)
-        relay.begin()
-        return 1
-
-    cdef Relay forward(
-        self, Connection conn, uint64_t id, int op, bytes key, Py_ssize_t partition, const Options *options
-    ):
-        """Return a relay that passes a request on to a replica. If it was relayed before, refuse it and return None."""
         cdef Relay relay
-        if conn.role_code == PEER:
-            conn.fail(id, "not-replica", "this node is not a replica of the key: the caller's view is stale")
-            return None
+        if refuses_second_hop(conn, id):
+            return 0
         relay = Relay.__new__(Relay)
         relay.relayer = self
         relay.memory = self.table.memory
         relay.client = conn
         relay.client_id = id
-        relay.op = op
         relay.key = key
         relay.options = options[0]
         relay.asked = []
-        relay.left = by_speed(self.table.view.holders[partition], options.only)
-        if self.table.me in relay.left:     # see `relays_writes`
-            relay.left.remove(self.table.me)
-        relay.need = options.need or (self.table.read_quorum if op == GET else self.table.write_quorum)
+        relay.left = by_speed(self.table.view.holders[partition], False)
+        relay.need = min(options.need or self.table.read_quorum, self.table.view.most)
         relay.started_ns = self.table.now_ns
         relay.arrived_ns = self.table.arrival()
-        if relay.need > self.table.view.most:
-            relay.need = self.table.view.most
         self.table.enlist(relay, options.timeout_ms)
-        return relay
+        self.relayed += 1
+        relay.begin()
+        return 1
 
 
 cdef class Forward(Request):
@@ -201,12 +166,16 @@ cdef class Forward(Request):
         while self.left:
             peer = self.left.pop()
             if peer.reachable():
-                if self.first is None:
-                    self.first, self.first_ns = peer, self.table.now_ns
-                else:
-                    self.latest, self.latest_ns = peer, self.table.now_ns
+                self.note_asked(peer)
                 return peer
         return None
+
+    cdef int note_asked(self, Peer peer) except -1:
+        if self.first is None:
+            self.first, self.first_ns = peer, self.table.now_ns
+        else:
+            self.latest, self.latest_ns = peer, self.table.now_ns
+        return 0
 
     cdef list timeline(self, bint failed):
         cdef int64_t now_ns = self.table.now_ns
@@ -237,79 +206,41 @@ cdef class Forward(Request):
 
 
 cdef class Relay(Forward):
-    """Passes a request on to the best replica of its key, and the answer back to the client.
+    """Passes a get on to the best replica of its key, and the response back to the client.
 
-    When a replica fails, a get asks the next one. When the first replica is slow, a get asks a second one as well, if
-    the budget for that allows it. A put asks the next replica only if the one before surely did nothing. If no replica
-    is left to ask, this node coordinates the request itself, as a fallback.
+    When a replica fails, it asks the next one. When the first replica is slow, it asks a second one as well, if the
+    budget for that allows it. If no replica is left to ask, this node coordinates the get itself, as a fallback.
     """
 
     cdef tuple subject(self):
-        return _kind_of(self), self.key
+        return READING, self.key
 
     cdef int next(self) except -1:
         """Send the request to the next replica that can be reached; return 0 if there is none."""
         cdef Buffer out = self.table.scratch
         cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
-        cdef uint64_t time = self.options.time
-        cdef bint newest = self.op == GET and self.options.newest
-        cdef bint touch = self.options.touch and self.table.has_ranks     # earlier releases refuse the option
-        cdef int pairs = 1 + touch
+        cdef Py_ssize_t head
+        cdef int pairs
         cdef Peer peer = self.next_reachable() if left_ms > 0 else None
         if peer is None:
             return 0
         self.asked.append(peer)
-        if self.op == PUT and self.options.sent == 0:
-            time = self.table.clock.now()   # the put is sent for the first time
         out.size = 0
-        put_head(out, ARRAY, 4 if self.op == GET else 7)
-        put_uint(out, self.op)
+        put_head(out, ARRAY, 4)
+        put_uint(out, GET)
         put_uint(out, self.rid)
-        put_raw(out, PyBytes_AS_STRING(self.fields), PyBytes_GET_SIZE(self.fields))
-        pairs += (self.options.need > 0) + (self.options.primaries > 0) + (self.options.durable > 0)
-        pairs += self.options.strict + (time > 0) + self.options.overwrite + self.options.returns
-        pairs += self.options.retry + newest + self.options.only + (self.options.ttl_ms > 0)
-        put_head(out, MAP, pairs)
-        put_text(out, b"timeout", 7)
-        put_uint(out, left_ms)
-        if self.options.need:
-            put_text(out, b"r" if self.op == GET else b"w", 1)
-            put_uint(out, self.options.need)
-        if self.options.primaries:
-            put_text(out, b"pr" if self.op == GET else b"pw", 2)
-            put_uint(out, self.options.primaries)
-        if self.options.durable:
-            put_text(out, b"dw", 2)
-            put_uint(out, self.options.durable)
-        if self.options.strict:
-            put_text(out, b"sloppy", 6)
-            put_byte(out, CBOR_FALSE)
-        if time:
-            put_text(out, b"time", 4)
-            put_uint(out, time)
-        if self.options.overwrite:
-            put_text(out, b"overwrite", 9)
-            put_byte(out, CBOR_TRUE)
-        if self.options.returns:
-            put_text(out, b"return", 6)
-            put_byte(out, CBOR_TRUE)
-        if self.options.ttl_ms:
-            put_text(out, b"ttl", 3)
-            put_uint(out, self.options.ttl_ms)
-        if self.options.retry:
-            put_text(out, b"repeat", 6)
-            put_byte(out, CBOR_TRUE)
-        if newest:
-            put_text(out, b"newest", 6)
-            put_byte(out, CBOR_TRUE)
-        if self.options.only:
-            put_text(out, b"only", 4)
-            put_byte(out, CBOR_TRUE)
-        if touch:
-            put_text(out, b"touch", 5)
-            put_byte(out, CBOR_TRUE)
+        put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
+        head = out.size
+        put_head(out, MAP, 0)
+        pairs = put_number_option(out, b"timeout", left_ms)
+        pairs += put_number_option(out, b"r", self.options.need)
+        pairs += put_number_option(out, b"pr", self.options.primaries)
+        pairs += put_flag_option(out, b"sloppy", not self.options.strict, True)
+        pairs += put_number_option(out, b"time", self.options.time)
+        pairs += put_flag_option(out, b"newest", self.options.newest, False)
+        head_at(out.data + head, MAP, pairs)
         peer.link.send_message(self.rid, out.data, out.size)
-        if self.op == GET and peer.latency_ns and self.left:
+        if peer.latency_ns and self.left:
             self.table.pending.remind(
                 self, self.table.now_ns + max(HEDGE_MIN_NS, <int64_t>(HEDGE_FACTOR * peer.latency_ns))
             )
@@ -319,17 +250,10 @@ cdef class Relay(Forward):
         """Ask the next replica. If none can be asked, coordinate the request here, or refuse it with sloppy=false."""
         if self.next() or self.asked:
             return 0
-        if self.may_take_over():
+        if not self.options.strict:
             return self.take_over()
         return self.fail("unavailable", f"needed {self.need} replicas, reachable 0",
                          {"needed": self.need, "reachable": 0})
-
-    cdef bint may_take_over(self) except -1:
-        """Whether this node may coordinate the request. A put that its store has refused would be relayed again."""
-        cdef RequestTable table = self.table
-        if self.op == PUT and table.me.full and table.view.mine(table.view.locate(position_in(table, self.key))):
-            return False
-        return not self.options.strict
 
     cdef int take_over(self) except -1:
         """Coordinate the request at this node, as a fallback: no replica can be asked, and none has done anything."""
@@ -338,12 +262,7 @@ cdef class Relay(Forward):
         self.table.pending.remove(self)
         log_if_slow(self, self.client, self.arrived_ns, None)
         self.options.timeout_ms = <int>max(1, left_ms)
-        if self.op == GET:
-            return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
-        return self.table.coordinate_put(
-            self.client, self.client_id, self.key, position, self.value, self.context, self.write_id, &self.options,
-            None,
-        )
+        return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         cdef uint64_t fields = 0
@@ -357,17 +276,17 @@ cdef class Relay(Forward):
                 self.asked.remove(who)
                 if self.next() or self.asked:
                     return 0
-                if self.may_take_over():
+                if not self.options.strict:
                     return self.take_over()
-        elif not (op == FOUND and fields == 6 if self.op == GET else op == WRITTEN and fields == 8):
+        elif op != FOUND or fields != 6:
             raise ValueError("no response to the request")
         else:
             who.answered(self.table.now_ns - self.started_ns)
             self.table.stats.sample(self.table.now_ns - self.started_ns)
             size = rest.end - rest.at
-            if op == FOUND and size >= LARGE and not self.table.admit(self, self.client, self.client_id, size):
+            if size >= LARGE and not self.table.admit(self, self.client, self.client_id, size):
                 return self.await_memory(size)
-        self.pass_back(_kind_of(self), op, message and message[2], fields, rest)    # if it raises, this stays pending
+        self.pass_back(READING, op, message and message[2], fields, rest)    # if it raises, this stays pending
         self.table.pending.remove(self)
         return 0
 
@@ -385,14 +304,11 @@ cdef class Relay(Forward):
         if who not in self.asked:
             return 0
         self.asked.remove(who)
-        if self.op == GET:
-            return self.begin()
-        return self.fail("uncertain", "the coordinating replica was lost: the write may or may not have been applied",
-                         {"needed": self.need, "answered": 0})
+        return self.begin()
 
     cdef int suspected(self, Peer who) except -1:
-        if who in self.asked and (self.op == PUT or not self.next()):
-            return self.gone(who)           # the client may repeat a put, this node may not
+        if who in self.asked and not self.next():
+            return self.gone(who)
         return 0
 
     cdef int expired(self) except -1:
@@ -403,7 +319,3 @@ cdef class Relay(Forward):
             return 0
         return self.fail("timeout", f"needed {self.need} replicas, none responded in time",
                          {"needed": self.need, "answered": 0})
-
-
-cdef inline int _kind_of(Relay relay) noexcept:
-    return READING if relay.op == GET else REMOVING if relay.value is None else WRITING

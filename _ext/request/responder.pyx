@@ -12,7 +12,7 @@ from libc.string cimport memset
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport ARRAY, CBOR_NULL, CBOR_TRUE, Buffer, encode_item, put_byte, put_head, put_raw, put_uint
 from dynafast._ext.data.atomic cimport is_atomic
-from dynafast._ext.data.record cimport Local, Record, Version, decode_record, floor_of, put_record
+from dynafast._ext.data.record cimport Local, Record, Version, decode_record, floor_of, has_format_5, put_record
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport (
@@ -162,7 +162,7 @@ cdef int on_store(
     answer.kept = kept
     if seats == 0 and not flags & REPAIR:
         answer.owners = [[(<Peer>peer).id, mask] for peer, mask in table.view.seats(partition)]
-    elif merged.dot_count > 1 and (flags & REPORT or (merged is not incoming and floor_of(merged))):
+    elif not relation & 2 and _is_worth_reporting(merged, incoming, flags):
         answer.record = merged.encode()
     if PyBytes_GET_SIZE(record) >= LARGE:
         answer.memory = conn.hold(PyBytes_GET_SIZE(record))
@@ -170,6 +170,13 @@ cdef int on_store(
     if injected("ack-before-flush"): answer.flush = False
     table.commits.stage(answer)
     return table.commits.bound_staged()
+
+
+cdef bint _is_worth_reporting(Record merged, Record incoming, int flags) noexcept:
+    """Whether *merged*, which has more than a coordinator has sent, may have a rival of that coordinator's write."""
+    if merged.dot_count <= 1 and (flags & REPAIR or not has_format_5(incoming)):
+        return False
+    return flags & REPORT or floor_of(merged).stamp != 0
 
 
 cdef Record _stand_in(RequestTable table, bytes object_key, uint64_t digest, Record incoming):

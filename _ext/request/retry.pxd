@@ -1,16 +1,15 @@
 """See ``_ext/request/retry.pyx``."""
 
-from libc.stdint cimport uint8_t, uint64_t
-
-from dynafast._ext.data.record cimport Record
+from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.table cimport Deferred, RequestTable
-from dynafast._ext.wire.connection cimport Connection, Options
+from dynafast._ext.request.write cimport Write
 
 
-cdef int inquire(
-    RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-    const uint8_t *write_id, const Options *options,
-) except -1
-cdef Deferred later_put(
-    bytes key, object value, bytes context, const uint8_t *write_id, const Options *options, Record remote
-)
+cdef class Inquiry(Get):
+    cdef Write write
+    cdef bint insists               # the write fails without a quorum
+    cdef int resume(self, bint by_quorum) except -1
+
+
+cdef Deferred later_put(RequestTable table, Write write)
+cdef int inquire(RequestTable table, Write write) except -1

@@ -1,6 +1,6 @@
 """See ``_ext/request/table.pyx`` and the files that it includes."""
 
-from libc.stdint cimport int64_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.codec cimport Buffer, Cursor
@@ -11,6 +11,7 @@ from dynafast._ext.invariants cimport violated
 from dynafast._ext.keys cimport position_of
 from dynafast._ext.request.activity cimport Sampler, SlowLog
 from dynafast._ext.request.view cimport Peer, View
+from dynafast._ext.request.write cimport Write
 from dynafast._ext.wire.connection cimport Connection, Handler, Held, Options, Outcome
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -179,6 +180,7 @@ cdef class RequestTable(Handler):
     cdef public bint starting       # the node does not know yet whether its folder is up to date, and takes none either
     cdef public bint new_format     # the store has format 3, in which keys with `RESERVED_PREFIX` have a meaning
     cdef public bint has_ranks      # all members have format 4, in which overwrites have ranks and touches are in place
+    cdef public bint ranks_once     # all members have format 5, in which a write never moves to another rank
     cdef Pending pending
     cdef GroupCommit commits
     cdef Backlog backlog
@@ -206,14 +208,7 @@ cdef class RequestTable(Handler):
     cdef int fail_store(self, Connection conn, uint64_t id, object error) except -1
     # A request that has waited starts again at one of these; `Coordinator` implements them.
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1
-    cdef int begin_put(
-        self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
-        const Options *options,
-    ) except -1
-    cdef int coordinate_put(
-        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record remote,
-    ) except -1
+    cdef int begin_put(self, Write write) except -1
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1
 
 

@@ -133,16 +133,7 @@ cdef class RequestTable(Handler):
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         raise NotImplementedError
 
-    cdef int begin_put(
-        self, Connection conn, uint64_t id, bytes key, object value, bytes context, const uint8_t *write_id,
-        const Options *options,
-    ) except -1:
-        raise NotImplementedError
-
-    cdef int coordinate_put(
-        self, Connection conn, uint64_t id, bytes key, uint64_t position, object value, bytes context,
-        const uint8_t *write_id, const Options *options, Record remote,
-    ) except -1:
+    cdef int begin_put(self, Write write) except -1:
         raise NotImplementedError
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:

@@ -1,6 +1,7 @@
 # Part of table.pyx: what everything in the request path has in common: it waits, and gets events.
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t
 from libc.string cimport memcpy
 
 from dynafast._ext.codec cimport store_be

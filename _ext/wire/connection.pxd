@@ -56,6 +56,7 @@ cdef struct Options:
     int timeout_ms
     uint64_t time                   # the largest HLC timestamp that the client has seen; 0: none
     uint64_t sent                   # of a put: the timestamp at which it was first sent; 0: now
+    uint64_t rank                   # of a put: the stamp that a node has named in `late`; 0: none
     uint64_t ttl_ms                 # of a put: how long after `sent` its value expires; 0: never
     bint overwrite
     bint returns                    # respond with the live versions
@@ -63,6 +64,7 @@ cdef struct Options:
     bint newest                     # of a get: respond with the newest version alone, or none if that one has expired
     bint only                       # refuse the put if the key has a version that the client was not shown
     bint touch                      # with `only`: the value is the one that was read, and just its TTL changes
+    int home_hop                    # of a relayed update that only the key's home may take: 1 or 2; otherwise 0
 
 
 cdef enum StoreFlag:                # of STORE
@@ -172,7 +174,7 @@ cdef class Connection(MemoryAccount):
     cdef readonly bint closing      # the shell closes the socket once the output is sent
     cdef bint ending                # no more input is handled
     cdef readonly int outstanding   # requests of the other side that are in flight
-    cdef public object peer         # the `Peer` at the other end, of a link or a connection from a peer
+    cdef public object peer         # of a link, the `Peer` at the other end; of a connection from a peer, its id
     cdef public int level           # what the caller may do: 0 to `MAY_ALL`
     cdef public bytes prefix        # the caller may use only keys that begin with this; None: all keys
     cdef public object filter       # the shell's TLS for this connection; None: it is plain

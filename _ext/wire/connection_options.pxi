@@ -77,6 +77,10 @@ cdef bint _read_put_option(Cursor *c, const uint8_t *name, uint64_t size, Option
         return read_bool(c, &to.only) or _bad(why, b"option only must be a boolean")
     if _is(name, size, b"touch"):
         return read_bool(c, &to.touch) or _bad(why, b"option touch must be a boolean")
+    if _is(name, size, b"rank"):
+        return (read_uint(c, &to.rank) and to.rank >> 63 == 0) or _bad(why, b"option rank must be a timestamp")
+    if _is(name, size, b"home"):
+        return _read_small(c, 1, 2, &to.home_hop) or _bad(why, b"option home must be 1 or 2")
     return _bad(why, b"unknown option")
 
 

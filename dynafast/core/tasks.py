@@ -7,6 +7,7 @@ from dynafast.core.members.changes import Changes
 from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.failure_detector import FailureDetector
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.handover import Handover
 from dynafast.core.members.health import Health
 from dynafast.core.members.join_server import JoinServer
 from dynafast.core.members.leave import Leave
@@ -56,6 +57,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Doubt,
     Alarms,
     Health,
+    Handover,
     Availability,
     Gossip,
     JoinServer,

@@ -181,7 +181,7 @@ def test_new_types_and_databases_wait_for_the_switch_which_survives_power_cuts()
     assert native.ask(Op.UPGRADE, "reserve", True)[2] == {"stage": "reserved"}
     assert "reserved" in native.ask(Op.CHANGE, database_prefix(1) + b"k", "set", b"v", WRITE_ID, {})[3]
     assert stages(cluster) == {Stage.OLD}
-    assert native.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_4"}
+    assert native.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_5"}
     for member in cluster.members:
         cluster.crash(member)
         cluster.restart(member)

@@ -81,4 +81,4 @@ def test_records_keep_format_3_until_the_upgrade():
     for context_format in (4, 5):
         assert (ask(pipe, "SET k v"), ask(pipe, "EXPIRE k 60")) == ("OK", 1)
         assert client.ask(Op.GET, b"k", None)[3][0] == context_format
-        assert client.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_4"}
+        assert client.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_5"}

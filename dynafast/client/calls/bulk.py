@@ -62,6 +62,8 @@ class BulkCalls(MissCalls):
     ) -> Generator[Step, Any, None]:
         """Write several pairs of key and value at the same time, and add to *failed* the error of each that failed."""
         options = self._write_options(w, pw, dw, sloppy, overwrite, ttl, degrade)
+        if overwrite:  # only the last value of a key counts, and an earlier one that is sent again must not overtake it
+            items = list(dict(items).items())
         self._limit(timeout)
         written = yield from self._together(
             self._writing, [(PutResult, key, value, None, options, None) for key, value in items]

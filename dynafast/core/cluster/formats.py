@@ -1,7 +1,8 @@
 """Which data format a node stores, and how far it has come in switching to the newest (docs/operations/upgrade.md).
 
 Format 3 adds collections, and under `RESERVED_PREFIX` items and Redis databases. Format 4 adds the ranks of overwrites
-and touches to records. A release that knows only an earlier format would misread them.
+and touches to records. Format 5 adds versions that are ranked once, whose floors have names. A release that knows only
+an earlier format would misread them.
 """
 
 from enum import IntEnum
@@ -18,18 +19,23 @@ class Stage(IntEnum):
     RESERVED = 1  # refuses keys with the reserved prefix; this stage is not stored, and ends with a restart
     RAISED = 2  # the store has format 3, and nodes that do not know it are refused: there is no way back
     ENABLED = 3  # clients may use what format 3 adds
-    RAISED_4 = 4  # the same two stages for format 4
+    RAISED_4 = 4  # the same two stages for each later format
     ENABLED_4 = 5
+    RAISED_5 = 6
+    ENABLED_5 = 7
 
     @property
     def stored(self) -> int:
         """The format of the store."""
-        return 2 + (self >= Stage.RAISED) + (self >= Stage.RAISED_4)
+        return 2 + (self >= Stage.RAISED) + (self >= Stage.RAISED_4) + (self >= Stage.RAISED_5)
 
     @property
     def enabled(self) -> int:
         """The format in which the node writes."""
-        return 2 + (self >= Stage.ENABLED) + (self >= Stage.ENABLED_4)
+        return 2 + (self >= Stage.ENABLED) + (self >= Stage.ENABLED_4) + (self >= Stage.ENABLED_5)
+
+
+NEWEST_STAGE = max(Stage)
 
 
 def load_stage(store: Store) -> Stage:
@@ -43,7 +49,7 @@ def load_stage(store: Store) -> Stage:
 def save_stage(store: Store, stage: int) -> None:
     """Store a stage, if it is one of those that last. The caller syncs. Raises StoreError."""
     if stage >= Stage.RAISED:
-        known = Stage(min(stage, max(Stage)))
+        known = Stage(min(stage, NEWEST_STAGE))
         batch = Batch()
         batch.put(Family.META, FORMAT_KEY, b"%d" % known.stored)
         if known >= Stage.ENABLED:

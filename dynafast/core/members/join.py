@@ -10,7 +10,7 @@ from typing import Any
 
 from dynafast._ext.clock import to_ms
 from dynafast._ext.codec import frame
-from dynafast.core.cluster.formats import Stage, save_stage
+from dynafast.core.cluster.formats import NEWEST_STAGE, Stage, save_stage
 from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.seats import Seat, pack
@@ -74,11 +74,11 @@ def hello_in(message: list[Any]) -> dict[str, Any] | None:
     return message[2] if message[0] == Op.HELLO and len(message) == 3 and isinstance(message[2], dict) else None
 
 
-def create(store: Store, entry: Entry, facts: ClusterFacts) -> tuple[Identity, Entry]:
+def create(store: Store, entry: Entry, facts: ClusterFacts, stage: Stage = NEWEST_STAGE) -> tuple[Identity, Entry]:
     """Create a cluster whose only node is that of *entry*. It serves every seat. All is synced to the empty *store*."""
     every = [Seat(partition, seat, 1) for partition in range(facts.partitions) for seat in range(facts.replicas)]
     entry = changed(entry, status=Status.UP, seats=pack(every))
-    return _remember(store, Identity(node=entry.id, facts=facts), [entry], stage=max(Stage)), entry
+    return _remember(store, Identity(node=entry.id, facts=facts), [entry], stage=stage), entry
 
 
 def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:

@@ -21,19 +21,22 @@ from dynafast.storage.interface import NEW_FORMAT
 ANSWER_MS = 3000
 # What a client can ask for -> the rounds in which all members take part.
 ROUNDS = {
-    "reserve": ("support-4", "reserve"),
+    "reserve": ("support-5", "reserve"),
     "release": ("release",),
-    "switch": ("support-4", "check", "raise", "enable", "raise-4", "enable-4"),
+    "switch": ("support-5", "check", "raise", "enable", "raise-4", "enable-4", "raise-5", "enable-5"),
 }
 STEPS = {
-    **dict.fromkeys(("support-4", "check", "release"), Stage.OLD),  # earlier releases refuse the first
+    **dict.fromkeys(("support-5", "support-4", "check", "release"), Stage.OLD),  # earlier releases refuse the first
     "reserve": Stage.RESERVED,
     "raise": Stage.RAISED,
     "enable": Stage.ENABLED,
     "raise-4": Stage.RAISED_4,
     "enable-4": Stage.ENABLED_4,
+    "raise-5": Stage.RAISED_5,
+    "enable-5": Stage.ENABLED_5,
 }
-FOLLOW = {"follow": Stage.ENABLED, "follow-4": Stage.ENABLED_4}  # what a node tells its peers once it has got there
+# What a node tells its peers once it has reached a stage.
+FOLLOW = {"follow": Stage.ENABLED, "follow-4": Stage.ENABLED_4, "follow-5": Stage.ENABLED_5}
 EARLIER = "it runs an earlier release: install the current one there"
 
 Done = Callable[[Stage | None, DynafastError | None], None]
@@ -58,6 +61,7 @@ class Upgrade(BackgroundTask):
         self.runner.requests.new_format = stage >= Stage.RAISED
         self.runner.requests.has_items = self.enabled
         self.runner.requests.has_ranks = stage >= Stage.ENABLED_4
+        self.runner.requests.ranks_once = stage >= Stage.ENABLED_5
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -85,7 +89,7 @@ class Upgrade(BackgroundTask):
             message = "this cluster is a standby, and the release of the other node would take writes: upgrade it"
             raise RefusedError(message, code="version-mismatch")
         if is_uint(stage := hello.get("stage")) and stage >= Stage.ENABLED:
-            self._follow(Stage.ENABLED_4 if stage >= Stage.ENABLED_4 else Stage.ENABLED)
+            self._follow(max(enabled for enabled in FOLLOW.values() if enabled <= stage))
 
     def _follow(self, stage: Stage) -> None:
         """Switch because a peer has. Its requests may be about items, whose positions depend on the format."""

@@ -10,6 +10,6 @@ BUGS = {
         ("healthy-serves: has stepped down",),
         around(Outliers, "record", lambda record, outliers, peer, took_ns, _busy_ns: record(outliers, peer, took_ns)),
     ),
-    "update-at-full-disk": Bug("one-disk-refuses-writes", ("sick-serves: update",)),
+    "update-at-full-disk": Bug("updates-beside-a-full-disk", ("sick-serves: update",)),
     "ignore-progress": Bug("one-link-narrow", ("sick-is-repaired",), instead(Progress, "tick", nothing)),
 }

@@ -20,7 +20,8 @@ def newest_only(record: Record) -> Record:
 
 def by_dots(one: Record, two: Record) -> Record:
     """Merge without recognising a write under another dot."""
-    versions = {version[:2]: version for version in one.versions + two.versions}
+    rows = zip(one.versions + two.versions, one.expiries + two.expiries, one.marks + two.marks, strict=True)
+    versions = {version[:2]: (*version, (), expiry, marks) for version, expiry, marks in rows}
     for record, other in ((one, two), (two, one)):
         there = {version[:2] for version in other.versions}
         for version in record.versions:

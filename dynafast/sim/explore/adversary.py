@@ -87,6 +87,7 @@ class Adversary:
             if not moves:
                 if not trial.is_waiting:
                     return
+                yield from trial.overdue_repairs()
                 yield trial.idle_step()
                 continue
             if random() < NEW_PACES:

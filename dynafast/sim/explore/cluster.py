@@ -16,6 +16,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.membership import INCARNATION_SIZE, started_again
 from dynafast.core.cluster.placement import place
 from dynafast.core.members.doubt import FOREVER_NS
+from dynafast.core.members.handover import Tenure
 from dynafast.core.node import Node
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
@@ -159,7 +160,9 @@ class Cluster:
         self.is_disturbed = False
         for machine, skew_ms in zip(self.machines, setup.skew, strict=False):
             machine.set_clock(skew_ms)
-            machine.core.certain_until_ns = FOREVER_NS
+            machine.core.certain_until_ns = machine.core.homes.lease_ns = FOREVER_NS
+            # The worst case: a node takes over as soon as it suspects the home, and the home never learns of that.
+            machine.core.homes.tenures[0] = Tenure.SETTLED if machine is self.machines[0] else Tenure.NEW
         for peer in self._peers.values():
             peer.latency_ns = MS * (1 + self.random.random())  # a get asks the fastest replica
 

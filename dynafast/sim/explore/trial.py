@@ -1,7 +1,7 @@
 """One run of a schedule: takes its steps, lets the cluster converge, and has the result judged."""
 
 from collections.abc import Callable, Iterable
-from itertools import count
+from itertools import count, permutations
 from traceback import format_exc
 
 from dynafast._ext.client.messages import hello
@@ -28,6 +28,7 @@ RECORDS_MAX = 16  # on which the laws are checked: the work grows with the cube 
 GC_NS = 15 * SECOND  # enough to collect a tombstone, or to sweep an expired value
 IDLE_MS = 20  # how long to wait at a time for the timers of nodes
 ROUNDING_MS = 2  # nodes and clients each round their time down to milliseconds
+STALE_READS = 30  # more than a schedule has otherwise
 LAST_READER = "Z"
 
 
@@ -111,6 +112,12 @@ class Trial:
         if len(wakes) < len(self._begun) - len(self.history.outcomes):
             wakes.append(self.cluster.now_ns + IDLE_MS * MS)
         return f"wait:{max(0, min(wakes) - self.cluster.now_ns) // MS + 1}"
+
+    def overdue_repairs(self) -> list[str]:
+        """Return steps that stand in for hinted handoff, once an update with ``r=1`` keeps reading a stale replica."""
+        if len(self.history.reads) < STALE_READS:
+            return []
+        return [f"repair:{one}{other}" for one, other in permutations(range(REPLICAS), 2)]
 
     def has_garbage(self) -> bool:
         """Whether some node has a record of the key with only tombstones and values that expire within a second."""
@@ -201,6 +208,8 @@ class Trial:
     def _drain(self) -> None:
         busy = self.cluster.busy
         while busy or self.is_waiting:
+            for step in () if busy else self.overdue_repairs():
+                self._take(step)
             self._take(next(iter(busy)) if busy else self.idle_step())
 
     def _converge(self) -> None:

@@ -352,3 +352,9 @@ class Stage:
         """Raise ViolationError, which says *what*, unless *truth* is true."""
         if not truth:
             raise ViolationError("story", what)
+
+
+def expect_outcome(stage: Stage, *values: bytes) -> None:
+    """Let the cluster heal, and check that `KEY` has these values."""
+    found = stage.outcome(KEY)
+    stage.expect(found == sorted(values), f"the outcome is {list(values)}, not {found}")

@@ -169,7 +169,7 @@ def failback(pair: Pair) -> None:
     pair.expect(mirror_once(pair.source, pair.target).error, "a cluster with data is refused")
     pair.call(pair.target, Call.demote)
     for key, host in zip(keys, pair.target.hosts * 4, strict=True):
-        pair.plant(host, key)
+        pair.plant(host, key, host.node.coordinator.time)
     pair.mirror()
 
 

@@ -1,0 +1,72 @@
+# Part of record.pyx: changes of TTL.
+#
+# A touch is no new version. It changes the expiry of an existing one, so whatever replaces that version replaces all its
+# touches too.
+
+
+cdef Record with_touch(Record record, Version *touch, uint64_t name):
+    """Return the record with the expiry of *touch* for the write with this *name*; None if that write is gone.
+
+    *touch* gets the dot and the time of that version. If the version has a later touch, that one stays.
+    """
+    cdef Record result = record.merged(record)
+    cdef Version *dot
+    cdef Py_ssize_t i
+    cdef bint found = False
+    for i in range(result.dot_count):
+        dot = &result.dots[i]
+        if write_name(dot.id) == name and _has_value_of(dot, touch) and not _is_outranked(dot, _floor_holder(result)):
+            touch.actor, touch.counter, touch.time, found = dot.actor, dot.counter, dot.time, True
+            if _is_touched_later(touch, dot):
+                dot.touched, dot.expiry = touch.touched, touch.expiry
+            result.last = max(result.last, last_of(dot))
+    return result if found else None
+
+
+cdef inline bint _has_value_of(const Version *version, const Version *touch) noexcept:
+    return version.size == touch.size and memcmp(version.value, touch.value, touch.size) == 0
+
+
+cdef bint _missed_a_touch(Record record, const Version *version) noexcept:
+    """Whether another copy of the same write has been touched later, so that clients must see that one."""
+    cdef const Version *dot
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        dot = &record.dots[i]
+        if dot.touched > version.touched and _is_same_write(dot, version):
+            if not _is_outranked(dot, _floor_holder(record)):
+                return True
+    return False
+
+
+cdef inline bint _is_touched_later(const Version *one, const Version *two) noexcept:
+    """Of two touches with one timestamp, the longer TTL counts as the later. An expiry of 0 wraps to the longest."""
+    return one.touched != 0 and order(one.touched, one.expiry - 1, two.touched, two.expiry - 1) > 0
+
+
+cdef inline bint _adds_marks(const Version *other, const Version *version) noexcept:
+    """Whether `_join_marks` would change *version*."""
+    if version.ranked_once and not other.ranked_once:
+        return True
+    return other.rank > version.rank or other.floor > version.floor or _is_touched_later(other, version)
+
+
+cdef inline void _join_marks(Version *version, const Version *other) noexcept:
+    """Merge another replica's copy of the same dot. Ranks differ only for a retry from before format 5."""
+    if version.ranked_once != other.ranked_once:    # the format was switched between two retries
+        version.ranked_once, version.floor_name = False, 0
+    version.rank, version.floor = max(version.rank, other.rank), max(version.floor, other.floor)
+    if _is_touched_later(other, version):
+        version.touched, version.expiry = other.touched, other.expiry
+
+
+cdef uint64_t _hash_marks(const Version *version, uint64_t digest) except? 0:
+    """Return *digest* with what can differ between two copies of one dot."""
+    cdef uint8_t[40] packed
+    store_be(&packed[0], digest, 8)
+    store_be(&packed[8], version.rank, 8)
+    store_be(&packed[16], version.floor, 8)
+    store_be(&packed[24], version.touched, 8)
+    store_be(&packed[32], version.expiry if version.touched else 0, 8)
+    if injected("unhashed-touch"): return digest
+    return hash_raw(packed, sizeof(packed), 0)

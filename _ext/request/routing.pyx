@@ -1,0 +1,319 @@
+"""Which node coordinates a write, and the relay that takes it there.
+
+A node relays a write if it is no replica of the key, or cannot write. From format 5 on, a replica relays writes to
+the key's home. It keeps those that cannot have a rival as far as it knows, where that saves a trip: touches, and plain
+puts of a key without a floor whose home is in another zone. If no other node takes a write, this one coordinates it.
+"""
+
+from dynafast.protocol import Next, is_uint, meaning
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport int64_t, uint64_t
+
+from dynafast._ext.bugs cimport injected
+from dynafast._ext.codec cimport (
+    ARRAY,
+    CBOR_NULL,
+    MAP,
+    Buffer,
+    Cursor,
+    decode_item,
+    head_at,
+    put_byte,
+    put_bytes,
+    put_head,
+    put_uint,
+    read_expect,
+)
+from dynafast._ext.request.homes cimport Homes
+from dynafast._ext.request.messages cimport DIRECT_MAX
+from dynafast._ext.request.relay cimport (
+    Forward,
+    asks_another,
+    by_speed,
+    put_flag_option,
+    put_number_option,
+    refuses_second_hop,
+    relays_writes,
+)
+from dynafast._ext.request.retry cimport later_put
+from dynafast._ext.request.table cimport ID_SIZE, REMOVING, WRITING, Deferred, RequestTable, log_if_slow, timeout_of
+from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.write cimport Write, size_of
+from dynafast._ext.wire.connection cimport ERROR, LARGE, PEER, PUT, WRITTEN, Options
+
+cdef str _LOST = "the coordinating replica was lost: the write may or may not have been applied"
+
+
+cdef class Router:
+    """Routes the writes of one node. `sends_away` and `sends_home` return False if this node is to coordinate."""
+
+    def __init__(self, RequestTable table not None, Homes homes not None):
+        self.table = table
+        self.homes = homes
+        self.waiting = []
+
+    cdef bint sends_away(self, Write write) except -1:
+        """Route a write as far as that is possible without the key's record."""
+        cdef RequestTable table = self.table
+        cdef const Options *options = &write.options
+        cdef bint is_replica = table.view.mine(write.partition) != 0
+        if write.stays and (is_replica or not options.strict):
+            return False
+        if not is_replica or (table.me.full and relays_writes(table, write.conn, write.partition)):
+            if not refuses_second_hop(write.conn, write.id):
+                self.relay(write, None)
+            return True
+        if not table.ranks_once or options.touch:
+            return False
+        if not (options.overwrite or options.only) and self.homes.home(write.partition) in self.homes.distant:
+            return False
+        return self.sends_home(write)
+
+    cdef bint sends_home(self, Write write) except -1:
+        """Route a write that belongs to its key's home."""
+        cdef RequestTable table = self.table
+        cdef Peer home = self.homes.home(write.partition)
+        if injected("writes-bypass-home"): return False
+        if write.stays or home is None or (home.me and self.homes.decides(write.partition)):
+            return False
+        if write.conn.role_code == PEER and not _takes_second_hop(write, home):
+            if write.options.home_hop:
+                write.conn.fail(write.id, "not-replica", "this node is not the key's home, or not yet")
+            return write.options.home_hop != 0
+        if home.me:
+            if _is_patient(table, write):
+                self.await_handover(write)
+            return _is_patient(table, write)
+        if (write.options.need or table.write_quorum) == 1 and not write.options.only:
+            return False                    # its client wants to wait for no other node
+        self.relay(write, home)
+        return True
+
+    cdef bint is_settled_home(self, Write write) except -1:
+        """Whether this node is the key's home, and has every write that others have coordinated in its place."""
+        return self.homes.is_settled(write.partition) and self.homes.home(write.partition) is self.table.me
+
+    cdef int relay(self, Write write, Peer home) except -1:
+        """Send a write to its *home*; None: to the best replica that takes it."""
+        cdef RequestTable table = self.table
+        cdef PutRelay relay = PutRelay.__new__(PutRelay)
+        # The size of a response with the live versions is not known yet: assume DIRECT_MAX.
+        cdef Py_ssize_t held = size_of(write) + (DIRECT_MAX if write.options.returns else 0)
+        write.found = None
+        relay.router = self
+        relay.write = write
+        relay.client = write.conn
+        relay.client_id = write.id
+        relay.memory = write.conn.hold(held) if held >= LARGE else table.memory
+        relay.arrived_ns = table.arrival()
+        relay.time, relay.rank = write.options.sent, write.options.rank
+        if write.options.sent == 0:         # this node is the sender
+            relay.time = table.clock.now() + 1
+            table.clock.observe(relay.time)
+        table.enlist(relay, write.options.timeout_ms)
+        if home is None:
+            relay.left = _other_replicas(table, write)
+        else:
+            relay.note_asked(home)
+        if relay.send(home) or relay.ask_another():
+            return 0
+        needed = _needed(relay)
+        return relay.fail("unavailable", f"needed {needed} replicas, reachable 0", {"needed": needed, "reachable": 0})
+
+    cdef int await_handover(self, Write write) except -1:
+        """Start an update again at the next tick."""
+        cdef Deferred later = later_put(self.table, write)
+        write.found = None
+        if later.deferred_bytes >= LARGE:
+            later.memory = write.conn.hold(later.deferred_bytes)
+        self.table.enlist(later, write.options.timeout_ms)
+        self.waiting.append(later)
+        return 0
+
+    cdef int resume(self) except -1:
+        """Start the updates again that wait for a handover."""
+        cdef list waiting = self.waiting
+        cdef Deferred later
+        self.waiting = []
+        for later in waiting:
+            if self.table.pending.has(later):
+                later.arrived(None)
+        return 0
+
+
+cdef class PutRelay(Forward):
+    """Passes a write on to a replica, and the response back to the client.
+
+    A client that stamps its write also takes new stamps for it, and retries it. For any other, such as a Redis client,
+    the relay does both. Methods that return a bool tell whether the write continues somewhere.
+    """
+
+    cdef tuple subject(self):
+        return _kind_of(self.write), self.write.key
+
+    cdef bint send(self, Peer peer) except -1:
+        cdef Buffer out = self.table.scratch
+        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
+        if peer is None or left_ms <= 0 or not peer.reachable():
+            return False
+        self.asked = peer
+        out.size = 0
+        _put_request(out, self, left_ms)
+        peer.link.send_message(self.rid, out.data, out.size)
+        out.drop(out.size)                  # frees the memory of a large message
+        return True
+
+    cdef bint ask_another(self) except -1:
+        """Ask the next replica. If none is left and none has done anything, coordinate the write here if possible."""
+        cdef RequestTable table = self.table
+        cdef bint is_replica = table.view.mine(self.write.partition) != 0
+        if self.send(self.next_reachable()):
+            return True
+        if self.is_retry or (table.me.full if is_replica else self.write.options.strict):
+            return False
+        self.end()
+        self.write.stays = True
+        table.begin_put(self.write)
+        return True
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        cdef uint64_t fields = 0
+        if who is not self.asked:
+            return 0
+        message = decode_item(body.at, body.end - body.at) if op == ERROR else None
+        read_expect(body, ARRAY, &fields)
+        if op == ERROR:
+            if self.recover(message[2], message[4]):
+                return 0
+            if self.is_retry:
+                return self.give_up("uncertain", f"{_LOST} ({message[3]})")
+        elif op != WRITTEN or fields != 8:
+            raise ValueError("no response to the request")
+        else:
+            if self.left is not None:       # a replica times its peers by their responses to FETCH and STORE
+                who.answered(self.table.now_ns - self.first_ns)
+            self.table.stats.sample(self.table.now_ns - self.first_ns)
+        self.pass_back(_kind_of(self.write), op, message and message[2], fields, rest)  # if it raises, this stays pending
+        self.table.pending.remove(self)
+        return 0
+
+    cdef bint recover(self, str code, object details) except -1:
+        """Continue after an error of the replica, if this node can."""
+        if meaning(code).unknown:
+            return self.retry()
+        if code == "late" and self.write.options.sent == 0 and not self.is_retry and isinstance(details, dict):
+            time, rank = details.get("time"), details.get("rank", self.rank)
+            if not (is_uint(time) and is_uint(rank) and time > self.time):
+                return False
+            self.time, self.rank = time, rank
+            return self.send(self.asked) or self.ask_another()
+        if meaning(code).then is Next.WAIT and _is_patient(self.table, self.write) and not self.is_retry:
+            self.end()
+            self.router.await_handover(self.write)
+            return True
+        return asks_another(code) and self.ask_another()
+
+    cdef bint retry(self) except -1:
+        """After an unknown outcome, try each other replica once, under the same write id and the same stamp."""
+        if self.write.options.sent or not self.table.ranks_once:
+            return False
+        if not self.is_retry:
+            self.is_retry = True
+            self.left = _other_replicas(self.table, self.write)
+        return self.ask_another()
+
+    cdef int gone(self, Peer who) except -1:
+        if who is self.asked and not self.retry():
+            self.give_up("uncertain", _LOST)
+        return 0
+
+    cdef int suspected(self, Peer who) except -1:
+        return self.gone(who)
+
+    cdef int expired(self) except -1:
+        return self.give_up("timeout", f"needed {_needed(self)} replicas, none responded in time")
+
+    cdef int end(self) except -1:
+        """End this relay without a response, and leave the rest of its time to the write."""
+        self.table.pending.remove(self)
+        self.memory = None
+        log_if_slow(self, self.client, self.arrived_ns, None)
+        self.write.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
+        return 0
+
+    cdef int give_up(self, str code, str message) except -1:
+        return self.fail(code, message, {"needed": _needed(self), "answered": 0})
+
+
+cdef bint is_relayed_by_a_replica(RequestTable table, Write write) except -1:
+    """Whether a write comes from a healthy replica of its key, which has only sent it home."""
+    cdef Peer peer
+    for peer in <tuple>table.view.holders[write.partition]:
+        if peer.id == write.conn.peer:
+            return table.ranks_once and not (peer.full or peer.slow)
+    return False
+
+
+cdef bint _takes_second_hop(Write write, Peer home) except -1:
+    """Whether to relay an update again. The peer that has sent it here may have no working link to the *home*."""
+    return write.options.home_hop == 1 and not home.me and home.id != write.conn.peer
+
+
+cdef inline bint _is_patient(RequestTable table, Write write) noexcept:
+    return table.now_ns < write.patient_until_ns
+
+
+cdef inline int _kind_of(Write write) noexcept:
+    return REMOVING if write.value is None else WRITING
+
+
+cdef int _needed(PutRelay relay) noexcept:
+    return min(relay.write.options.need or relay.table.write_quorum, relay.table.view.most)
+
+
+cdef list _other_replicas(RequestTable table, Write write):
+    """Return the replicas to ask, the best last. From format 5 on, that is the key's home."""
+    cdef list replicas = by_speed(table.view.holders[write.partition], write.options.only or table.ranks_once)
+    if table.me in replicas:
+        replicas.remove(table.me)
+    return replicas
+
+
+cdef int _put_request(Buffer out, PutRelay relay, int64_t left_ms) except -1:
+    cdef Write write = relay.write
+    cdef const Options *options = &write.options
+    cdef Py_ssize_t head
+    cdef int pairs
+    put_head(out, ARRAY, 7)
+    put_uint(out, PUT)
+    put_uint(out, relay.rid)
+    _put_field(out, write.key)
+    _put_field(out, write.value)
+    _put_field(out, write.context)
+    put_bytes(out, write.write_id, ID_SIZE)
+    head = out.size
+    put_head(out, MAP, 0)
+    pairs = put_number_option(out, b"timeout", left_ms)
+    pairs += put_number_option(out, b"w", options.need)
+    pairs += put_number_option(out, b"pw", options.primaries)
+    pairs += put_number_option(out, b"dw", options.durable)
+    pairs += put_flag_option(out, b"sloppy", not options.strict, True)
+    pairs += put_number_option(out, b"time", relay.time)
+    pairs += put_number_option(out, b"rank", relay.rank)
+    pairs += put_number_option(out, b"ttl", options.ttl_ms)
+    pairs += put_flag_option(out, b"overwrite", options.overwrite, False)
+    pairs += put_flag_option(out, b"return", options.returns, False)
+    pairs += put_flag_option(out, b"repeat", options.retry or relay.is_retry, False)
+    pairs += put_flag_option(out, b"only", options.only, False)
+    pairs += put_flag_option(out, b"touch", options.touch, False)
+    if _is_patient(relay.table, write) and not relay.is_retry:
+        pairs += put_number_option(out, b"home", 2 if options.home_hop else 1)
+    head_at(out.data + head, MAP, pairs)
+    return 0
+
+
+cdef inline int _put_field(Buffer out, bytes field) except -1:
+    if field is None:
+        return put_byte(out, CBOR_NULL)
+    return put_bytes(out, PyBytes_AS_STRING(field), PyBytes_GET_SIZE(field))

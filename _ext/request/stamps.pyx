@@ -1,0 +1,115 @@
+"""The stamp of a write, from which its rank follows, and the new stamps of writes that were refused as ``late``.
+
+The stamp is usually the option ``time``, which also starts the TTL. A wrong clock can leave a rank in the far future,
+and the next write must exceed it without expiring later. So a refusal names a ``time`` and a ``rank``.
+"""
+
+from libc.stdint cimport uint64_t
+
+from dynafast._ext.bugs cimport injected
+from dynafast._ext.clock cimport Clock, ms_to_time
+from dynafast._ext.data.record cimport Record, Version, floor_of, rank_of, top_of
+from dynafast._ext.request.rules cimport Attempt, would_be_a_sibling
+from dynafast._ext.request.write cimport Write
+from dynafast._ext.xxh3 cimport hash_bytes, hash_under
+
+cdef enum:
+    DRIFT_MS = 100                  # an unverified clock that lags by less is not worth a refusal
+    RESERVED_NS = 500_000_000       # how long updates are held back for an overwrite that does not return
+
+
+cdef uint64_t lag_of(Clock clock) noexcept:
+    """Return how far a node's time is behind its system clock, unless the cluster has verified that time.
+
+    A node that restarts without a majority lags by its downtime. Ranks allow for that, so that its writes do not lose
+    to earlier ones. Timestamps do not, because a wrong system clock must expire nothing.
+    """
+    if injected("rank-by-saved-time"): return 0
+    return 0 if clock.verified else max(ms_to_time(clock.system_ms), clock.now()) - clock.now()
+
+
+cdef class Stamps:
+    """Remembers the latest refusals of one node. Forgetting one is safe: that write may only be refused again."""
+
+    def __init__(self, Clock clock not None):
+        self.clock = clock
+
+    cdef uint64_t stamp_of(self, Write write, Record known, Attempt *attempt) except? 0:
+        """Return the stamp of a write, and add to *attempt* what follows from earlier refusals."""
+        cdef uint64_t stamp = max(write.options.sent, write.options.rank), lag = lag_of(self.clock)
+        cdef const Refusal *refusal
+        cdef Py_ssize_t i
+        if write.options.sent == 0:         # nobody can retry it, so this node may rank it above all that it knows
+            stamp = self.clock.now() + lag
+            for i in range(known.dot_count):
+                stamp = max(stamp, rank_of(&known.dots[i]) + 1)
+            return stamp
+        if injected("retry-takes-new-stamp") and attempt.is_retry: return self.clock.now()
+        refusal = _find(self, _tag_of_write(write)) if self.has_refused else NULL
+        if injected("bound-forgotten"): refusal = NULL
+        if refusal != NULL:
+            if refusal.bound.source >= attempt.bound.source:
+                attempt.bound = refusal.bound
+            attempt.has_reserved = refusal.reserved_until_ns != 0
+            # Earlier clients send no `rank`. A retry with the old `time` comes from one that has missed the refusal.
+            return stamp if attempt.is_retry and write.options.sent < refusal.time else max(stamp, refusal.stamp)
+        if write.options.rank:
+            return stamp
+        if lag > ms_to_time(DRIFT_MS):
+            attempt.least_stamp = self.clock.now() + lag
+        # Earlier clients give a whole pipeline one timestamp. Its later writes must not overtake a refused one.
+        refusal = _find(self, _tag_of_time(write)) if self.has_refused else NULL
+        if refusal != NULL:
+            attempt.least_stamp = max(attempt.least_stamp, refusal.stamp + 1)
+        return stamp
+
+    cdef int refuse(self, Write write, const Version *version, Record known, const Attempt *attempt) except -1:
+        """Refuse an attempt that has a rival, and keep its bound. Raises StoreError."""
+        cdef Refusal refusal
+        cdef uint64_t now = self.clock.tick()
+        refusal.bound, refusal.stamp, refusal.time, refusal.reserved_until_ns = attempt.bound, 0, 0, 0
+        if attempt.is_retry:
+            _keep(self, _tag_of_write(write), refusal)
+            write.conn.fail(
+                write.id, "uncertain", "a write with a later timestamp has won, perhaps before this one was visible"
+            )
+            return 0
+        refusal.stamp = max(attempt.bound.top.stamp + 1, attempt.least_stamp)
+        if would_be_a_sibling(version, known):      # on a busy key, it would be again by the time that it returns
+            refusal.stamp = max(refusal.stamp, top_of(known).stamp + 1, now)
+            refusal.reserved_until_ns = self.clock.now_ns + RESERVED_NS
+            _keep(self, hash_bytes(write.key, 0), refusal)
+        refusal.time = min(refusal.stamp, now)
+        _keep(self, _tag_of_write(write), refusal)
+        _keep(self, _tag_of_time(write), refusal)
+        write.conn.fail(
+            write.id, "late", "the key has a write with a later timestamp: send this one again with the given time",
+            {"time": refusal.time, "rank": refusal.stamp},
+        )
+        return 0
+
+    cdef bint is_reserved(self, Write write, Record known) except -1:
+        """Whether a refused overwrite of the key is on its way back, and an update would become its sibling."""
+        cdef const Refusal *refusal = _find(self, hash_bytes(write.key, 0)) if self.has_refused else NULL
+        if refusal == NULL or write.options.retry:
+            return False
+        return self.clock.now_ns < refusal.reserved_until_ns and floor_of(known).stamp < refusal.stamp
+
+
+cdef inline uint64_t _tag_of_write(Write write) except? 0:
+    return hash_under(write.key, write.write_id, sizeof(write.write_id), 0)
+
+
+cdef inline uint64_t _tag_of_time(Write write) except? 0:
+    return hash_bytes(write.key, write.options.sent)
+
+
+cdef inline const Refusal *_find(Stamps stamps, uint64_t tag) noexcept:
+    cdef const Refusal *refusal = &stamps.refusals[tag % REFUSALS_MAX]
+    return refusal if refusal.tag == tag else NULL
+
+
+cdef void _keep(Stamps stamps, uint64_t tag, Refusal refusal) noexcept:
+    refusal.tag = tag
+    stamps.refusals[tag % REFUSALS_MAX] = refusal
+    stamps.has_refused = True

@@ -1,0 +1,26 @@
+"""Bugs in the rules by which a write is ranked once, and in the handover of a key's home."""
+
+from dynafast.core.members.handover import Handover
+from dynafast.sim.bugs.nodes import HIDDEN, WRONG
+from dynafast.sim.bugs.patches import Bug, instead
+
+REFUSED = ("story: the write ends as",)  # nothing is lost, but a write fails that need not
+INEXACT = ("story: exactly one update", "story: the outcome")
+
+BUGS = {
+    "floor-without-name": Bug("overwrites-with-one-stamp", HIDDEN),
+    "ignore-rivals": Bug("overwrite-with-an-earlier-stamp", HIDDEN),
+    "bound-without-quorum": Bug("overwrite-at-a-new-home-that-lags", HIDDEN),
+    "retry-takes-new-stamp": Bug("retry-of-a-replaced-overwrite", (*HIDDEN, *WRONG)),
+    "bound-forgotten": Bug("refused-write-of-a-hot-key", REFUSED),
+    "any-bound-is-sure": Bug("overwrite-with-an-earlier-stamp", HIDDEN),
+    "ack-beaten": Bug("put-that-races-the-first-overwrite", HIDDEN),
+    "stand-in-does-not-ask": Bug("overwrite-at-a-new-home-that-lags", REFUSED),
+    "writes-bypass-home": Bug("updates-through-every-node", INEXACT),
+    "ack-beaten-retry": Bug("put-that-races-the-first-overwrite", HIDDEN),
+    "overwrite-beside-an-update": Bug("overwrite-among-updates", INEXACT),
+    "new-home-does-not-ask": Bug("update-at-a-new-home-that-lags", INEXACT),
+    "home-without-handover": Bug(
+        "updates-while-views-differ", INEXACT, instead(Handover, "_objections", lambda _: set())
+    ),
+}
