@@ -33,8 +33,9 @@ def run_only(cluster, half):
         ("SET KEY one", "PERSIST KEY", [b"one"]),
     ],
 )
-def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, expected):
-    cluster = Cluster(4, stage=Stage.ENABLED_4)
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, expected, stage):
+    cluster = Cluster(4, stage=stage)
     for key in KEYS:
         assert ask(RedisPipe(cluster.members[0]), f"SET {key} old EX 1800") == "OK"
     for half, line in ((cluster.members[:2], first), (cluster.members[2:], second)):
@@ -78,7 +79,7 @@ def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done():
 def test_records_keep_format_3_until_the_upgrade():
     cluster = Cluster(3, stage=Stage.ENABLED)
     pipe, client = RedisPipe(cluster.members[0]), cluster.client(0)
-    for context_format in (4, 5):
+    for context_format in (4, 6):
         assert (ask(pipe, "SET k v"), ask(pipe, "EXPIRE k 60")) == ("OK", 1)
         assert client.ask(Op.GET, b"k", None)[3][0] == context_format
         assert client.ask(Op.UPGRADE, "switch", True)[2] == {"stage": "enabled_5"}

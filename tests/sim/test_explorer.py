@@ -96,3 +96,9 @@ def test_a_malformed_schedule_is_refused(text):
 @pytest.mark.parametrize("words", ["--explore --nodes 5", "--explore --feed", "--replay key --seed 1"])
 def test_an_option_that_would_be_ignored_is_refused(words):
     assert "does not apply" in CliRunner().invoke(sim, words.split()).output
+
+
+def test_seeded_schedules_keep_the_guarantees_and_need_a_fault_to_be_uncertain():
+    tally = explore(range(1000, 1600))
+    assert tally.failed == 0, tally.findings
+    assert {outcome for _, has_fault, outcome in tally.outcomes if not has_fault} == {"ok"}

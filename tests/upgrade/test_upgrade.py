@@ -86,6 +86,26 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
             assert int(client.atomic.get(b"counted").value or b"0") == old["done"]["count"] + new["done"]["count"]
 
 
+def test_the_switch_to_format_5_fails_no_request_of_either_client(tmp_path):
+    release = releases.build("cb20809b")
+    cluster = Cluster(3, folder=tmp_path, options=["--resp", "127.0.0.1:0"])
+    cluster.command = ("env", *(f"{name}={value}" for name, value in releases.environment(release).items()), *COMMAND)
+    with cluster, Load(cluster) as load:
+        for node in cluster.nodes:
+            load.more(100)
+            node.stop()
+            node.command = COMMAND
+            node.start()
+            cluster.wait_until_clean()
+        with traffic(cluster, release) as old, traffic(cluster, releases.ROOT) as new, cluster.client() as client:
+            load.more(300)
+            subprocess.run([*COMMAND, "upgrade", "--at", cluster.addresses[0]], check=True, timeout=REPORT_S)
+            assert client.status()["format"] == 5
+            load.more(1000)
+        assert load.failures + old["failures"] + new["failures"] + old["unknown"] + new["unknown"] == []
+        assert min(old["done"]["shop"], new["done"]["shop"]) > 0
+
+
 @pytest.fixture(scope="module")
 def two_clusters():
     with Cluster(1, partitions=8) as one, Cluster(1, partitions=8) as other:
