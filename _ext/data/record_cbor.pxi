@@ -163,7 +163,7 @@ cdef bint _read_version(Cursor *c, Version *to) noexcept:
 
 
 cdef inline bint _read_marks(Cursor *c, Version *to, uint64_t length) noexcept:
-    """Read the fields after the expiry. A version of format 4 has 8 or 10 fields in all, one of format 5 has 9 or 11."""
+    """Read the fields after the expiry. A version of format 4 has 8 or 10 fields, one of format 5 has 9 or 11."""
     cdef uint64_t overwrites
     if not read_uint(c, &to.rank):
         return False

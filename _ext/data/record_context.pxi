@@ -12,7 +12,7 @@ cdef enum:
     HEADER_SIZE = 17                # format, number of entries, number of names, `Record.last`
     RANKED_FORMAT = 5               # of a record with a floor or a touch
     RANKED_HEADER_SIZE = 33         # the header above, the floor, the latest touch
-    NAMED_FORMAT = 6                # of a record in store format 5 with a floor, or with a rank above its version's time
+    NAMED_FORMAT = 6                # of a record in store format 5 with a floor, or a rank above its version's time
     NAMED_HEADER_SIZE = 49          # the header above, the name of the floor, the top stamp
     PLAIN_FORMAT = 2                # of contexts that programs may have saved: no names, and no `Record.last`
     PLAIN_HEADER_SIZE = 5           # format, number of entries

@@ -1,7 +1,7 @@
 # Part of record.pyx: the rules for versions that are not `ranked_once` (``_ext/request/put_format4.pyx`` writes them).
 #
-# Such a write can move to a higher rank after it was stored. So its floor only hides the versions that do not rank above
-# it, and they stay until a context covers them. A store keeps such versions until their keys are written again.
+# Such a write can move to a higher rank after it was stored. So its floor only hides the versions that do not rank
+# above it, and they stay until a context covers them. A store keeps such versions until their keys are written.
 
 
 cdef const Version *_floor_holder(Record record) noexcept:

@@ -1,7 +1,7 @@
 # Part of record.pyx: changes of TTL.
 #
-# A touch is no new version. It changes the expiry of an existing one, so whatever replaces that version replaces all its
-# touches too.
+# A touch is no new version. It changes the expiry of an existing one, so whatever replaces that version replaces all
+# its touches too.
 
 
 cdef Record with_touch(Record record, Version *touch, uint64_t name):

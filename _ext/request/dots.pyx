@@ -57,7 +57,9 @@ cdef int check_remembered(Record known, const Options *options) except -1:
     """Refuse a retry if its first attempt may have been replaced so often that *known* has forgotten its name."""
     if injected("forget-nothing"): return 0
     if forgets(known, options.sent):
-        raise WriteUncertainError("the key has changed too often since the first attempt to tell whether it was applied")
+        raise WriteUncertainError(
+            "the key has changed too often since the first attempt to tell whether it was applied"
+        )
     return 0
 
 

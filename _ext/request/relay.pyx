@@ -9,7 +9,6 @@ from libc.string cimport strlen
 from dynafast._ext.codec cimport (
     ARRAY,
     CBOR_FALSE,
-    CBOR_NULL,
     CBOR_TRUE,
     MAP,
     Buffer,

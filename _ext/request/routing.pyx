@@ -194,8 +194,8 @@ cdef class PutRelay(Forward):
             if self.left is not None:       # a replica times its peers by their responses to FETCH and STORE
                 who.answered(self.table.now_ns - self.first_ns)
             self.table.stats.sample(self.table.now_ns - self.first_ns)
-        self.pass_back(_kind_of(self.write), op, message and message[2], fields, rest)  # if it raises, this stays pending
-        self.table.pending.remove(self)
+        self.pass_back(_kind_of(self.write), op, message and message[2], fields, rest)
+        self.table.pending.remove(self)     # only now: after a malformed response, the write is still in flight
         return 0
 
     cdef bint recover(self, str code, object details) except -1:
