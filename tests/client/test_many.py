@@ -155,7 +155,7 @@ def test_a_delete_takes_away_what_an_expired_newer_value_hides(cluster: Cluster)
             found = client.put(b"hidden", b"new", ttl=2)
             assert found.live == 2
             deadline = time.monotonic() + 10
-            while last.get(b"hidden").found:
+            while last.get(b"hidden").found or len(client.get(b"hidden").values) > 1:  # they may ask different nodes
                 assert time.monotonic() < deadline
             assert client.get(b"hidden").values == [b"old"]
             delete(b"hidden")

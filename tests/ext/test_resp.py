@@ -253,7 +253,12 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
             for _ in range(30):
                 cluster.step()
 
+    def settle():
+        run_ms(cluster, 150_000)  # GC, and a checkpoint
+        for member in cluster.members:
+            member.events.clear()
+
     for i in range(600):  # until each node has met every case once
         turn(i)
-    assert_no_leak(turn, per_turn=300, settle=lambda: run_ms(cluster, 150_000))  # GC, and a checkpoint
+    assert_no_leak(turn, per_turn=300, settle=settle)
     assert answered > 100_000

@@ -376,6 +376,7 @@ def seat_from_a_removed_node(stage: Stage) -> None:
     _gossip_with(one, heir)
     stage.unite([taker], [one])
     stage.until(lambda: taker.node.cluster.peers[one.id].link is not None, "the node that has not heard is back")
+    taker.node.cluster.peers[one.id].slow = True  # so that the taker is the home, if it has the seat
     stage.put(taker, key, b"new", sloppy=False)
     stage.part([one], [heir, other])
     stage.get(heir, key, sloppy=False)
@@ -449,7 +450,7 @@ def scan_while_members_change(stage: Stage) -> None:
 
 def scan_at_a_stale_replica(stage: Stage) -> None:
     """A scan begins at a replica that has just missed a write. It lists the key all the same."""
-    stale, writer, _ = stage.holders(KEY)
+    writer, stale, _ = stage.holders(KEY)
     stage.part([stale], [writer])
     stage.put(writer, KEY, b"value")
     listed: list[bytes] = []

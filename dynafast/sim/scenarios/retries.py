@@ -92,7 +92,7 @@ def repeated_where_nothing_is_known(stage: Stage) -> None:
     for number in range(5):
         seen = stage.put(two, KEY, b"%d" % number, seen)
     three.disk.full = False
-    stage.retry(three, KEY)
+    stage.retry(three, KEY, w=1)  # which is not relayed to the home
     stage.expect(stage.outcome(KEY) == [b"4"], "the last value stands alone")
 
 
