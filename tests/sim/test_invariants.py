@@ -10,7 +10,7 @@ from dynafast.sim.registry import bugs, injected, scenarios
 @pytest.mark.parametrize(
     ("bug", "message"),
     [
-        ("ack-before-w", "fewer responses than its quorum"),
+        ("ack-before-w", "fewer seats or hosts than its quorum"),
         ("ack-before-flush", "before its fsync"),
         ("vote-before-flush", "before its fsync"),
         ("change-alone-unsynced", "before its fsync"),

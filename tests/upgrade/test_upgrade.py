@@ -99,7 +99,8 @@ def test_the_switch_to_format_5_fails_no_request_of_either_client(tmp_path):
             cluster.wait_until_clean()
         with traffic(cluster, release) as old, traffic(cluster, releases.ROOT) as new, cluster.client() as client:
             load.more(300)
-            subprocess.run([*COMMAND, "upgrade", "--at", cluster.addresses[0]], check=True, timeout=REPORT_S)
+            upgrade = [sys.executable, "-m", "dynafast", "upgrade", "--at", cluster.addresses[0]]
+            subprocess.run(upgrade, check=True, timeout=REPORT_S)
             assert client.status()["format"] == 5
             load.more(1000)
         assert load.failures + old["failures"] + new["failures"] + old["unknown"] + new["unknown"] == []
