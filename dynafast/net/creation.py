@@ -9,11 +9,11 @@ from dynafast.address import is_loopback
 from dynafast.config import Settings, default_name
 from dynafast.core.cluster import identity
 from dynafast.errors import ConfigError
+from dynafast.net.credentials import load_credentials
 from dynafast.net.logs import configure_logging
 from dynafast.net.roster import Member, refuse_workers_folder
 from dynafast.net.start import create_cluster
 from dynafast.net.workers import count_workers, open_roster
-from dynafast.security.keys import NodeKeys
 from dynafast.storage.rocks import RocksStore
 
 
@@ -51,7 +51,7 @@ def initialise(settings: Settings) -> bytes:
 
 def _create(settings: Settings) -> bytes:
     node = settings.node
-    keys = None if node.keys is None else NodeKeys(node.keys, trusted=node.trusted_network)
+    keys = load_credentials(node.keys, trusted=node.trusted_network)
     name = node.name or default_name(socket.gethostname(), node.listen.port)
     # `serve` records the real address at every start; until then, any valid port stands for port 0.
     address = node.advertised(node.listen.port or 1)

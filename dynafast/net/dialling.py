@@ -6,15 +6,15 @@ from functools import partial
 import trio
 
 from dynafast.address import Address
+from dynafast.net.credentials import Credentials
 from dynafast.net.names import Names
-from dynafast.security.keys import NodeKeys
 from dynafast.security.tls import Tls, shake_hands
 
 RECEIVE_SIZE = 64 * 1024
 
 
 async def connect(
-    address: Address, keys: NodeKeys | None, names: Names, silence_s: float
+    address: Address, keys: Credentials, names: Names, silence_s: float
 ) -> tuple[trio.SocketStream, Tls | None]:
     """Return an open connection to a node, and its TLS; None: it is plain.
 

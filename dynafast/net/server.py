@@ -31,6 +31,7 @@ from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, Refu
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
+from dynafast.net.credentials import Credentials, load_credentials
 from dynafast.net.dialling import connect
 from dynafast.net.health import serve_health
 from dynafast.net.logs import configure_logging
@@ -41,7 +42,6 @@ from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
 from dynafast.net.start import Start, begin
 from dynafast.net.ticks import Ticks
-from dynafast.security.keys import NodeKeys
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
 from dynafast.shell.sleeping import Sleep
@@ -111,7 +111,7 @@ def run(settings: Settings) -> bool:
     try:
         with contextlib.ExitStack() as sockets:
             folder = settings.node.keys
-            keys = None if folder is None else NodeKeys(folder, trusted=settings.node.trusted_network)
+            keys = load_credentials(folder, trusted=settings.node.trusted_network)
             listener = sockets.enter_context(_listen("listen", settings.node.listen))
             redis = {
                 name: sockets.enter_context(_listen(name, address))
@@ -174,7 +174,7 @@ class _Server:
         listener: socket.socket,
         redis: dict[str, socket.socket],
         health: socket.socket | None,
-        keys: NodeKeys | None,
+        keys: Credentials,
     ) -> None:
         self._settings = settings
         self._store = store

@@ -23,10 +23,10 @@ from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_ag
 from dynafast.core.members.join import answer_in, asking, create, enter, hello_in
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
+from dynafast.net.credentials import Credentials
 from dynafast.net.dialling import connect, receive
 from dynafast.net.names import Names
 from dynafast.protocol import GONE, Op, Status
-from dynafast.security.keys import NodeKeys
 from dynafast.shell.joining import PATIENCE_NS, TRY_NS, Seeds
 from dynafast.storage.interface import Store
 
@@ -46,9 +46,7 @@ class Start:
     created: bool
 
 
-async def begin(
-    settings: Settings, store: Store, *, name: str, address: Address, keys: NodeKeys | None = None
-) -> Start:
+async def begin(settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials = None) -> Start:
     """Create or enter a cluster, or return to that of the folder.
 
     The result is synced to disk, but for the new entry of a node that returns.
@@ -81,7 +79,7 @@ async def begin(
 
 
 async def create_cluster(
-    settings: Settings, store: Store, *, name: str, address: Address, keys: NodeKeys | None = None
+    settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials = None
 ) -> Start:
     """Create a cluster although the node has seeds, unless one of them responds. The arguments are those of `begin`.
 
@@ -98,7 +96,7 @@ async def create_cluster(
     return _create(settings, store, name=name, address=address)
 
 
-async def _is_serving(seed: Address, keys: NodeKeys | None) -> bool:
+async def _is_serving(seed: Address, keys: Credentials) -> bool:
     with suppress(OSError, PeerProtocolError):
         with suppress(RefusedError):  # only a running node can refuse
             await _greet(seed, keys)
@@ -106,7 +104,7 @@ async def _is_serving(seed: Address, keys: NodeKeys | None) -> bool:
     return False
 
 
-async def _greet(seed: Address, keys: NodeKeys | None) -> dict[str, Any]:
+async def _greet(seed: Address, keys: Credentials) -> dict[str, Any]:
     """Return the HELLO of *seed*. Raises as `_ask` does."""
     greeting = frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
     return await _ask(seed, greeting, keys, Names(), silence_s=CHECK_S, read=hello_in)
@@ -178,7 +176,7 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
     return Start(identity=known, own=entry, created=False)
 
 
-async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: NodeKeys | None) -> None:
+async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: Credentials) -> None:
     """Check that a node which is alone in its cluster is not meant to join another one: it would serve by itself.
 
     Raises:
@@ -201,7 +199,7 @@ async def _join(
     *,
     name: str,
     address: Address,
-    keys: NodeKeys | None,
+    keys: Credentials,
 ) -> Start:
     entry = _first_entry(settings, store, name, address)
     request = asking(entry, replace=settings.node.replace, wishes=asdict(settings.cluster))
@@ -232,7 +230,7 @@ async def _join(
 async def _ask(
     seed: Address,
     request: bytes,
-    keys: NodeKeys | None,
+    keys: Credentials,
     names: Names,
     *,
     silence_s: float,
