@@ -156,14 +156,6 @@ cdef class Proposer:
         self.agreements = {key: agreement for key, agreement in self.agreements.items() if agreement.phase != RESTING}
         return 0
 
-    def end_value(self, bytes object_key not None):
-        """Delete the value of an atomic key if it has ended, by an agreement, so that it never comes back."""
-        cdef ChangeRequest request = ChangeRequest.__new__(ChangeRequest)
-        request.change = Change(READ)
-        request.started_ns = self.table.now_ns
-        self.table.enlist(request, AGREE_MS)
-        self.agree(object_key, request)
-
 
 cdef class Agreement(Ballot):
     """The agreements about one key that this node leads, one after the other."""

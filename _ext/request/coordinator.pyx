@@ -422,10 +422,6 @@ cdef class Coordinator(RequestTable):
         """Return the position of a key in the data format of this node."""
         return position_in(self, key)
 
-    def end_value(self, bytes object_key not None):
-        """See `Proposer`."""
-        self.proposer.end_value(object_key)
-
     @property
     def busy(self):
         """Number of requests in flight."""
