@@ -139,6 +139,12 @@ class Rules:
                 return value
         return None
 
+    def _is_replaced(self, id: str) -> Steps[bool]:
+        """Whether the browser may just have got a new cookie in the place of *id*. A plain logout gives it none."""
+        with suppress(UnavailableError):
+            return (yield from self._read(id)).state is State.REPLACED
+        return False
+
     # ---- saving
 
     def create(self, data: bytes, ttl_ms: int, *, id: str | None = None, anonymous: bool = False) -> Steps[Session]:
@@ -172,7 +178,7 @@ class Rules:
                 if data != loaded.data and not renewal:
                     save = save._replace(changed_ms=max(now_ms, save.changed_ms + 1))
                 saved = yield from self._write(session, save, ttl_ms)
-        if saved._hidden is not None and (yield from self._marker(self.key(saved._hidden))):
+        if saved._hidden is not None and (yield from self._is_replaced(saved._hidden)):
             raise SessionEndedError(NOT_SAVED)
         return saved
 

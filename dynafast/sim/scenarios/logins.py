@@ -96,6 +96,19 @@ def session_saved_beyond_its_logout(shop: Shop) -> None:
     shop.expect_data(session, None)
 
 
+def page_across_the_end_of_a_partition(shop: Shop) -> None:
+    """A page cannot find a session that was logged out, and saves after the partition has healed. It does not fail."""
+    shop.divide()
+    session = shop.near.log_in(b"ada")
+    shop.near.log_out(session)
+    loaded = shop.far.load(session)
+    shop.expect(loaded.state is State.UNKNOWN, "the partition hides the logout")
+    shop.heal()
+    saved = shop.far.save(loaded, b"guest")
+    shop.expect(saved is not REFUSED, "the page is served")
+    shop.expect_data(saved, None)
+
+
 def session_renewed_past_its_lifetime(shop: Shop) -> None:
     """A server that allows a longer lifetime renews a session. The first deadline holds, since markers rely on it."""
     shop.near.lifetime_ms = 20_000
