@@ -41,7 +41,8 @@ SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
 # in little more than half the time of -O2; -Og saves another third.
 LEVELS = {
     "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
-    "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "values"},  # loops over bytes
+    "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "values"}  # loops over bytes
+    | {"homes", "put", "replication", "routing"},  # the coordinator's side of a write
     "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
