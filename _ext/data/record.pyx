@@ -177,7 +177,7 @@ cdef class Record:
 
     cdef Record merged(self, Record other):
         cdef Record result = Record.__new__(Record)
-        result.allocate_entries(self.entry_count + other.entry_count)
+        result.allocate_entries(_joined_count_max(self, other))
         result.allocate_dots(self.dot_count + other.dot_count)
         _join_entries(result, self, other)
         _join_dots(result, self, other)

@@ -99,6 +99,18 @@ cdef int _name_replaced(Version *to, Record held, Record seen) noexcept:
     return 0
 
 
+cdef inline bint _may_have_a_cycle(Record result, Record a, Record b) noexcept:
+    """Whether *a* can have lost an orphan. That takes an empty result, a floor in *a*, or a name in *b*."""
+    cdef Py_ssize_t i
+    for i in range(a.dot_count):
+        if a.dots[i].floor:
+            return True
+    for i in range(b.dot_count):
+        if b.dots[i].replaced_count:
+            return True
+    return result.dot_count == 0
+
+
 cdef void _break_cycle(Record result, Record a, Record b) noexcept:
     """If both records have lost an orphan, keep one: the newest that is not covered, or else the newest.
 

@@ -13,7 +13,7 @@ cdef Record with_put(Record record, const Version *version, Record seen):
         raise InvariantViolation(f"dot ({version.actor:016x}, {version.counter}) exists already")
     if seen is not record and seen.entry_count:
         joined = Record.__new__(Record)
-        joined.allocate_entries(record.entry_count + seen.entry_count)
+        joined.allocate_entries(_joined_count_max(record, seen))
         _join_entries(joined, record, seen)
     for i in range(record.dot_count):
         left += not _replaces(version, seen, &record.dots[i])
@@ -34,13 +34,22 @@ cdef Record with_put(Record record, const Version *version, Record seen):
         result.keep(dot)
     if not placed:
         result.keep(&added)
-    _drop_below_floor(result)
+    if result.dot_count > 1:
+        _drop_below_floor(result)
     result.last = max(record.last, seen.last, last_of(&added))
     return result
 
 
 cdef inline bint _replaces(const Version *version, Record seen, const Version *other) noexcept:
     return (version.ranked_once and version.floor > rank_of(other)) or supersedes(seen, other)
+
+
+cdef inline Py_ssize_t _joined_count_max(Record a, Record b) noexcept:
+    """Return how many entries a merge can have. Replicas mostly have the same actors, which need no allocation."""
+    cdef Py_ssize_t i, count = a.entry_count + b.entry_count
+    for i in range(min(a.entry_count, b.entry_count)):
+        count -= a.entries[i].actor == b.entries[i].actor
+    return count
 
 
 cdef void _join_entries(Record result, Record a, Record b) noexcept:
@@ -95,9 +104,10 @@ cdef void _join_dots(Record result, Record a, Record b) noexcept:
         if side >= 0:
             j += 1
     if injected("cycle-beside-a-sibling") and result.dot_count: a_kept = a.dot_count
-    if a_kept < a.dot_count and b_kept < b.dot_count:
+    if a_kept < a.dot_count and b_kept < b.dot_count and _may_have_a_cycle(result, a, b):
         _break_cycle(result, a, b)          # concerns only versions from before format 5
-    _drop_below_floor(result)
+    if result.dot_count > 1:
+        _drop_below_floor(result)
 
 
 cdef void _add_entry(Record result, Record joined, const Version *version) noexcept:

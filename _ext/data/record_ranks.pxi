@@ -69,7 +69,7 @@ cdef const Version *_winner(Record record) noexcept:
 
 cdef void _drop_below_floor(Record record) noexcept:
     """Keep only the `_winner` of a record that is being built, and the versions that rank above its floor."""
-    cdef const Version *found = _winner(record) if record.dot_count > 1 else NULL
+    cdef const Version *found = _winner(record)
     cdef Version winner
     cdef Py_ssize_t i, kept = 0
     if injected("keep-outranked"): return
