@@ -1,15 +1,33 @@
 """Loads a node's certificates. A node without TLS never imports their libraries, which take about 10 MB."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from dynafast.security.keys import NodeKeys
+from dynafast._ext.wire.connection import Connection
+from dynafast.access import Pass
+from dynafast.core.members.access import Keys
+from dynafast.security.tls import Tls
 
-Credentials: TypeAlias = "NodeKeys | None"
+
+class Credentials(Keys, Protocol):
+    """What a node's process needs of `dynafast.security.keys.NodeKeys`."""
+
+    ends_ms: int
+
+    def reload(self) -> None:
+        """Read the files again."""
+
+    def accept(self, connection: Connection) -> None:
+        """Have an incoming connection speak TLS."""
+
+    def dial(self) -> Tls:
+        """Return the TLS for a connection to another node."""
+
+    def caller(self, tls: Tls) -> Pass:
+        """Return what the certificate at the other end stands for."""
 
 
-def load_credentials(directory: Path | None, *, trusted: bool) -> Credentials:
+def load_credentials(directory: Path | None, *, trusted: bool) -> Credentials | None:
     """Return the certificates in *directory*, or None without one. Raises as `NodeKeys` does."""
     if directory is None:
         return None

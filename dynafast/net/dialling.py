@@ -14,7 +14,7 @@ RECEIVE_SIZE = 64 * 1024
 
 
 async def connect(
-    address: Address, keys: Credentials, names: Names, silence_s: float
+    address: Address, keys: Credentials | None, names: Names, silence_s: float
 ) -> tuple[trio.SocketStream, Tls | None]:
     """Return an open connection to a node, and its TLS; None: it is plain.
 

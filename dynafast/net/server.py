@@ -174,7 +174,7 @@ class _Server:
         listener: socket.socket,
         redis: dict[str, socket.socket],
         health: socket.socket | None,
-        keys: Credentials,
+        keys: Credentials | None,
     ) -> None:
         self._settings = settings
         self._store = store

@@ -46,7 +46,9 @@ class Start:
     created: bool
 
 
-async def begin(settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials = None) -> Start:
+async def begin(
+    settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials | None = None
+) -> Start:
     """Create or enter a cluster, or return to that of the folder.
 
     The result is synced to disk, but for the new entry of a node that returns.
@@ -79,7 +81,7 @@ async def begin(settings: Settings, store: Store, *, name: str, address: Address
 
 
 async def create_cluster(
-    settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials = None
+    settings: Settings, store: Store, *, name: str, address: Address, keys: Credentials | None = None
 ) -> Start:
     """Create a cluster although the node has seeds, unless one of them responds. The arguments are those of `begin`.
 
@@ -96,7 +98,7 @@ async def create_cluster(
     return _create(settings, store, name=name, address=address)
 
 
-async def _is_serving(seed: Address, keys: Credentials) -> bool:
+async def _is_serving(seed: Address, keys: Credentials | None) -> bool:
     with suppress(OSError, PeerProtocolError):
         with suppress(RefusedError):  # only a running node can refuse
             await _greet(seed, keys)
@@ -104,7 +106,7 @@ async def _is_serving(seed: Address, keys: Credentials) -> bool:
     return False
 
 
-async def _greet(seed: Address, keys: Credentials) -> dict[str, Any]:
+async def _greet(seed: Address, keys: Credentials | None) -> dict[str, Any]:
     """Return the HELLO of *seed*. Raises as `_ask` does."""
     greeting = frame([int(Op.HELLO), 0, {"version": WIRE_VERSION, "role": "client"}])
     return await _ask(seed, greeting, keys, Names(), silence_s=CHECK_S, read=hello_in)
@@ -176,7 +178,7 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
     return Start(identity=known, own=entry, created=False)
 
 
-async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: Credentials) -> None:
+async def _check_seeds(seeds: Sequence[Address], cluster: bytes, keys: Credentials | None) -> None:
     """Check that a node which is alone in its cluster is not meant to join another one: it would serve by itself.
 
     Raises:
@@ -199,7 +201,7 @@ async def _join(
     *,
     name: str,
     address: Address,
-    keys: Credentials,
+    keys: Credentials | None,
 ) -> Start:
     entry = _first_entry(settings, store, name, address)
     request = asking(entry, replace=settings.node.replace, wishes=asdict(settings.cluster))
@@ -230,7 +232,7 @@ async def _join(
 async def _ask(
     seed: Address,
     request: bytes,
-    keys: Credentials,
+    keys: Credentials | None,
     names: Names,
     *,
     silence_s: float,

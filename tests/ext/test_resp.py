@@ -3,6 +3,7 @@
 import itertools
 import random
 import time
+from collections import deque
 from typing import Any
 
 import pytest
@@ -222,6 +223,7 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
     cluster = Cluster(3, partitions=8)
     for member in cluster.members:  # the store is in memory: its journal must not be taken for a leak
         member.node.runner.task(Checkpoints).journal_max = 1024
+        member.events = deque(maxlen=0)  # nor must its log
     rng = random.Random(1)
     keys = [b"key %d" % number for number in range(20)]
 
@@ -253,12 +255,7 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
             for _ in range(30):
                 cluster.step()
 
-    def settle():
-        run_ms(cluster, 150_000)  # GC, and a checkpoint
-        for member in cluster.members:
-            member.events.clear()
-
     for i in range(600):  # until each node has met every case once
         turn(i)
-    assert_no_leak(turn, per_turn=300, settle=settle)
+    assert_no_leak(turn, per_turn=300, settle=lambda: run_ms(cluster, 150_000))  # GC, and a checkpoint
     assert answered > 100_000
