@@ -53,6 +53,11 @@ BUGS = {
         "restarted-before-the-fence", _always(_Verified, "is_intact"), _always(_Verified, "has_same_replicas")
     ),
     "verified-despite-move": revives("target-changes-before-the-fence", _always(_Verified, "has_same_replicas")),
+    "verify-without-full-targets": Bug(
+        "target-that-seems-nearly-full",
+        ("story: the tombstone outlasts",),
+        instead(epochs, "verifiers", lambda cluster, p: [*cluster.view.holders[p], *cluster.view.extras[p]]),
+    ),
     "fence-at-its-epoch": revives("epoch-adopted-before-the-fence", instead(epochs, "check_new", nothing)),
     "fence-without-hints": revives("hint-arrives-before-the-fence", _unreported("_hinted")),
     "fence-without-leftovers": revives("former-owner-at-the-fence", _unreported("_left_over")),

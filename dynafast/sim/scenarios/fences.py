@@ -20,6 +20,7 @@ from dynafast.core.transfer.take import Take
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told
+from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.handoff import NEVER_NS
@@ -207,6 +208,28 @@ def target_changes_before_the_fence(stage: Stage) -> None:
     stage.expect(taker in stage.holders(key), "the node is a target")
     deletion.fence()
     deletion.expect_deleted()
+
+
+@shaped(nodes=4)
+def target_that_seems_nearly_full(stage: Stage) -> None:
+    """A target has the old value. Its peers take its disk for nearly full, and so do not send it the tombstone."""
+    _hold(stage)
+    taker = stage.hosts[0]
+    key = next(key for key in map(stage.key_in, range(stage.sim.options.partitions)) if taker in stage.others(key))
+    owner = stage.holders(key)[0]
+    for host in stage.besides(taker):
+        vars(host.node.cluster)["_is_nearly_full"] = lambda id: id == taker.id
+    stage.operate(taker, Op.WEIGHT, taker.name, 4)
+    stage.wait(3)
+    stage.expect(taker in stage.holders(key), "the node is a target")
+    seen = stage.put(owner, key, b"old", w=3)
+    _replica(taker).merge(stage.stored(key), record_of(owner.disk.present(stage.stored(key)) or b""))
+    stage.put(owner, key, None, seen, w=3)
+    for host in stage.hosts:
+        host.node.runner.task(Fences)._is_leading = False
+    stage.wait(20)
+    stage.expect(stage.stores(owner, key), "the tombstone outlasts the old value")
+    _hold(stage, held=False)
 
 
 # ---- the fence

@@ -109,9 +109,8 @@ class PageCollection(BackgroundTask):
 
     def changed(self, partitions: set[int]) -> None:
         """See `BackgroundTask`."""
-        view = self.cluster.view
         for p in partitions:
-            self.queue.routes[p] = route([*view.holders[p], *view.extras[p]]) if self._rounds.leads(p) else None
+            self.queue.routes[p] = route(epochs.verifiers(self.cluster, p)) if self._rounds.leads(p) else None
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""

@@ -3,6 +3,7 @@
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.codec import dumps
+from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import DynafastError, RefusedError, RequestError
@@ -16,6 +17,16 @@ def view_hash(cluster: ClusterState) -> int:
         shown = cluster.own if id == cluster.own.id else entry
         rows.append([id, shown.generation, shown.version, shown.status.value])
     return xxh3_64_intdigest(dumps(rows))
+
+
+def verifiers(cluster: ClusterState, partition: int) -> list[Peer]:
+    """Return the owners and targets of a partition. They verify its pages, and all other members report at the fence.
+
+    Nodes with the same `view_hash` must agree on this list, or a member could do neither. That rules out `View.extras`,
+    which lacks the targets whose disks this node believes to be nearly full.
+    """
+    targets = [cluster.peers[id] for id in cluster.targets(partition)]
+    return list(dict.fromkeys([*cluster.view.holders[partition], *targets]))
 
 
 def check_view(cluster: ClusterState, view: int) -> None:

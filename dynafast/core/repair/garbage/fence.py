@@ -168,8 +168,9 @@ class Fences(BackgroundTask):
 
     def _report(self) -> list[object]:
         self._entered_ns = self.runner.now_ns
-        view = self.cluster.view
-        foreign = [p for p, seats in enumerate(view.own) if not seats and self.cluster.me not in view.extras[p]]
+        cluster = self.cluster
+        unseated = (partition for partition, seats in enumerate(cluster.view.own) if not seats)
+        foreign = [partition for partition in unseated if cluster.me not in epochs.verifiers(cluster, partition)]
         unclear = self._corrupt() | self._left_over(foreign) | self._hinted(foreign)
         return [self.mark(), sorted(map(xxh32_intdigest, self.runner.requests.busy_keys())), sorted(unclear)]
 
