@@ -24,7 +24,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 _SOURCE = Path(__file__).with_name("durability_shim.c")
-DATA_MAX = 1024  # bytes of a write or send that the log keeps
+DATA_MAX = 4096  # bytes of a write or send that the log keeps
 
 
 def build_shim(folder: Path) -> Path:

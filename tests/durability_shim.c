@@ -29,7 +29,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-enum { DATA_MAX = 1024, TEXT_MAX = 2 * PATH_MAX + 256 };
+enum { DATA_MAX = 4096, TEXT_MAX = 2 * PATH_MAX + 256 };
 enum kind { OTHER, WATCHED, SOCKET };
 
 static int log_fd = -1;

@@ -51,9 +51,10 @@ def pairs(shim: ShimLog, cluster: Cluster, written: Written) -> list[tuple[Event
     writes = shim.writes(cluster.nodes[0].folder / "data")
     answers = shim.sends(port=int(cluster.nodes[0].address.rsplit(":", 1)[1]))
     found = []
-    for actor in written.actors.values():
+    for key, actor in written.actors.items():
         mark = actor.to_bytes(8, "big")
-        write = next(event for event in writes if mark in event.data)
+        # The header of one of the log's blocks can split the actor or the value, but not both.
+        write = next(event for event in writes if mark in event.data or b"value of " + key in event.data)
         answer = next(event for event in answers if mark in event.data)
         assert write.index < answer.index
         found.append((write, answer))

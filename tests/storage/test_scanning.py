@@ -113,13 +113,15 @@ def test_the_default_options_would_skip_keys(tmp_path, monkeypatch):
     store.close()
 
 
-def reads_of(call, *arguments, **options):
-    def count():
-        return int(re.search(r"syscr: (\d+)", Path("/proc/thread-self/io").read_text())[1])
+def blocks_read(call, *arguments, **options):
+    """Counts bytes, not calls: after a slow scan, the store also reads a line of the scheduler's statistics."""
 
-    first, before = count(), count()
+    def count():
+        return int(re.search(r"rchar: (\d+)", Path("/proc/thread-self/io").read_text())[1])
+
+    before = count()
     call(*arguments, **options)
-    return count() - before - (before - first)
+    return round((count() - before) / 4096)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="counts reads in /proc")
@@ -134,8 +136,8 @@ def test_a_lookup_of_the_position_loads_the_blocks_of_a_small_range(tmp_path, re
         store.family(Family.OBJECTS).flush()
     ahead, after = [], []
     for cart in sorted(carts)[100::200]:
-        ahead.append(reads_of(store.get_many, [cart]))
-        after.append(reads_of(store.scan, Family.OBJECTS, cart + b"a", cart + b"z", limit=9, reverse=reverse))
+        ahead.append(blocks_read(store.get_many, [cart]))
+        after.append(blocks_read(store.scan, Family.OBJECTS, cart + b"a", cart + b"z", limit=9, reverse=reverse))
     assert (median(ahead), median(after)) == (1, 0)
     store.close()
 
