@@ -1,6 +1,7 @@
 """The acceptor's side of agreements about atomic keys: promises ballots and accepts proposals.
 
-`may_promise` and `may_accept` are the two rules of Paxos. Bulk writes and the shortcut of a single node use them too.
+`vote` applies the two rules of Paxos, and returns the record to store. Every vote comes from it: those of single
+agreements, of pages that are loaded or expire, and of a node that has all seats. A vote counts only after an fsync.
 """
 
 from dynafast.errors import RefusedError, RequestError, StoreError
@@ -18,19 +19,31 @@ from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, Reque
 from dynafast._ext.wire.connection cimport Connection
 
 
-cdef bint may_promise(Record held, uint64_t ballot) noexcept:
+cdef bint _may_promise(Record held, uint64_t ballot) noexcept:
     """Whether a node with the record *held* may promise *ballot*. It does so once, so two leaders never share one."""
     if injected("promise-twice") and ballot == promised(held): return ballot > accepted(held)
     return ballot > promised(held) and ballot > accepted(held)
 
 
-cdef bint may_accept(Record held, uint64_t ballot) noexcept:
+cdef bint _may_accept(Record held, uint64_t ballot) noexcept:
     """Whether it may accept a state under *ballot*: it has neither promised nor accepted a higher one.
 
     There is no exception for a state that the node has already. That may have come by repair, which is not a vote.
     """
     if injected("accept-known") and ballot == accepted(held): return True
     return promise_of(ballot) >= promised(held) and ballot >= accepted(held)
+
+
+cdef Record vote(Record held, uint64_t ballot, Record proposal):
+    """Return the record of a node that has promised *ballot*, or accepted *proposal* under it; None if it is outbid.
+
+    *held* is its record until now. That is returned if the node has given this vote before.
+    """
+    if proposal is None:
+        return with_promise(held, ballot) if _may_promise(held, ballot) else None
+    if not _may_accept(held, ballot):
+        return None
+    return held if ballot == accepted(held) and promised(held) == promise_of(ballot) else proposal
 
 
 cdef bint is_proposal(Record record) noexcept:
@@ -43,15 +56,14 @@ cdef bint cast_vote(
 ) except -1:
     """Promise *ballot*, or accept *proposal* under it. *voter* goes on once the store has accepted that.
 
-    *voter* has the object key, and is given the record before as `held`. Its answer must await a flush. Return False
+    *voter* has the object key, and is given the record before as `held`. Its response must await a sync. Return False
     if the record must first be read from the disk.
 
     Raises:
         RefusedError: this node has promised more, or has no vote. StoreError: there is no record to vote with.
     """
     cdef Local local
-    cdef Record held
-    cdef uint64_t promise, state
+    cdef Record held, voted
     if table.view.mine(partition) == 0:
         raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
     if injected("late-ballot"): round = table.replica.round
@@ -64,26 +76,24 @@ cdef bint cast_vote(
     held = table.peek(voter.object_key, &local)
     if held is None:
         return False
-    promise, state = promised(held), accepted(held)
-    if not (may_promise(held, ballot) if proposal is None else may_accept(held, ballot)):
-        raise RefusedError("a higher ballot was promised", {"ballot": max(promise, state)}, code="outbid")
+    voted = vote(held, ballot, proposal)
+    if voted is None:
+        highest = max(promised(held), accepted(held))
+        raise RefusedError("a higher ballot was promised", {"ballot": highest}, code="outbid")
     voter.held = held
     if table.me.full and is_garbage(held, table.clock):
-        if proposal is None or not has_atomic_value(voter.object_key, proposal):
-            return _vote_from_reserve(table, voter, ballot, proposal, &local)
-    if proposal is None:
-        table.commits.keep(voter.object_key, held, with_promise(held, ballot), &local, target=0)
-    elif ballot != state or promise != promise_of(ballot):
-        table.commits.keep(voter.object_key, held, proposal, &local, target=0)
+        if proposal is None:
+            return _vote_from_reserve(table, voter, with_lean_promise(held, ballot, table.clock), &local)
+        if not has_atomic_value(voter.object_key, proposal):
+            return _vote_from_reserve(table, voter, proposal, &local)
+    if voted is not held:
+        table.commits.keep(voter.object_key, held, voted, &local, target=0)
     table.commits.stage(voter)
     return True
 
 
-cdef bint _vote_from_reserve(
-    RequestTable table, Operation voter, uint64_t ballot, Record proposal, Local *local
-) except -1:
+cdef bint _vote_from_reserve(RequestTable table, Operation voter, Record record, Local *local) except -1:
     """Store a vote that leaves no value behind, although the disk may be full. Nothing else may be staged."""
-    cdef Record record = with_lean_promise(voter.held, ballot, table.clock) if proposal is None else proposal
     table.replica.keep(voter.object_key, voter.held, record, local, 0, True)
     commit_from_reserve(table.replica, can_wait=False)
     table.commits.stage(voter)

@@ -45,6 +45,7 @@ from dynafast._ext.data.atomic cimport (
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.full_disk cimport is_garbage
 from dynafast._ext.data.record cimport Local, Record, put_record
+from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
@@ -73,6 +74,19 @@ cdef enum Phase:                    # of an `Agreement`
 
 
 include "agreement_parts.pxi"
+
+
+cdef inline bint _may_follow(Phase phase, Phase following) noexcept:
+    """Whether an agreement may go from *phase* to *following*.
+
+    Any attempt can time out, and then the next one begins or nobody waits any more. So RESTING and PREPARING may follow
+    every phase.
+    """
+    if following == PAUSING:                # only an attempt can be outbid
+        return phase in (PREPARING, ACCEPTING, PAUSING)
+    if following in (ACCEPTING, ANSWERING):
+        return phase != PAUSING             # a pause gives up the promise, and has no votes to count
+    return True
 
 
 cdef Register readable(Record record, uint64_t now):
@@ -172,6 +186,12 @@ cdef class Agreement(Ballot):
         self.queue = Queue.__new__(Queue)
         self.contention = Contention.__new__(Contention)
 
+    cdef int set_phase(self, Phase phase) except -1:
+        if not _may_follow(self.phase, phase):
+            violated(f"an agreement would go from phase {self.phase} to phase {phase}")
+        self.phase = phase
+        return 0
+
     cdef list timeline(self, bint failed):
         """Until this attempt began, a request has waited for other changes of its key, here or at a rival leader."""
         if self.phase == PAUSING:
@@ -239,7 +259,7 @@ cdef class Agreement(Ballot):
 
     cdef int rest(self) except -1:
         """Wait for the next change, without large values in memory."""
-        self.phase = RESTING
+        self.set_phase(RESTING)
         self.contention.tries = self.contention.yielding_ns = 0
         self.proposal = None
         self.records = None
@@ -253,7 +273,7 @@ cdef class Agreement(Ballot):
         cdef int64_t rival_ns
         cdef bint alone
         self.promise.drop()
-        self.phase = PREPARING
+        self.set_phase(PREPARING)
         try:
             self.open(AGREE_MS)
             own = table.peek(self.object_key, &local)
@@ -323,7 +343,7 @@ cdef class Agreement(Ballot):
                 self.preparation = Ballot.timeline(self, False)
             return self.propose_over(newest)
         self.promise.hold(register, 0 if newest is None else accepted(newest))
-        self.phase = ANSWERING
+        self.set_phase(ANSWERING)
         for request in self.queue.take_all():
             request.outcome = register.apply(request.change, now, floor=0, tried=False)
             request.answer(register)
@@ -362,7 +382,7 @@ cdef class Agreement(Ballot):
             register = apply_change(request, register, now, self.round)
         self.promise.ballot = ballot
         self.promise.hold(register, ballot)
-        self.phase = ACCEPTING
+        self.set_phase(ACCEPTING)
         try:
             self.open(AGREE_MS)
         except RequestError as error:
@@ -435,7 +455,7 @@ cdef class Agreement(Ballot):
         if self.majority(pending=False, same=False, digest=0):
             self.contention.tries = self.contention.stale_ns = 0
             if self.phase == ACCEPTING:
-                self.phase = ANSWERING
+                self.set_phase(ANSWERING)
                 for request in self.queue.take_batch():
                     request.answer(request.outcome.register)
                 return self.advance()
@@ -462,7 +482,7 @@ cdef class Agreement(Ballot):
 
     cdef int pause(self, int64_t pause_ns) except -1:
         self.finish()
-        self.phase = PAUSING
+        self.set_phase(PAUSING)
         return self.table.enlist(self, pause_ns // 1_000_000)
 
     cdef int64_t rival_ns(self, Record own) except -1:
@@ -492,7 +512,7 @@ cdef class Agreement(Ballot):
         cdef ChangeRequest request
         self.finish()
         self.promise.drop()
-        self.phase = ANSWERING
+        self.set_phase(ANSWERING)
         for request in self.queue.take_all():
             request.give_up(code, message)
         return self.advance()

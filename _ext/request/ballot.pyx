@@ -24,7 +24,14 @@ from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, wa
 from dynafast._ext.request.counting cimport count_votes, hosts_needed, majority as majority_of, reaches, seats_to_agree
 from dynafast._ext.request.messages cimport DIRECT_MAX
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum, Slot
-from dynafast._ext.request.table cimport ATOMIC_CHANGING, ATOMIC_READING, Request, RequestTable, log_if_slow
+from dynafast._ext.request.table cimport (
+    ATOMIC_CHANGING,
+    ATOMIC_READING,
+    Request,
+    RequestTable,
+    check_synced,
+    log_if_slow,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED
 
@@ -169,6 +176,7 @@ cdef class OwnVote(Request):
         return 0
 
     cdef int covered(self) except -1:
+        check_synced(self)
         if self.timely():
             return self.ballot.heard(self.ballot.place(self.table.me), self.seats, self.held)
         return 0

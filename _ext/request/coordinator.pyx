@@ -57,6 +57,7 @@ from dynafast._ext.request.table cimport (
     Request,
     RequestTable,
     Stats,
+    check_synced,
     deadline_of,
     object_key_of,
     position_in,
@@ -529,6 +530,7 @@ cdef class AfterFlush(Operation):
     cdef object done
 
     cdef int covered(self) except -1:
+        check_synced(self)
         self.done()
         return 0
 

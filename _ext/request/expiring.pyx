@@ -27,7 +27,7 @@ from dynafast._ext.data.atomic cimport (
 from dynafast._ext.data.full_disk cimport commit_from_reserve, with_lean_promise
 from dynafast._ext.data.reaping cimport has_atomic_value, look_up, number_at
 from dynafast._ext.data.record cimport Local, Record, decode_record, put_record
-from dynafast._ext.request.acceptor cimport is_proposal, may_accept, may_promise
+from dynafast._ext.request.acceptor cimport is_proposal, vote
 from dynafast._ext.request.agreement cimport release
 from dynafast._ext.request.coordinator cimport Coordinator
 
@@ -78,10 +78,10 @@ cdef class Proposal:
                 held = _load(coordinator, key, &local)
                 if held is None or (record := self.without_value(key, held, now)) is None:
                     continue
-                if not (may_promise(held, self.ballot) and release(coordinator.proposer, key)):
+                if vote(held, self.ballot, None) is None or not release(coordinator.proposer, key):
                     self.contested.append(key)
-                elif alone:
-                    coordinator.replica.keep(key, held, record, &local, 0, True)
+                elif alone:                 # accepting implies the promise
+                    coordinator.replica.keep(key, held, vote(held, self.ballot + 1, record), &local, 0, True)
                 else:
                     store_be(state, accepted(held), 8)
                     put_raw(states, <const char *>state, 8)
@@ -110,7 +110,7 @@ def promise(Coordinator coordinator not None, list keys not None, uint64_t ballo
     Returns a byte for each key: the seats with which this node has voted, or 0.
     """
     cdef bytearray seats = bytearray(len(keys))
-    cdef bint is_full = coordinator.replica.disk.full, matches, is_outbid
+    cdef bint is_full = coordinator.replica.disk.full, matches
     cdef Record held, record
     cdef Local local
     cdef Py_ssize_t i
@@ -121,12 +121,13 @@ def promise(Coordinator coordinator not None, list keys not None, uint64_t ballo
         for i, key in enumerate(keys):
             if (held := _load(coordinator, key, &local)) is None:
                 continue
-            matches, is_outbid = accepted(held) == number_at(states, i), not may_promise(held, ballot)
+            matches, record = accepted(held) == number_at(states, i), vote(held, ballot, None)
             if injected("expire-any-state"): matches = True
-            if injected("expire-promised-below"): is_outbid = False
-            if is_outbid or not matches:
+            if injected("expire-promised-below"): record = with_promise(held, ballot)
+            if record is None or not matches:
                 continue
-            record = with_lean_promise(held, ballot, coordinator.clock) if is_full else with_promise(held, ballot)
+            if is_full:
+                record = with_lean_promise(held, ballot, coordinator.clock)
             if injected("expire-without-promise"): record = held
             coordinator.replica.keep(key, held, record, &local, 0, True)
             seats[i] = _seats(coordinator, key)
@@ -138,8 +139,7 @@ def promise(Coordinator coordinator not None, list keys not None, uint64_t ballo
 def accept(Coordinator coordinator not None, list keys not None, list records not None):
     """Accept encoded *records* without a value, one for each key. Otherwise as `promise`."""
     cdef bytearray seats = bytearray(len(keys))
-    cdef bint is_outbid
-    cdef Record held, record
+    cdef Record held, record, voted
     cdef Local local
     cdef Py_ssize_t i
     if len(records) != len(keys) or not all(isinstance(encoded, bytes) for encoded in records):
@@ -151,11 +151,13 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
                 raise ValueError("a record must propose a state without a value")
             if (held := _load(coordinator, key, &local)) is None:
                 continue
-            is_outbid = not may_accept(held, accepted(record))
-            if injected("expire-accepted-below"): is_outbid = False
-            if not is_outbid:
-                coordinator.replica.keep(key, held, record, &local, 0, True)
-                seats[i] = _seats(coordinator, key)
+            voted = vote(held, accepted(record), record)
+            if injected("expire-accepted-below"): voted = record
+            if voted is None:
+                continue
+            if voted is not held:
+                coordinator.replica.keep(key, held, voted, &local, 0, True)
+            seats[i] = _seats(coordinator, key)
     finally:
         commit_from_reserve(coordinator.replica, can_wait=False)
     return bytes(seats)

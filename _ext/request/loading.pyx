@@ -38,7 +38,7 @@ from dynafast._ext.data.record cimport Local, Record, Version, decode_record, lo
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport item_start
-from dynafast._ext.request.acceptor cimport is_proposal, may_accept, may_promise
+from dynafast._ext.request.acceptor cimport is_proposal, vote
 from dynafast._ext.request.coordinator cimport Coordinator
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.states cimport IS_COLLECTION, KEEPS_VALUE, State, StatePage, Value, is_live, read_value
@@ -416,7 +416,7 @@ def prepare(Coordinator coordinator not None, uint64_t ballot, list keys not Non
     cdef list records = [None] * len(keys)
     cdef Buffer out = Buffer()
     cdef Py_ssize_t i
-    cdef Record held
+    cdef Record held, voted
     cdef Local local
     if ballot % STEPS or ballot >> 63:
         raise ValueError("the ballot is no promise")
@@ -425,17 +425,17 @@ def prepare(Coordinator coordinator not None, uint64_t ballot, list keys not Non
         for i in range(len(keys)):
             if (held := seat.load(i, &local)) is None:
                 continue
-            is_outbid = is_atomic(keys[i]) and not may_promise(held, ballot)
-            if injected("page-promised-below"): is_outbid = False
-            if is_outbid or held.value_bytes() > HELD_MAX:
+            voted = vote(held, ballot, None) if is_atomic(keys[i]) else held
+            if injected("page-promised-below") and voted is None: voted = with_promise(held, ballot)
+            if voted is None or held.value_bytes() > HELD_MAX:
                 seat.seats[i] = 0
                 continue
             if held.entry_count:
                 put_record(out, held)
                 records[i] = out.take()
             if injected("page-without-promise"): continue
-            if is_atomic(keys[i]):
-                seat.keep(keys[i], held, with_promise(held, ballot), &local)
+            if voted is not held:
+                seat.keep(keys[i], held, voted, &local)
     finally:
         seat.commit()
     return [bytes(seat.seats), records]
@@ -445,7 +445,7 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
     """Merge or accept encoded *records*, one for each of *keys*. Return ``[seats, None]``. Otherwise as `prepare`."""
     cdef _Seat seat = _Seat(coordinator, keys)
     cdef Replica replica = coordinator.replica
-    cdef Record held, record, merged
+    cdef Record held, record, merged, voted
     cdef Py_ssize_t i
     cdef Local local
     cdef bytes key
@@ -457,12 +457,12 @@ def accept(Coordinator coordinator not None, list keys not None, list records no
             if (held := seat.load(i, &local)) is None:
                 continue
             if is_atomic(key):
-                is_outbid = not may_accept(held, accepted(record))
-                if injected("page-accepted-below"): is_outbid = False
-                if is_outbid or not is_proposal(record):
+                voted = vote(held, accepted(record), record) if is_proposal(record) else None
+                if injected("page-accepted-below"): voted = record
+                if voted is None:
                     seat.seats[i] = 0
-                else:
-                    seat.keep(key, held, record, &local)
+                elif voted is not held:
+                    seat.keep(key, held, voted, &local)
             elif held.entry_count:
                 merged = held.merged(record)
                 if injected("page-overwrites"): merged = record

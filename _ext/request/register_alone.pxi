@@ -4,7 +4,8 @@
 # wait for the disk, for memory or for other requests on the key is left to those.
 
 from dynafast._ext.data.atomic cimport STEPS, accepted, promise_of, promised, register_of, with_register
-from dynafast._ext.request.acceptor cimport may_accept
+from dynafast._ext.invariants cimport violated
+from dynafast._ext.request.acceptor cimport vote
 from dynafast._ext.request.agreement cimport apply_change, release
 
 
@@ -65,11 +66,13 @@ cdef bint _change_alone(Proposer proposer, LoneChange request, bytes object_key)
     if register.is_over(now) and not table.clock.verified:
         return False
     ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
-    if not may_accept(held, ballot):        # the ballots have overflowed
+    if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
         return False
     register = apply_change(request, register.ended(now, max(now, epoch + 1)), now, epoch)
     request.change.replies = None           # they are kept for a second try, and there is none
-    written = with_register(register, ballot, now)
+    written = vote(held, ballot, with_register(register, ballot, now))
+    if written is None:
+        return violated("a node with all seats has outbid itself")
     try:
         table.commits.keep(object_key, held, written, &local, target=0)
     except StoreError as error:
