@@ -15,13 +15,10 @@ from pathlib import Path
 
 import pytest
 
-RELEASES = {  # name -> commit: a tag may not travel with the repository. The last release comes last.
-    "0.1.0": "762da467342012ca3c847fc98b58cd0a5c018306",
-}
-DEVELOPMENT_BUILDS = {  # that count as released
-    "8887ba82": "8887ba82d1a6da5b3ce810dcde472410ca3a9827",
-    "cb20809b": "cb20809b9486ef9c54bd66de6e117df834af63ae",
-}
+from dynafast.releases import RELEASES as ALL_RELEASES
+
+RELEASES = [name for name in ALL_RELEASES if "." in name]  # those with a version number; the last one comes last
+DEVELOPMENT_BUILDS = ["8887ba82", "cb20809b"]  # those that the tests run beside this checkout
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD_TIMEOUT_S = 1200
@@ -41,7 +38,7 @@ def build(name: str) -> Path:
     """Return the folder with a release, built in place. Fail the test if the history does not have the release."""
     if not (ROOT / ".git").exists():
         pytest.skip("releases are built from the history of the repository: run this test in a clone")
-    commit = (RELEASES | DEVELOPMENT_BUILDS)[name]
+    commit = ALL_RELEASES[name].commit
     folder = ROOT / "build" / "releases" / commit
     built = folder / f"built-{sys.implementation.cache_tag}"
     folder.parent.mkdir(parents=True, exist_ok=True)

@@ -303,8 +303,12 @@ class ClusterState:
             self.store.write(batch)
 
     def knows(self, peer: Peer, op: int) -> bool:
-        """Whether *peer* has listed an operation in its HELLO. Releases that list none lack all those after SAME."""
+        """Whether *peer* has an operation, according to its HELLO. `dynafast.releases` says which releases lack it."""
         return op in self.peer_ops.get(peer.id, ())
+
+    def lacks(self, node: bytes, op: int) -> bool:
+        """Whether the node with this id is known not to have an operation. One that has sent no HELLO may have it."""
+        return node in self.peer_ops and op not in self.peer_ops[node]
 
     def refusal(self, error: StoreError) -> RefusedError:
         """Return the error that answers a request which the store has refused. It names this node."""

@@ -24,6 +24,7 @@ from dynafast.core.members.upgrade import Upgrade
 from dynafast.errors import AccessDeniedError, BadRequestError, OverloadedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.protocol import Op, Status, is_uint
+from dynafast.releases import UNLISTED_OPS
 
 DENIED_NS = 5_000_000_000  # the administrator must do something first
 
@@ -121,7 +122,7 @@ class Links:
         if peer.link is not None and peer.link is not connection:
             peer.link.close()
         ops = fields.get("ops")
-        cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops) if isinstance(ops, list) else ())
+        cluster.peer_ops[peer.id] = frozenset(filter(is_uint, ops)) if isinstance(ops, list) else UNLISTED_OPS
         peer.knows_replace = cluster.knows(peer, Op.REPLACE)
         peer.link = connection
         runner.progress.watch(connection)

@@ -94,7 +94,7 @@ class FeedPolls(BackgroundTask):
     def admit(self, connection: Connection) -> None:
         """Raise the reason why a consumer's request is refused now, if there is one."""
         for member in self.cluster.membership.members():
-            if Op.CONFIRM not in self.cluster.peer_ops.get(member.id, (Op.CONFIRM,)):
+            if self.cluster.lacks(member.id, Op.CONFIRM):
                 message = f"node {member.name} runs a release without the change feed: upgrade it, and add --feed"
                 raise RefusedError(message, {"name": member.name}, code="no-feed")
         name = self.cluster.own.name

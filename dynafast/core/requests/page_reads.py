@@ -111,7 +111,7 @@ class PageReads(BackgroundTask):
         if not isinstance(token_prefix, bytes | None):
             raise BadRequestError("a relayed PAGE must have the prefix of its token, or null")
         wanted = self._select(prefix, cursor, token_prefix)
-        if not all(Op.MATCH in cluster.peer_ops.get(one.id, (Op.MATCH,)) for one in cluster.membership.members()):
+        if any(cluster.lacks(member.id, Op.MATCH) for member in cluster.membership.members()):
             raise RefusedError("some nodes run an earlier release: use SCAN and STATES", code="unknown-op")
         if cluster.clock.ahead:  # it would leave out every value with a TTL
             raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
