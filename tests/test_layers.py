@@ -12,7 +12,7 @@ from Cython.Compiler.TreeFragment import parse_from_strings
 from Cython.Compiler.Visitor import TreeVisitor
 
 ROOT = Path(__file__).parent.parent
-PURE = ["access", "address", "advice", "backoff", "errors", "limits", "protocol", "standby", "wording"]
+PURE = ["access", "address", "advice", "backoff", "errors", "limits", "protocol", "releases", "standby", "wording"]
 # These use a store.
 REPLICA = [
     "full_disk",
@@ -40,6 +40,8 @@ NATIVE_ROOMS = {
         "hedging",
         "core",
         "probe",
+        "choice",
+        "race",
         "degradation",
         "exchange",
         "caller",

@@ -98,11 +98,9 @@ cdef class Caller:
 
     cdef Exchange exchange(self, Request request, key):
         cdef Exchange exchange = Exchange.__new__(Exchange)
-        exchange.core = self._core
-        exchange.take(request)
+        exchange.take(self._core, request, key if type(key) is bytes else bytes(key))   # a subclass is as good
         exchange.deadline = self._deadline
         exchange.owner = self._owner
-        exchange.key = key if type(key) is bytes else bytes(key)     # a subclass of bytes is as good
         return exchange
 
     def _together(self, begin, requests):

@@ -1,5 +1,6 @@
 """See ``_ext/client/degradation.pyx``."""
 
+from dynafast._ext.client.choice cimport Choice
 from dynafast._ext.client.messages cimport Request
 
 
@@ -12,5 +13,9 @@ cdef class Degradation:
     cdef bint lowered               # the request's quorums are below the usual ones
 
     cdef int note(self, str address, error) except -1
+    cdef str next(self, Choice choice, failure, bint sloppy_range)
     cdef bint lower(self) except -1
     cdef int restore(self) except -1
+
+
+cdef int allow_fallbacks(Request request) except -1

@@ -8,7 +8,7 @@ Only the quorums change. The retry of an uncertain write is still marked as one,
 out what became of the first attempt. If it were sent as a new write, it could undo a delete that came in between.
 """
 
-from dynafast.protocol import is_uint
+from dynafast.protocol import Op, is_uint
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.messages cimport PUT, Request
@@ -32,6 +32,23 @@ cdef class Degradation:
             if self.refusal is None or reachable > self.refusal.details["reachable"]:
                 self.refusal, self.address = error, address
         return 0
+
+    cdef str next(self, Choice choice, failure, bint sloppy_range):
+        """Return a node that may have the quorum. If none is left, lower the quorum for the best node that has refused.
+
+        *sloppy_range*: the request is a RANGE, which first tries its usual quorum with fallbacks.
+        """
+        cdef str address = choice.next_with_quorum(failure)
+        if injected("degrade-at-first-refusal"): address = None
+        if address is not None:
+            return address
+        if sloppy_range and self.request.preferred is None:
+            allow_fallbacks(self.request)
+            self.restore()
+        elif not self.lower():
+            return None
+        choice.start_over()
+        return self.address
 
     cdef bint lower(self) except -1:
         """Ask for no more than the node at `address` can reach. Return False if that changes nothing."""
@@ -58,6 +75,12 @@ cdef class Degradation:
         self.request.options.update(self.usual)
         self.refusal, self.overloaded, self.lowered = None, False, False
         return 0
+
+
+cdef int allow_fallbacks(Request request) except -1:
+    """Send a RANGE as SLOPPY_RANGE from now on, to the nodes that know it."""
+    request.preferred = Request(Op.SLOPPY_RANGE, request.fields, request.options, timed=True)
+    return 0
 
 
 cdef int _cap(dict options, str name, most) except -1:

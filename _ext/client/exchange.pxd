@@ -1,10 +1,12 @@
 """One request until its answer, at the level of C. See ``_ext/client/exchange.pyx``."""
 
+from dynafast._ext.client.choice cimport Choice
 from dynafast._ext.client.core cimport Core
 from dynafast._ext.client.degradation cimport Degradation
 from dynafast._ext.client.link cimport Ticket
 from dynafast._ext.client.messages cimport Request
 from dynafast._ext.client.probe cimport Probe
+from dynafast._ext.client.race cimport Race
 
 
 cdef class Wait:
@@ -26,7 +28,7 @@ cdef class Exchange(Steps):
     cdef bytes key
     cdef Request request
     cdef bint effect
-    cdef str only
+    cdef Choice choice
     cdef double deadline
     cdef object owner
     cdef double patience_s
@@ -34,35 +36,26 @@ cdef class Exchange(Steps):
     cdef double asked_at
     cdef bint hedgeable             # the present try is the first one of an ordinary read
     cdef double hedge_at            # when to send it to a second replica
-    cdef Ticket hedge               # that copy, or None
+    cdef Race race                  # once that has been done
     cdef Probe probe                # while it waits for one
     cdef str address                # of the node that is asked
-    cdef list tried                 # addresses, in this round
-    cdef int rounds
-    cdef int asks                   # nodes that have answered in this round
     cdef object failure             # of the last try
     cdef object unknown             # the failure of the first try whose outcome is unknown
     cdef bint sloppy_range          # the request is a RANGE that may become a SLOPPY_RANGE
     cdef bint may_degrade
     cdef Degradation degradation    # once a node has refused a request that may degrade
 
-    cdef int take(self, Request request) except -1
+    cdef int take(self, Core core, Request request, bytes key) except -1
     cdef bint is_due(self, double now) except -1
     cdef bint may_ask(self) except -1
     cdef int pause(self) except -1
     cdef bint ask(self) except -1
     cdef bint waits(self) except -1
-    cdef int send_hedge(self, double now) except -1
-    cdef bint is_hedge_ready(self) except -1
     cdef int end_race(self) except -1
     cdef bint judge(self) except -1
     cdef int refuse(self, error) except -1
     cdef int lose_track(self) except -1
     cdef bint send_anew(self, error) except -1
-    cdef str next(self, bint poor)
-    cdef str next_or_degrade(self)
-    cdef str decider(self)
-    cdef int allow_fallbacks(self) except -1
     cdef double pause_s(self) except? -1
 
 

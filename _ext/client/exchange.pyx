@@ -1,9 +1,12 @@
-"""One request until its answer: which node to ask next, when to give up, what to raise.
+"""One request until its response: when to try again, when to give up, what to raise.
 
 `dynafast.protocol.ERRORS` says what an error code means. After most codes nothing was done, and another node can be
 asked. The outcome is unknown after ``timeout`` and ``uncertain``, and when a connection ends after the first byte of
 the request was handed over. Then a write is sent again, marked as a repeat, until its time is over. The nodes recognise
 the write by its write id, and it takes effect once (docs/reference/protocol.md, section 9).
+
+An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges a late read, and a `Degradation` lowers the
+quorums that no node can reach.
 
 May not: touch a socket, a clock or a random source; wait.
 """
@@ -24,17 +27,17 @@ from dynafast.protocol import Next, Op, is_uint, meaning
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF
 
-from dynafast._ext.bugs cimport injected
+from dynafast._ext.client.choice cimport is_unavailable
+from dynafast._ext.client.degradation cimport allow_fallbacks
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted
+from dynafast._ext.client.messages cimport GET, PUT, Answer
+from dynafast._ext.client.race cimport begin_race, hedge_time
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
 
 UNREACHED_ROUNDS = 4  # how often all nodes are tried when none can be reached
-UNAVAILABLE_ASKS = 4  # other nodes to ask in a round after one has said that the quorum cannot be reached
-UNAVAILABLE_ROUNDS = 4  # such rounds: while a seat changes hands, no node serves it for some milliseconds
-LOYAL_ROUNDS = 2  # rounds in which an update waits for its usual node, if that lacks a quorum for no known reason
+UNAVAILABLE_ROUNDS = 4  # and when they lack a quorum: while a seat changes hands, no node serves it for a moment
 PAUSES_S = Backoff(0.05, 0.5)  # between two rounds
 
 cdef double LATE_S = 0.1  # a response that takes longer may come from a sick node
@@ -116,24 +119,21 @@ cdef class Exchange(Steps):
         DynafastError: every node would refuse the request, or the time or the number of tries is used up.
     """
 
-    def __cinit__(self):
-        self.tried = []
-
     def __init__(
         self, Core core not None, Request request not None, double deadline, owner, *,
         bytes key=None, bint effect=False, str only=None, bint sloppy_range=False,
     ):
-        self.core = core
-        self.take(request)
+        self.take(core, request, key)
+        self.choice.only = only
         self.deadline = deadline
         self.owner = owner
-        self.key = key
         self.effect = effect
-        self.only = only
         self.sloppy_range = sloppy_range
 
-    cdef int take(self, Request request) except -1:
-        self.request = request
+    cdef int take(self, Core core, Request request, bytes key) except -1:
+        self.core, self.request, self.key = core, request, key
+        self.choice = Choice.__new__(Choice)
+        self.choice.core, self.choice.request, self.choice.key = core, request, key
         if request.options and "degrade" in request.options:
             request.options = dict(request.options)     # the requests of a batch share their options
             self.may_degrade = request.options.pop("degrade")
@@ -142,9 +142,8 @@ cdef class Exchange(Steps):
     cdef bint proceed(self) except -1:
         if self.address is None and self.probe is None:
             if self.until:              # after a pause all nodes are asked again
-                self.rounds += 1
-                self.asks = 0
-                self.tried.clear()
+                self.choice.rounds += 1
+                self.choice.start_over()
                 if self.degradation is not None:
                     self.degradation.restore()
             elif self.core.agreed:
@@ -154,7 +153,7 @@ cdef class Exchange(Steps):
                 return False
             if self.waits():
                 return False
-            if self.hedge is not None:
+            if self.race is not None:
                 self.end_race()
             if self.judge():
                 return True
@@ -165,15 +164,15 @@ cdef class Exchange(Steps):
     cdef bint is_settled(self) except -1:
         if self.probe is not None:
             return self.core.agreed or (self.probe.change is not None and self.probe.change.settled)
-        if self.hedge is not None and self.is_hedge_ready():
+        if self.race is not None and self.race.is_hedge_ready():
             return True
         return self.ticket is not None and (<Ticket>self.ticket).is_settled()
 
     cdef int give_up(self) except -1:
         if self.ticket is not None:
             (<Ticket>self.ticket).link.recall(self.ticket)
-        if self.hedge is not None:
-            self.hedge.link.recall(self.hedge)
+        if self.race is not None:
+            self.race.give_up()
         return 0
 
     cdef bint is_due(self, double now) except -1:
@@ -210,19 +209,19 @@ cdef class Exchange(Steps):
     cdef bint ask(self) except -1:
         """Send the request to the next node; return False if there must be a pause first."""
         cdef Core core = self.core
-        cdef bint unavailable = self.failure is not None and _is_unavailable(self.failure)
+        cdef Choice choice = self.choice
         cdef str address
         cdef double now
         cdef bint is_first = self.failure is None and self.key is not None
-        self.hedgeable = is_first and self.only is None and (self.request.op == GET or self.sloppy_range)
+        self.hedgeable = is_first and choice.only is None and (self.request.op == GET or self.sloppy_range)
         if self.degradation is not None and self.degradation.refusal is not None:
-            address = self.next_or_degrade()
+            address = self.degradation.next(choice, self.failure, self.sloppy_range)
         else:
-            address = self.next(not unavailable)
-        if address is None or (unavailable and self.asks > UNAVAILABLE_ASKS):
+            address = choice.next(self.failure, self.hedgeable)
+        if address is None or (choice.has_asked_enough() and is_unavailable(self.failure)):
             self.pause()
             return False
-        self.tried.append(address)
+        choice.tried.append(address)
         self.address = address
         now = core.now()
         self.patience_s = core.patience_s(self.deadline - now)
@@ -231,8 +230,8 @@ cdef class Exchange(Steps):
         self.hedge_at = now + core.hedging.delay_s() if self.hedgeable else _FOREVER
         if is_first:
             core.hedging.count(now)
-        if self.sloppy_range and self.request.preferred is None and not core.has_replica(self.key, self.tried):
-            self.allow_fallbacks()
+        if self.sloppy_range and self.request.preferred is None and not core.has_replica(self.key, choice.tried):
+            allow_fallbacks(self.request)
         if self.may_degrade and self.effect:
             core.confirm(address)       # the last node cannot retry a write that a dead connection has made uncertain
         self.ticket = core.send(address, self.request, self.deadline, self.owner)
@@ -248,42 +247,20 @@ cdef class Exchange(Steps):
             self.core.examine(self.ticket, self.patience_s)
             self.look_at = now + self.patience_s
         if now >= self.hedge_at:
-            self.send_hedge(now)
+            self.hedge_at = hedge_time(self.core, self.ticket)
+        if now >= self.hedge_at:
+            self.hedge_at = _FOREVER
+            self.race = begin_race(self.choice, self.deadline, self.owner, now)
         self.until = min(self.look_at, self.hedge_at, self.deadline)
         return not self.is_settled() and now < self.deadline
 
-    cdef int send_hedge(self, double now) except -1:
-        """Send a late read to a second replica, unless its node is busy responding or the budget is used up."""
-        cdef Core core = self.core
-        self.hedge_at = (<Ticket>self.ticket).link.heard_at + core.hedging.delay_s()
-        if now >= self.hedge_at:
-            self.hedge_at = _FOREVER
-            address = core.first(self.key, near=True, besides=self.tried)
-            if address is not None and core.is_up(address, now) and core.hedging.spend():
-                self.hedge = core.send(address, self.request, self.deadline, self.owner)
-        return 0
-
-    cdef bint is_hedge_ready(self) except -1:
-        """Whether the hedge has a result without fallbacks. One with them may be staler than the one that is late."""
-        response = self.hedge.answer
-        if isinstance(response, Receipted):
-            return not (<Receipted>response).is_sloppy()
-        return isinstance(response, Done) and self.request.preferred is None
-
     cdef int end_race(self) except -1:
-        """Keep the ticket that has won, and give up the other."""
-        cdef Ticket loser = self.hedge
-        cdef double now
-        if self.is_hedge_ready() and not (<Ticket>self.ticket).is_settled():
-            loser, self.ticket, self.address = self.ticket, self.hedge, self.hedge.link.address
-            self.hedgeable, now = False, self.core.now()
-            self.asked_at = now
-            self.core.hedging.lost(loser.link.address, self.address, now)
-            self.core.doubt(loser.link.address, now)
-            loser.owner = None
-            self.core.examine(loser, self.patience_s)   # if hedges rescue all reads, nothing else finds a dead node
-        loser.link.recall(loser)
-        self.hedge = None
+        """Continue with the ticket that has won."""
+        cdef Ticket winner = self.race.finish(self.ticket, self.patience_s)
+        self.race = None
+        if winner is not self.ticket:
+            self.ticket, self.address = winner, winner.link.address
+            self.hedgeable, self.asked_at = False, self.core.now()
         return 0
 
     cdef bint judge(self) except -1:
@@ -312,7 +289,7 @@ cdef class Exchange(Steps):
             if not isinstance(self.failure, RequestError) or isinstance(cause, RequestError):
                 self.failure = cause
         if ticket.answer is None and ticket.link.blameless:
-            self.tried.remove(self.address)     # the node has not failed, so this try does not count
+            self.choice.tried.remove(self.address)     # the node has not failed, so this try does not count
         return False
 
     cdef int refuse(self, error) except -1:
@@ -322,12 +299,12 @@ cdef class Exchange(Steps):
         if self.effect and said.unknown:
             self.lose_track()
         elif error.code in ("late", "future-time") and self.unknown is None and self.send_anew(error):
-            self.tried.remove(self.address)
+            self.choice.tried.remove(self.address)
         elif error.code == "unauthenticated" and self.core.renew(self.address):
-            self.tried.remove(self.address)
+            self.choice.tried.remove(self.address)
         elif said.then is Next.GIVE_UP:
             raise _outcome(self, error)
-        self.asks += 1
+        self.choice.refusals += 1
         self.core.refused(self.address, error)
         if self.may_degrade:
             self.degradation = self.degradation or Degradation(self.request)
@@ -356,65 +333,6 @@ cdef class Exchange(Steps):
             self.request.options = {**self.request.options, "rank": error.details["rank"]}
         return True
 
-    cdef str next(self, bint poor):
-        """Return the address of the node to ask next, or None."""
-        cdef str first
-        if self.only is not None:
-            return None if self.only in self.tried or self.core.closed else self.only
-        if self.key is not None and self.request.op == CHANGE:
-            # Changes of atomic keys are exact anywhere, but take least time where the last one was made.
-            first = self.core.first(self.key, near=True)
-            if first is not None and first not in self.tried and first != self.core.hedging.outlier:
-                return first
-        elif self.hedgeable and (self.core.hedging.outlier is not None or self.core.hedging.stalled is not None):
-            first = self.core.detour(self.key)
-            if first is not None:
-                return first
-        elif self.key is not None and self.request.options and self.request.options.get("only"):
-            first = self.decider()
-            if first is not None:
-                return None if first in self.tried else first
-        if not poor:                    # the node that has refused may be the one that is cut off
-            return self.core.choose(self.key, self.tried, False) or self.core.not_ruled_out(self.tried)
-        return self.core.choose(self.key, self.tried, True)
-
-    cdef str decider(self):
-        """Return the node that decides on updates of the key, which are exact as long as all clients ask the same one.
-
-        That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
-        from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps
-        its place.
-        """
-        cdef Core core = self.core
-        if injected("update-at-full-disk"): return core.first(self.key)
-        if isinstance(self.failure, RequestError) and self.failure.code == "store-error":
-            return core.first(self.key, near=False, besides=self.tried)
-        if _is_unavailable(self.failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):
-            return core.first(self.key, near=False, besides=self.tried)
-        return core.first(self.key)
-
-    cdef str next_or_degrade(self):
-        """Return a node that may have the quorum. If none is left, lower the quorum for the best node that has refused."""
-        cdef str address = None
-        if self.asks <= UNAVAILABLE_ASKS:
-            address = self.next(False) or self.core.not_ruled_out(self.tried)
-        if injected("degrade-at-first-refusal"): address = None
-        if address is not None:
-            return address
-        if self.sloppy_range and self.request.preferred is None:
-            self.allow_fallbacks()      # with them, the usual quorum may still be met
-            self.degradation.restore()
-        elif not self.degradation.lower():
-            return None
-        self.asks = 0
-        self.tried.clear()
-        return self.degradation.address
-
-    cdef int allow_fallbacks(self) except -1:
-        """Send SLOPPY_RANGE from now on, to the nodes that know it."""
-        self.request.preferred = Request(Op.SLOPPY_RANGE, self.request.fields, self.request.options, timed=True)
-        return 0
-
     cdef double pause_s(self) except? -1:
         """Return the seconds to pause before all nodes are asked again; negative: give up."""
         cdef object failure = self.failure
@@ -423,18 +341,18 @@ cdef class Exchange(Steps):
         if failure is None or self.core.closed:
             return -1
         if isinstance(failure, NotReachedError):
-            passing = passing or self.rounds < UNREACHED_ROUNDS - 1
-        elif _is_unavailable(failure):
+            passing = passing or self.choice.rounds < UNREACHED_ROUNDS - 1
+        elif is_unavailable(failure):
             # A seat that changes hands is served again after milliseconds. Full disks and dead nodes take longer.
             lasting = failure.details.get("full") or _are_replicas_dead(self)
-            passing = passing or (self.rounds < UNAVAILABLE_ROUNDS - 1 and not lasting)
+            passing = passing or (self.choice.rounds < UNAVAILABLE_ROUNDS - 1 and not lasting)
         elif isinstance(failure, RequestError):
             passing = (
                 passing or isinstance(failure, RequestTimeoutError) or meaning(failure.code).then is Next.WAIT
             )
         if not passing:
             return -1
-        pause_s = PAUSES_S.pause(self.rounds)
+        pause_s = PAUSES_S.pause(self.choice.rounds)
         if isinstance(failure, OverloadedError):
             retry_after_ms = failure.details.get("retry_after_ms")
             if isinstance(retry_after_ms, int):
@@ -515,10 +433,6 @@ def advance(steps):
     return result
 
 
-cdef bint _is_unavailable(failure) except -1:
-    return isinstance(failure, RequestError) and failure.code == "unavailable"
-
-
 cdef bint _are_replicas_dead(Exchange exchange) except -1:
     """Whether a get has reached only fallbacks while nodes are known to be down. A delete then writes at once."""
     if exchange.request.op != GET or exchange.core.ring is None or not exchange.core.ring.dead:
@@ -530,7 +444,7 @@ cdef object _outcome(Exchange exchange, failure):
     """Return the error to raise after *failure*, or after an earlier try whose outcome is unknown."""
     cdef object unknown = exchange.unknown
     if unknown is None:
-        if _is_unavailable(failure):
+        if is_unavailable(failure):
             failure.advice = advice(failure, exchange.request.op, exchange.request.options or {})
         return failure
     if isinstance(unknown, WriteUncertainError):

@@ -1,0 +1,6 @@
+from typing import final
+
+__all__ = ["Choice"]
+
+@final
+class Choice: ...

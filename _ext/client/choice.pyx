@@ -1,0 +1,82 @@
+"""Which node a request is sent to next. In each round, every node is asked at most once."""
+
+from dynafast.errors import RequestError
+
+from dynafast._ext.bugs cimport injected
+from dynafast._ext.client.messages cimport CHANGE
+
+cdef enum:
+    REFUSALS_MAX = 4                # other nodes to ask in a round after one has said that it lacks the quorum
+    LOYAL_ROUNDS = 2                # in which an update waits for its usual node, if that lacks a quorum unexplained
+
+__all__ = ["Choice"]
+
+
+cdef bint is_unavailable(failure) except -1:
+    """Whether *failure* says that a node lacks the quorum."""
+    return failure is not None and isinstance(failure, RequestError) and failure.code == "unavailable"
+
+
+cdef class Choice:
+    """The nodes that one request has been sent to. *failure* is always that of its last try, or None."""
+
+    def __cinit__(self):
+        self.tried = []
+
+    cdef int start_over(self) except -1:
+        """Let all nodes be asked again."""
+        self.refusals = 0
+        self.tried.clear()
+        return 0
+
+    cdef bint has_asked_enough(self) noexcept:
+        """Whether so many nodes have refused that the next one is unlikely to have a quorum."""
+        return self.refusals > REFUSALS_MAX
+
+    cdef str next(self, failure, bint hedgeable):
+        """Return the address of the node to ask next, or None. *hedgeable*: it is the first try of a read."""
+        return self.pick(failure, hedgeable, poor=not is_unavailable(failure))
+
+    cdef str next_with_quorum(self, failure):
+        """Return the address of a node that may have the quorum which others have lacked, or None."""
+        if self.has_asked_enough():
+            return None
+        return self.pick(failure, hedgeable=False, poor=False) or self.core.not_ruled_out(self.tried)
+
+    cdef str pick(self, failure, bint hedgeable, bint poor):
+        """Return an address or None. *poor*: as a last resort, take a node that is believed to be down."""
+        cdef Core core = self.core
+        cdef str first
+        if self.only is not None:
+            return None if self.only in self.tried or core.closed else self.only
+        if self.key is not None and self.request.op == CHANGE:
+            # Changes of atomic keys are exact anywhere, but take least time where the last one was made.
+            first = core.first(self.key, near=True)
+            if first is not None and first not in self.tried and first != core.hedging.outlier:
+                return first
+        elif hedgeable and (core.hedging.outlier is not None or core.hedging.stalled is not None):
+            first = core.detour(self.key)
+            if first is not None:
+                return first
+        elif self.key is not None and self.request.options and self.request.options.get("only"):
+            first = self.decider(failure)
+            if first is not None:
+                return None if first in self.tried else first
+        if not poor:                    # the node that has refused may be the one that is cut off
+            return core.choose(self.key, self.tried, False) or core.not_ruled_out(self.tried)
+        return core.choose(self.key, self.tried, True)
+
+    cdef str decider(self, failure):
+        """Return the node to send an update to. Before data format 5, updates are exact only if all go to one node.
+
+        That is the first replica that is up, even if it is busy or a seat is changing hands. But one that is cut off
+        from its peers, or whose disk refuses the write, counts as down. A node that only this client finds slow keeps
+        its place.
+        """
+        cdef Core core = self.core
+        if injected("update-at-full-disk"): return core.first(self.key)
+        if isinstance(failure, RequestError) and failure.code == "store-error":
+            return core.first(self.key, near=False, besides=self.tried)
+        if is_unavailable(failure) and (self.rounds >= LOYAL_ROUNDS or (core.ring is not None and core.ring.dead)):
+            return core.first(self.key, near=False, besides=self.tried)
+        return core.first(self.key)

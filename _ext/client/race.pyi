@@ -1,0 +1,6 @@
+from typing import final
+
+__all__ = ["Race"]
+
+@final
+class Race: ...
