@@ -413,6 +413,7 @@ class Client(Lifecycle):
         prefix: bytes | str = b"",
         *,
         cursor: bytes | None = None,
+        values: bool = True,
         atomic: bool = False,
         items: bool | None = None,
         r: int | None = None,
@@ -422,14 +423,12 @@ class Client(Lifecycle):
 
         With a *cursor* of an earlier scan with the same prefix, resume from there. Any node takes it, at any later
         time, also when nodes have come or gone. With *atomic*, atomic keys come too, by names that `restore_many`
-        takes. So do the *items* of sorted maps; None: if atomic keys do.
+        takes. So do the *items* of sorted maps; None: if atomic keys do. Without *values*, the results are empty.
         """
         r = self._defaults.r if r is None else r
+        read = partial(Call.items, prefix=prefix, values=values, atomic=atomic, with_items=items, r=r, timeout=timeout)
         while True:
-            begin = partial(
-                Call.items, prefix=prefix, cursor=cursor, atomic=atomic, with_items=items, r=r, timeout=timeout
-            )
-            page, cursor = self._run(begin)
+            page, cursor = self._run(partial(read, cursor=cursor))
             yield page, cursor
             if cursor is None:
                 return

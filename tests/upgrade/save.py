@@ -140,7 +140,8 @@ def save(target: Path) -> None:
         if atomic:
             export = [sys.executable, "-m", "dynafast", "export", "--at", node.address]
             subprocess.run([*export, target / "export.dynafast"], check=True)
-            subprocess.run([*export, "--format", "jsonl", target / "export.jsonl"], check=True)
+            if dynafast.__version__ != "0.1.0":  # which has one format
+                subprocess.run([*export, "--format", "jsonl", target / "export.jsonl"], check=True)
         node.kill()  # the last writes stay in the write-ahead log
         with tarfile.open(target / "data.tar.xz", "w:xz") as archive:
             archive.add(node.folder / "data", "data", filter=anonymous)

@@ -116,6 +116,7 @@ class ScanCalls(AtomicCalls):
         *,
         r: int | None,
         timeout: float | timedelta | None,
+        values: bool = True,
         atomic: bool = False,
         with_items: bool | None = None,
     ) -> Generator[Step, Any, tuple[list[tuple[bytes, GetResult]], bytes | None]]:
@@ -123,7 +124,7 @@ class ScanCalls(AtomicCalls):
 
         *with_items*: whether the items of these keys come too, under their stored keys; None: if *atomic* keys do.
         """
-        scan = partial(self._scan, prefix, cursor, r, timeout, atomic=atomic, values=True)
+        scan = partial(self._scan, prefix, cursor, r, timeout, atomic=atomic, values=values)
         if not (atomic or with_items):
             found, cursor, replicas = yield from scan()
         else:
@@ -131,8 +132,9 @@ class ScanCalls(AtomicCalls):
                 found, cursor, replicas = yield from scan(items=with_items is not False)
             except BadRequestError:  # a node of an earlier release does not know the option, and has no items
                 found, cursor, replicas = yield from scan()
-        page = listed_results(found, replicas, self._resolver)
-        return ((yield from self._with_atomic(page, timeout)) if atomic else page), cursor
+        rows = found if values else [[key, [], None] for key in _checked_keys(found)]
+        page = listed_results(rows, replicas, self._resolver)
+        return ((yield from self._with_atomic(page, timeout)) if atomic and values else page), cursor
 
     def atomic_page(
         self, prefix: bytes | str, cursor: bytes | None, *, timeout: float | timedelta | None
