@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from statistics import median
 
 import matplotlib as mpl
 
@@ -70,24 +69,6 @@ def histogram(path: Path, histograms: Mapping[str, Histogram], *, title: str, bi
     axes.set_xscale("log")
     axes.set_yscale("log")
     _finish(path, axes, x="ms", y="requests", title=title)
-
-
-def bars(path: Path, groups: Mapping[str, Mapping[str, Sequence[float]]], *, x: str) -> None:
-    """Draw one bar for each named series of each group: its median, with whiskers to its extremes."""
-    _, axes = pyplot.subplots(figsize=(7, 3.5))
-    colours: dict[str, str] = {}
-    for row, series in enumerate(groups.values()):
-        height = 0.8 / len(series)
-        for place, (name, values) in enumerate(series.items()):
-            middle, label = median(values), None if name in colours else name
-            colour = colours.setdefault(name, f"C{len(colours)}")
-            whiskers = [[middle - min(values)], [max(values) - middle]]
-            axes.barh(row - 0.4 + height * (place + 0.5), middle, height, xerr=whiskers, color=colour, label=label)
-    axes.set_yticks(range(len(groups)), list(groups))
-    axes.invert_yaxis()
-    axes.xaxis.set_major_formatter("{x:,.0f}")
-    axes.grid(visible=False, axis="y")
-    _finish(path, axes, x=x, y="", title="")
 
 
 def _finish(path: Path, axes: Axes, *, x: str, y: str, title: str) -> None:

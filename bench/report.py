@@ -12,16 +12,14 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
-from bench import sla_sick
+from bench import headline, sla_sick
 from bench.failover import command as failover
 from bench.machine import hardware, sentence
 from bench.output import table
 from bench.paper import command as paper
 from bench.peers import command as peers
-from bench.peers import systems
-from bench.peers.targets import Sample
 from bench.shop import results as shop
 
 ROOT = Path(__file__).parents[1]
@@ -36,21 +34,6 @@ SECTION = re.compile(r"(?P<begin><!-- bench: (?P<name>[\w-]+) -->\n).*?(?P<end><
 UNMEASURED = "Not measured for this version: `make bench` does so."
 
 Found = Mapping[str, Any]  # the content of a results file
-
-# The README's comparisons: what is measured, dynafast, the other store, and the load. Valkey shows where it loses.
-COMPARED = (
-    ("one node, SET", systems.ONE, systems.VALKEY, "SET"),
-    ("one node, pipelined SET", systems.ONE, systems.VALKEY, "SET, pipeline 16"),
-    ("one node, SET, both on RocksDB", systems.ONE, systems.KVROCKS, "SET"),
-    ("three nodes, ordinary put", systems.THREE, systems.ETCD, "put"),
-    ("three nodes, atomic get", systems.ATOMIC, systems.ETCD, "get"),
-)
-CHART = "bench/results/headline.svg"
-
-
-class _Comparison(NamedTuple):
-    title: str
-    rounds: Mapping[str, Sequence[Sample]]  # by the store's name; dynafast comes first
 
 
 def _sustained(found: Found) -> str:
@@ -114,82 +97,12 @@ def _read(name: str, results: Path) -> list[Found]:
     return sorted(found, key=lambda one: [list(paper.EXPERIMENTS).index(name) for name in one.get("experiments", ())])
 
 
-def _comparisons(found: Found) -> Iterator[_Comparison]:
-    """Yield those of `COMPARED` that have the same winner in every round."""
-    for title, ours, theirs, measure in COMPARED:
-        ran = [found["systems"].get(system.label(found["keys"]), {}).get(measure, ()) for system in (ours, theirs)]
-        if not all(rounds and all(rounds) for rounds in ran):  # left out, or failed in some round
-            continue
-        if len({one["rate"] > other["rate"] for one, other in zip(*ran, strict=True)}) == 1:
-            yield _Comparison(title, {"dynafast": ran[0], theirs.name.partition(",")[0]: ran[1]})
-
-
-def _throughput(found: Found) -> str:
-    rows, limited = [], set()
-    for title, rounds in _comparisons(found):
-        (_, ours), (other, theirs) = ((name, peers.middle(each, "rate")) for name, each in rounds.items())
-        rows.append([title, f"{ours:,.0f}", f"{other}: {theirs:,.0f}"])
-        limited |= {name for name, each in rounds.items() if (peers.middle(each, "client_cores") or 0) >= peers.BUSY}
-    notes = [f"Each store has {found['keys']:,} keys and syncs every write."]
-    if limited:
-        notes.append(f"The benchmark's client may have been the bottleneck for {' and '.join(sorted(limited))}.")
-    if len(rows) < len(COMPARED):
-        notes.append(f"{len(COMPARED) - len(rows)} of {len(COMPARED)} comparisons had no clear result.")
-    chart = f"![Requests per second, with the range of the rounds]({CHART})"
-    return "\n\n".join([table(["requests per second", "dynafast", "other store"], rows), chart, " ".join(notes)])
-
-
-def _chart(found: Found) -> None:
-    from bench import plot  # matplotlib is slow to import
-
-    rates = {
-        title: {name: [one["rate"] or 0.0 for one in each] for name, each in rounds.items()}
-        for title, rounds in _comparisons(found)
-    }
-    plot.bars(ROOT / CHART, rates, x="requests per second: median, lowest and highest round")
-
-
-def _capacity(found: Found) -> str:
-    return (
-        f"With more data than memory, three nodes serve at most {found['capacity']:,.0f} requests per second, "
-        "half of them writes."
-    )
-
-
-def _failures(found: Found) -> str:
-    head = ["longest pause", "node killed", f"node cut off for {found['cut_s']:g} s", "acknowledged writes lost"]
-    rows = [
-        [
-            row["system"],
-            *(f"{row[f'{phase}: pause s']:.2f} s" for phase in ("killed", "cut off")),
-            f"{row['writes lost']:,} of {row['acknowledged']:,}",
-        ]
-        for row in found["rows"]
-    ]
-    return (
-        f"{table(head, rows)}\n\nIn this table, every store has its default settings. "
-        "dynafast is reached with its own Python client, unless a row names another."
-    )
-
-
-def _shop(found: Found) -> str:
-    return (
-        f"What {found['visitors']} visitors of a [Django shop](docs/reference/benchmarks.md#a-web-shop) see around a "
-        f"fault of {found['fault_s']:g} s. Redis runs with Sentinel. A slow page takes over {shop.SLOW_S:g} s. Lost or "
-        f"revived logins and wrong carts are listed wherever there were any.\n\n{shop.summary(found['rows'])}"
-    )
-
-
 def _headline(results: Path) -> Iterator[str]:
     """Yield the paragraphs of the README's figures."""
-    commits: dict[str, dict[str, None]] = {}  # by hardware
-    for name, render in (("shop", _shop), ("peers", _throughput), ("sustained", _capacity), ("failover", _failures)):
+    for name, render in (("shop", headline.availability), ("peers", headline.speed)):
         for found in _read(name, results):
-            commits.setdefault(hardware(found["machine"]), {})[found["machine"]["commit"]] = None
             yield render(found)
-    if commits:
-        sources = (f"Commit{'s' * (len(each) > 1)} {', '.join(each)} on {where}" for where, each in commits.items())
-        yield f"{'. '.join(sources)}, shared by all servers and clients."
+            yield f"Commit {found['machine']['commit']} on {hardware(found['machine'])}, for all servers and clients."
 
 
 def _paragraphs(name: str, results: Path) -> Sequence[str]:
@@ -228,8 +141,6 @@ def run(arguments: Sequence[str]) -> int:
         page.write_text(text, encoding="utf-8")
         for name in missing:
             print(f"{page.relative_to(ROOT)}: no results for {name}", file=sys.stderr)
-    for found in _read("peers", RESULTS):
-        _chart(found)
     for found in _read("paper", RESULTS):
         paper.plots(RESULTS, "paper", found["experiments"])
     return 0

@@ -24,7 +24,7 @@ from bench.load import LoadError
 from bench.output import save
 from bench.shop import results
 from bench.shop.outages import OUTAGES, Outage, Site
-from bench.shop.stores import STORES, RedisSentinel, Store
+from bench.shop.stores import STORES, Dynafast, RedisSentinel, Store
 from bench.shop.visitors import Browser, Visitor
 
 ROOT = Path(__file__).parents[2]
@@ -46,17 +46,16 @@ def measure(outage: Outage, kind: type[Store], fault_s: float, logs: Path | None
         for machine in site.web:
             stack.callback(machine.stop)  # gunicorn's worker would outlive a kill
         site.store.start(outage.zones)
-        one, two = _open_shop(site, degrade=outage.degrade)
+        one, two = _open_shop(site)
         visitors = [Visitor(f"v{number}", *((one, two) if number % 2 else (two, one))) for number in range(VISITORS)]
         began, ended = _visit(site, outage, visitors, fault_s)
         return {"fault": outage.title, "store": kind.name, **results.figures(visitors, outage, began, ended)}
 
 
-def _open_shop(site: Site, *, degrade: bool) -> list[str]:
+def _open_shop(site: Site) -> list[str]:
     """Start the web servers, and return their addresses once they serve."""
     variables = site.store.environment() | {
         "SHOP_SECRET": secrets.token_hex(),
-        "SHOP_DEGRADE": "yes" if degrade else "no",
         "SHOP_HOSTS": ",".join(machine.address for machine in site.web),
     }
     gunicorn = [sys.executable, "-m", "gunicorn", f"--pythonpath={EXAMPLE},{ROOT}", f"--threads={2 * VISITORS}"]
@@ -105,7 +104,7 @@ def _keep_logs(machines: Sequence[Machine], directory: Path) -> None:
 
 def run(arguments: list[str]) -> int:
     """Run the command. The status is 1 if a row could not be measured, or dynafast has missed a target."""
-    faults_named, stores_named = {one.name: one for one in OUTAGES}, {one.name.lower(): one for one in STORES}
+    faults_named, stores_named = {one.name: one for one in OUTAGES}, {"dynafast": Dynafast, "redis": RedisSentinel}
     parser = argparse.ArgumentParser(prog="python -m bench shop", description=__doc__)
     names = [*faults_named, *stores_named]
     parser.add_argument("--only", action="append", default=[], choices=names, help="a fault or a store; repeatable")
@@ -116,13 +115,15 @@ def run(arguments: list[str]) -> int:
     options = parser.parse_args(arguments)
     usual, fault_s = (OUTAGES[:1], QUICK_S) if options.quick else (OUTAGES, FAULT_S)
     outages = [one for name, one in faults_named.items() if name in options.only] or usual
-    stores = [one for name, one in stores_named.items() if name in options.only] or STORES
+    kinds = tuple(one for name, one in stores_named.items() if name in options.only) or (Store,)
+    stores = [one for one in STORES if issubclass(one, kinds)]
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
     if RedisSentinel in stores and shutil.which("redis-server") is None:
         parser.error("redis-server is not installed: install it, or pass --only dynafast")
 
-    rows, chosen = [], [(outage, store) for outage in outages for store in stores]
+    chosen = [(one, store) for one in outages for store in stores if one.needs_degrade or not store.writes_alone]
+    rows = []
     pool = ProcessPoolExecutor(options.jobs, multiprocessing.get_context("spawn"), max_tasks_per_child=1)
     try:
         jobs = [pool.submit(measure, outage, store, fault_s, options.logs) for outage, store in chosen]

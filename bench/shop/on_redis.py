@@ -18,7 +18,7 @@ from redis.retry import Retry
 from redis.sentinel import Sentinel
 
 RETRY_S, PAUSE_S = 5.0, 0.1
-WAIT_MS = 800
+WAIT_REPLICAS, WAIT_MS = int(os.environ["SHOP_WAIT_REPLICAS"]), 800
 ATTEMPT: dict[str, Any] = {"socket_timeout": 1.0, "socket_connect_timeout": 0.5, "retry": Retry(NoBackoff(), 0)}
 
 addresses = [(host, 26379) for host in os.environ["SHOP_SENTINELS"].split(",")]
@@ -42,11 +42,11 @@ def retried(command: Callable[[], Any]) -> Any:
 
 
 def written(queue: Callable[[Any], Any]) -> Any:
-    """Run the commands that *queue* adds to a pipeline, until a replica has them too. Return the first result."""
+    """Run the commands that *queue* adds to a pipeline, until enough replicas have them. Return the first result."""
 
     def write() -> Any:
-        first, *_, replicas = queue(primary.pipeline(transaction=False)).wait(1, WAIT_MS).execute()
-        if not replicas:
+        first, *_, replicas = queue(primary.pipeline(transaction=False)).wait(WAIT_REPLICAS, WAIT_MS).execute()
+        if replicas < WAIT_REPLICAS:
             raise redis.TimeoutError("no replica has confirmed the write")
         return first
 

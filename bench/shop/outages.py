@@ -32,6 +32,7 @@ class Outage(NamedTuple):
         name: for ``--only``.
         fault: lasts for a ``with`` block.
         grace_s: no page may fail that is requested so long after the fault began, or later.
+        needs_degrade: dynafast serves all visitors only with ``degrade``. Both stores also run with lower quorums.
         sick: the target for the latency applies.
     """
 
@@ -41,7 +42,7 @@ class Outage(NamedTuple):
     grace_s: float = 0.0
     machines: int = 3
     zones: Sequence[str] = ()
-    degrade: bool = False
+    needs_degrade: bool = False
     sick: bool = False
     small_disk: bool = False
 
@@ -130,8 +131,8 @@ OUTAGES = (
     Outage("restart", "rolling restart", _restarted),
     Outage("two-of-five", "two of five killed", partial(_killed, count=2), DEAD_S, machines=5),
     Outage("zone", "one of two zones lost", _zone_lost, DEAD_S, machines=4, zones=("a", "a", "b", "b")),
-    Outage("two-of-three", "two of three killed, with `degrade`", partial(_killed, count=2), DEAD_S, degrade=True),
-    Outage("split", "split into two and one, with `degrade`", _split, DEAD_S, degrade=True),
+    Outage("two-of-three", "two of three killed", partial(_killed, count=2), DEAD_S, needs_degrade=True),
+    Outage("split", "split into two and one", _split, DEAD_S, needs_degrade=True),
     Outage("starved", "one of three starved of CPU", _starved, SICK_S, sick=True),
     Outage("loss", f"one of three loses {LOSS_PERCENT} % of its packets", _lossy, SICK_S, sick=True),
     Outage("narrow", f"one of three has {NARROW_KBIT_PER_S} kbit/s", _narrow, SICK_S, sick=True),

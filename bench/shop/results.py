@@ -2,11 +2,12 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any
 
 from bench.output import table
 from bench.shop.outages import KILLED, OUTAGES, SICK_S, Outage
-from bench.shop.stores import Dynafast
+from bench.shop.stores import Dynafast, DynafastAlone
 from bench.shop.visitors import Visitor
 
 SLOW_S = 0.3  # the paper's limit
@@ -39,12 +40,15 @@ def figures(visitors: Sequence[Visitor], outage: Outage, began: float, ended: fl
 
 def missed_targets(rows: Sequence[Row]) -> Iterator[str]:
     """Yield each target that dynafast has missed. A sick machine's latency is judged if a dead one's was measured."""
-    ours = {row["fault"]: row for row in rows if row["store"] == Dynafast.name}
-    dead_ms = ours.get(KILLED.title, {}).get("p99 ms")
-    for outage in OUTAGES:
-        if (row := ours.get(outage.title)) is None:
+    found = {(row["fault"], row["store"]): row for row in rows}
+    dead_ms = found.get((KILLED.title, Dynafast.name), {}).get("p99 ms")
+    for outage, store in product(OUTAGES, (Dynafast, DynafastAlone)):
+        if (row := found.get((outage.title, store.name))) is None:
             continue
-        for name in ("failed later" if outage.grace_s else "failed", *HARM):
+        counts = list(HARM)
+        if store.writes_alone or not outage.needs_degrade:
+            counts.insert(0, "failed later" if outage.grace_s else "failed")
+        for name in counts:
             if row[name]:
                 yield f"{outage.title}: {row[name]} {name}, and the target is none"
         if outage.sick and dead_ms and (row["p99 ms"] or math.inf) > max(2 * dead_ms, dead_ms + 20):
@@ -54,14 +58,3 @@ def missed_targets(rows: Sequence[Row]) -> Iterator[str]:
 def details(rows: Sequence[Row]) -> str:
     """Return all figures as a table."""
     return table(HEAD, [[row[name] for name in HEAD] for row in rows])
-
-
-def summary(rows: Sequence[Row]) -> str:
-    """Return the README's table, with a row for each fault and the stores side by side."""
-    stores = list(dict.fromkeys(row["store"] for row in rows))
-    cells: dict[str, dict[str, str]] = {}
-    for row in rows:
-        problems = [f"{row['failed']:,} of {row['pages']:,} pages failed"]
-        problems += [f"{name}: {row[name]:,}" for name in ("slow", "stale", *HARM) if row[name]]
-        cells.setdefault(row["fault"], {})[row["store"]] = "; ".join(problems)
-    return table(["fault", *stores], [[fault, *map(each.get, stores)] for fault, each in cells.items()])

@@ -15,7 +15,6 @@ MASTER = "mymaster"
 REDIS_SETTINGS = (
     "appendonly yes",
     "appendfsync always",  # as durable as dynafast's default; a primary with a full disk exits, and is replaced
-    "min-replicas-to-write 1",  # a primary that is cut off stops taking writes that it would lose
     "min-replicas-max-lag 2",  # replicas report once a second
     "repl-diskless-sync-delay 0",
 )
@@ -28,6 +27,7 @@ class Store:
 
     name: ClassVar[str]
     application: ClassVar[str]  # for gunicorn
+    writes_alone: ClassVar[bool] = False  # a single machine may acknowledge a write
 
     def __init__(self, machines: Sequence[Machine]) -> None:
         self.machines = machines
@@ -73,7 +73,7 @@ class Dynafast(Store):
             wait_for(lambda log=log: "ready " in log.read_text(), self.name)
 
     def environment(self) -> dict[str, str]:
-        return {"SHOP_NODES": ",".join(self._addresses)}
+        return {"SHOP_NODES": ",".join(self._addresses), "SHOP_DEGRADE": "yes" if self.writes_alone else "no"}
 
     def is_whole(self) -> bool:
         with Client(self._addresses) as client:
@@ -82,6 +82,13 @@ class Dynafast(Store):
                 return False
             check = client.check()
         return not (check["divergent"] or check["unreachable"] or check["hints"])
+
+
+class DynafastAlone(Dynafast):
+    """The same nodes, for a shop that lowers its quorums when they cannot be met."""
+
+    name = "dynafast, `degrade`"
+    writes_alone = True
 
 
 class RedisSentinel(Store):
@@ -96,6 +103,8 @@ class RedisSentinel(Store):
             (machine.folder / "data").mkdir(exist_ok=True)
             common = [f"bind {machine.address}", "protected-mode no"]
             server = [*common, f"dir {machine.folder / 'data'}", *REDIS_SETTINGS]
+            if not self.writes_alone:  # a primary that is cut off stops taking writes that it would lose
+                server.append("min-replicas-to-write 1")
             if machine is not first:
                 server.append(f"replicaof {first.address} 6379")
             sentinel = [*common, f"sentinel monitor {MASTER} {first.address} 6379 {len(self.machines) // 2 + 1}"]
@@ -108,7 +117,8 @@ class RedisSentinel(Store):
 
     def environment(self) -> dict[str, str]:
         """List the sentinels of the machines that will fail last, which is the best case for redis-py."""
-        return {"SHOP_SENTINELS": ",".join(machine.address for machine in reversed(self.machines))}
+        sentinels = ",".join(machine.address for machine in reversed(self.machines))
+        return {"SHOP_SENTINELS": sentinels, "SHOP_WAIT_REPLICAS": "0" if self.writes_alone else "1"}
 
     def is_whole(self) -> bool:
         others = len(self.machines) - 1
@@ -132,8 +142,15 @@ class RedisSentinel(Store):
             wait_for(has_moved, "the new primary")
 
 
+class RedisAlone(RedisSentinel):
+    """The same servers, but a primary needs no replica to take writes, and the shop waits for none."""
+
+    name = "Redis, writing alone"
+    writes_alone = True
+
+
 def _connect(machine: Machine, port: int) -> Any:
     return redis.Redis(machine.address, port, socket_timeout=1, retry=Retry(NoBackoff(), 0), decode_responses=True)
 
 
-STORES: tuple[type[Store], ...] = (Dynafast, RedisSentinel)
+STORES: tuple[type[Store], ...] = (Dynafast, DynafastAlone, RedisSentinel, RedisAlone)

@@ -23,6 +23,7 @@ RESULTS: dict[str, dict[str, object]] = {
     "peers": {
         "keys": 7000,
         "sizes": [7000],
+        "versions": {"valkey-server": "Valkey server v=9.1.0"},
         "setups": {one.label(7000): [one.name, one.port, one.durability, 7000] for one in SYSTEMS},
         "systems": {one.label(7000): measures for one, measures in SYSTEMS.items()},
     },
@@ -45,7 +46,14 @@ RESULTS: dict[str, dict[str, object]] = {
     "shop": {
         "visitors": 16,
         "fault_s": 20.0,
-        "rows": [dict.fromkeys(shop.HEAD, 0) | {"fault": "split", "store": "Redis", "pages": 2000, "lost logins": 3}],
+        "rows": [
+            dict.fromkeys(shop.HEAD, 0) | {"fault": "one of three killed", "pages": 2000} | row
+            for row in (
+                {"store": "dynafast", "failed": 48, "lost logins": 3},
+                {"store": "dynafast, `degrade`"},  # the README compares the stores without such options
+                {"store": "Redis"},
+            )
+        ],
     },
     "maintenance": {"text": "| replace | 12 s |"},
     "sla": {"failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 77)]).json()},
@@ -69,7 +77,7 @@ def filled(section: str, directory: Path, *names: str) -> tuple[str, list[str]]:
         ("peers", "| 7,000 | SET | ≈2,000 | 1,000 .. 3,000 |"),
         ("sustained", "| fixed rate | 2,000 | 3 | 1.00 | 20.0 | 41.0 | 90.0 | 0 | 0 |"),
         ("failover", "| 9,000 | 1,200 |"),
-        ("shop", "| split | Redis | 2,000 | 0 |"),
+        ("shop", "| one of three killed | Redis | 2,000 | 0 |"),
         ("maintenance", "| replace | 12 s |"),
         ("sla", "| 77 | 2 |"),
         ("client", "| get | 50.0 | 100 | 0.50 |\n"),
@@ -90,18 +98,15 @@ def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
     assert report.UNMEASURED in text
 
 
-def test_the_headline_shows_losses_and_failures_of_whichever_results_exist(tmp_path: Path) -> None:
+def test_the_headline_shows_rounded_ranges_losses_and_harm(tmp_path: Path) -> None:
     text, _ = filled("headline", tmp_path, "peers")
-    assert re.findall(r"^\| one node.*", text, re.M) == ["| one node, SET | 2,000 | Valkey: 5,000 |"]
-    assert (
-        "The benchmark's client may have been the bottleneck for Valkey. 4 of 5 comparisons had no clear result."
-    ) in text
-    text, _ = filled("headline", tmp_path, "sustained", "failover", "shop")
-    assert "| split | 0 of 2,000 pages failed; lost logins: 3 |" in text
-    assert "at most 9,000 requests per second" in text
-    assert "cut off for 45 s" in text
-    assert "| Redis Cluster | 20.00 s | 34.40 s | 1,200 of 9,000 |" in text
-    assert text.count("Commit ") == 1
+    assert re.findall(r"^\| one node.*", text, re.M) == [
+        "| one node, SET | 1,000 to 3,000 | Kvrocks: 2,000 |",
+        "| one node, SET | 1,000 to 3,000 | Valkey 9.1: 5,000 |",
+    ]
+    assert "may have been the bottleneck for Valkey. 3 of 5 comparisons have no result." in text
+    text, _ = filled("headline", tmp_path, "shop")
+    assert "| one of three killed | 50 failed, 3 lost logins | none |" in text
 
 
 @pytest.mark.parametrize("page", report.PAGES, ids=lambda page: page.name)
@@ -110,13 +115,11 @@ def test_the_pages_are_what_the_results_say(page: Path) -> None:
     assert report.fill_in(text, report.RESULTS)[0] == text, "run `python -m bench report`"
 
 
-def test_the_readme_shows_a_loss_among_at_most_five_rows_and_their_chart() -> None:
-    text = (report.ROOT / "README.md").read_text(encoding="utf-8")
-    rows = re.findall(r"^\| (.+?) +\| ([\d,]+) +\| \w+: ([\d,]+) +\|$", text, re.M)
-    assert len(rows) <= 5
-    assert any(int(ours.replace(",", "")) < int(theirs.replace(",", "")) for _, ours, theirs in rows)
-    chart = (report.ROOT / report.CHART).read_text(encoding="utf-8")
-    assert re.findall(r">([^<]*nodes?[ ,][^<]*)</text>", chart) == [title for title, _, _ in rows]
+def test_the_readme_has_a_row_that_dynafast_loses_in_every_round() -> None:
+    text = (report.ROOT / "README.md").read_text(encoding="utf-8").replace(",", "")
+    rows = re.findall(r"^\| .+? \| (?:\d+ to )?(\d+) +\| [\w .]+: (\d+)", text, re.M)
+    assert 0 < len(rows) <= 5
+    assert any(int(our_best) < int(their_worst) for our_best, their_worst in rows)
 
 
 def test_every_benchmark_that_make_runs_has_a_section() -> None:

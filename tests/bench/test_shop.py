@@ -84,6 +84,13 @@ def row(outage, *pages):
 def test_targets_allow_for_the_first_seconds_of_sickness_but_not_of_one_death():
     dead, sick = row(KILLED, (15, 0.01, 200)), row(STARVED, (1, 5, 500), (2, 1, 200), (15, 0.025, 200))
     assert list(results.missed_targets([dead, sick])) == []
-    assert "| 1 of 3 pages failed; slow: 1 " in results.summary([dead, sick])
+    assert (sick["pages"], sick["failed"], sick["slow"]) == (3, 1, 1)
     missed = list(results.missed_targets([row(KILLED, (1, 5, 0), (15, 0.01, 200)), row(STARVED, (15, 0.04, 500))]))
     assert [line.split(": ")[1][:9] for line in missed] == ["1 failed,", "1 failed ", "the p99 i"]
+
+
+def test_the_last_machine_must_serve_only_with_degrade():
+    failing = row(next(outage for outage in OUTAGES if outage.name == "two-of-three"), (15, 0.01, 500))
+    assert list(results.missed_targets([failing])) == []
+    assert len(list(results.missed_targets([failing | {"store": "dynafast, `degrade`"}]))) == 1
+    assert len(list(results.missed_targets([failing | {"lost logins": 1}]))) == 1
