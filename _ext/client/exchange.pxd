@@ -1,13 +1,63 @@
 """One request until its answer, at the level of C. See ``_ext/client/exchange.pyx``."""
 
-from dynafast._ext.client.choice cimport Choice
+cimport cython
+
 from dynafast._ext.client.core cimport Core
-from dynafast._ext.client.degradation cimport Degradation
 from dynafast._ext.client.link cimport Ticket
 from dynafast._ext.client.messages cimport Request
 from dynafast._ext.client.probe cimport Probe
-from dynafast._ext.client.race cimport Race
 
+# ---- exchange_choice.pxi
+
+@cython.final
+cdef class Choice:
+    cdef Core core
+    cdef Request request
+    cdef bytes key                  # the nodes that serve it come first; None: any node will do
+    cdef str only                   # the address of the only node to ask, or None
+    cdef list tried                 # the addresses that were asked in this round
+    cdef int refusals               # how many of these have responded with an error
+    cdef int rounds                 # that have ended
+
+    cdef int start_over(self) except -1
+    cdef bint has_asked_enough(self) noexcept
+    cdef str next(self, failure, bint hedgeable)
+    cdef str next_with_quorum(self, failure)
+    cdef str pick(self, failure, bint hedgeable, bint poor)
+    cdef str decider(self, failure)
+
+
+# ---- exchange_race.pxi
+
+@cython.final
+cdef class Race:
+    cdef Core core
+    cdef Request request
+    cdef Ticket hedge               # the copy that was sent to the second replica
+
+    cdef bint is_hedge_ready(self) except -1
+    cdef Ticket finish(self, Ticket first, double patience_s)
+    cdef int give_up(self) except -1
+
+
+# ---- exchange_degradation.pxi
+
+@cython.final
+cdef class Degradation:
+    cdef Request request
+    cdef dict usual                 # the request's options, as the caller gave them
+    cdef object refusal             # the `UnavailableError` of the node that reaches most replicas; None: there is none
+    cdef str address                # of that node
+    cdef bint overloaded            # a node was too busy to tell whether it has a quorum
+    cdef bint lowered               # the request's quorums are below the usual ones
+
+    cdef int note(self, str address, error) except -1
+    cdef str next(self, Choice choice, failure, bint sloppy_range)
+    cdef bint lower(self) except -1
+    cdef int restore(self) except -1
+
+
+# ---- exchange.pyx
 
 cdef class Wait:
     cdef readonly double until

@@ -27,11 +27,11 @@ from dynafast.protocol import Next, Op, is_uint, meaning
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF
 
-from dynafast._ext.client.choice cimport is_unavailable
-from dynafast._ext.client.degradation cimport allow_fallbacks
+cimport cython
+
+from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport GET, PUT, Answer
-from dynafast._ext.client.race cimport begin_race, hedge_time
+from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
@@ -44,6 +44,10 @@ cdef double LATE_S = 0.1  # a response that takes longer may come from a sick no
 cdef double _FOREVER = float("inf")
 
 __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
+
+include "exchange_choice.pxi"
+include "exchange_race.pxi"
+include "exchange_degradation.pxi"
 
 
 cdef class Wait:

@@ -1,21 +1,17 @@
-"""The option ``degrade``: lowers the quorums of a request that no node can serve to what one of them can reach.
-
-The client decides, because a node that is cut off cannot know whether the client reaches the others. Every request
-first asks for its usual quorums, so the first one after an outage has them again. That costs a round trip and no
-timeout: a node refuses at once while it knows that its peers are down, and the client skips the nodes that have failed.
-
-Only the quorums change. The retry of an uncertain write is still marked as one, so a node refuses it unless it can find
-out what became of the first attempt. If it were sent as a new write, it could undo a delete that came in between.
-"""
-
-from dynafast.protocol import Op, is_uint
-
-from dynafast._ext.bugs cimport injected, wrong
-from dynafast._ext.client.messages cimport PUT, Request
-
-__all__ = ["Degradation"]
+# Part of exchange.pyx. The option ``degrade``: lowers the quorums of a request that no node can serve to what one of
+# them can reach.
+#
+# The client decides, because a node that is cut off cannot know whether the client reaches the others. Every request
+# first asks for its usual quorums, so the first one after an outage has them again. That costs a round trip and no
+# timeout: a node refuses at once while it knows that its peers are down, and the client skips the nodes that have
+# failed.
+#
+# Only the quorums change. The retry of an uncertain write is still marked as one, so a node refuses it unless it can
+# find out what became of the first attempt. If it were sent as a new write, it could undo a delete that came in
+# between.
 
 
+@cython.final
 cdef class Degradation:
     """Collects the refusals of one request. It changes the request's options, which nothing else may share."""
 

@@ -1,15 +1,8 @@
-"""Which node a request is sent to next. In each round, every node is asked at most once."""
-
-from dynafast.errors import RequestError
-
-from dynafast._ext.bugs cimport injected
-from dynafast._ext.client.messages cimport CHANGE
+# Part of exchange.pyx. Which node a request is sent to next. In each round, every node is asked at most once.
 
 cdef enum:
     REFUSALS_MAX = 4                # other nodes to ask in a round after one has said that it lacks the quorum
     LOYAL_ROUNDS = 2                # in which an update waits for its usual node, if that lacks a quorum unexplained
-
-__all__ = ["Choice"]
 
 
 cdef bint is_unavailable(failure) except -1:
@@ -17,6 +10,7 @@ cdef bint is_unavailable(failure) except -1:
     return failure is not None and isinstance(failure, RequestError) and failure.code == "unavailable"
 
 
+@cython.final
 cdef class Choice:
     """The nodes that one request has been sent to. *failure* is always that of its last try, or None."""
 

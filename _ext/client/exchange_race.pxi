@@ -1,8 +1,5 @@
-"""The race between a late read and its hedge. The client's `Hedging` has the budget, and learns from the outcome."""
-
-from dynafast._ext.client.messages cimport Done, Receipted
-
-__all__ = ["Race"]
+# Part of exchange.pyx. The race between a late read and its hedge. The client's `Hedging` has the budget, and learns
+# from the outcome.
 
 
 cdef double hedge_time(Core core, Ticket ticket) except? -1:
@@ -23,6 +20,7 @@ cdef Race begin_race(Choice choice, double deadline, owner, double now):
     return race
 
 
+@cython.final
 cdef class Race:
     """A read that two replicas have been asked for."""
 

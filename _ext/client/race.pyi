@@ -1,6 +1,0 @@
-from typing import final
-
-__all__ = ["Race"]
-
-@final
-class Race: ...
