@@ -50,7 +50,9 @@ def availability(found: Found) -> str:
         f"of {found['fault_s']:g} s. Both stores sync each write on two machines. Redis runs with Sentinel, tuned to "
         "fail over after 2 s. The faults always hit its primary, which is its worst case. The table counts the pages "
         f"that failed or took over {shop.SLOW_S:g} s in one run, rounded to one digit.\n\n"
-        f"{table(['machines', 'dynafast', 'Redis'], lines)}"
+        f"{table(['machines', 'dynafast', 'Redis'], lines)}\n\n"
+        "One machine of three is too few for either store. dynafast refuses at once, so its visitors try more pages. "
+        "With `degrade=True`, it serves from that machine."
     )
 
 

@@ -100,7 +100,8 @@ def _read(name: str, results: Path) -> list[Found]:
 def _headline(results: Path) -> Iterator[str]:
     """Yield the paragraphs of the README's figures."""
     for name, render in (("shop", headline.availability), ("peers", headline.speed)):
-        for found in _read(name, results):
+        if files := _read(name, results):  # further files have rows that were measured apart
+            found = {**files[0], "rows": [row for one in files for row in one.get("rows", ())]}
             yield render(found)
             yield f"Commit {found['machine']['commit']} on {hardware(found['machine'])}, for all servers and clients."
 
