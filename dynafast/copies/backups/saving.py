@@ -23,6 +23,8 @@ from dynafast.errors import AccessDeniedError, BadCursorError, ConfigError, Feed
 
 TIMEOUT_S = 30.0  # without progress, by default
 
+_NO_FEED = "node {} keeps no change log: start every node with --feed, for example --feed 24h"
+
 
 class Saved(NamedTuple):
     """A new backup, the bytes of its file, and why it is full; None: it is an increment."""
@@ -65,6 +67,9 @@ def save(
             return saved
 
         parent, reason = (None, "--full was given") if full else _parent(backups)
+        has_feed = "feed" in status  # asking for a feed that is off would add to the nodes' counts of errors
+        if not has_feed:
+            parent, reason = None, _NO_FEED.format(status["node"])
         if parent is not None:
             # The feed has all writes since the parent, even hinted ones. Earlier ones are logged again on delivery.
             warning = (yield from _await_hints(0)) if parent.pending_hints else None
@@ -80,7 +85,8 @@ def save(
                 reason = _without_feed(error)
         warning = yield from _await_hints(timeout_s)
         try:
-            return (yield from write(StateSource(prefix, None, timeout_s), warning))
+            if has_feed:
+                return (yield from write(StateSource(prefix, None, timeout_s), warning))
         except FeedGapError:
             reason = "the change feed had a gap during this run, so the next is full too: raise --feed or --feed-size"
         except RefusedError as error:
