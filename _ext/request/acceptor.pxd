@@ -7,6 +7,7 @@ from dynafast._ext.request.table cimport Operation, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
 
+cdef bint may_promise(Record held, uint64_t ballot) noexcept
 cdef Record vote(Record held, uint64_t ballot, Record proposal)
 cdef bint is_proposal(Record record) noexcept
 cdef bint cast_vote(

@@ -19,7 +19,7 @@ from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, Reque
 from dynafast._ext.wire.connection cimport Connection
 
 
-cdef bint _may_promise(Record held, uint64_t ballot) noexcept:
+cdef bint may_promise(Record held, uint64_t ballot) noexcept:
     """Whether a node with the record *held* may promise *ballot*. It does so once, so two leaders never share one."""
     if injected("promise-twice") and ballot == promised(held): return ballot > accepted(held)
     return ballot > promised(held) and ballot > accepted(held)
@@ -40,7 +40,7 @@ cdef Record vote(Record held, uint64_t ballot, Record proposal):
     *held* is its record until now. That is returned if the node has given this vote before.
     """
     if proposal is None:
-        return with_promise(held, ballot) if _may_promise(held, ballot) else None
+        return with_promise(held, ballot) if may_promise(held, ballot) else None
     if not _may_accept(held, ballot):
         return None
     return held if ballot == accepted(held) and promised(held) == promise_of(ballot) else proposal

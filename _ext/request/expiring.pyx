@@ -27,7 +27,7 @@ from dynafast._ext.data.atomic cimport (
 from dynafast._ext.data.full_disk cimport commit_from_reserve, with_lean_promise
 from dynafast._ext.data.reaping cimport has_atomic_value, look_up, number_at
 from dynafast._ext.data.record cimport Local, Record, decode_record, put_record
-from dynafast._ext.request.acceptor cimport is_proposal, vote
+from dynafast._ext.request.acceptor cimport is_proposal, may_promise, vote
 from dynafast._ext.request.agreement cimport release
 from dynafast._ext.request.coordinator cimport Coordinator
 
@@ -78,7 +78,7 @@ cdef class Proposal:
                 held = _load(coordinator, key, &local)
                 if held is None or (record := self.without_value(key, held, now)) is None:
                     continue
-                if vote(held, self.ballot, None) is None or not release(coordinator.proposer, key):
+                if not (may_promise(held, self.ballot) and release(coordinator.proposer, key)):
                     self.contested.append(key)
                 elif alone:                 # accepting implies the promise
                     coordinator.replica.keep(key, held, vote(held, self.ballot + 1, record), &local, 0, True)
