@@ -1,4 +1,4 @@
-"""What a caller can do about an unavailable read or write, and what that gives up."""
+"""What a caller can do about an unavailable read or write, and what that gives up; or about a missing feed."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -44,3 +44,8 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
     if options.get("sloppy") is False:
         remedies.append("sloppy=True (if a node is up that is no replica of the key)")
     return f"{first}, or pass {' or '.join(remedies)}: {cost}" if remedies else first
+
+
+def no_feed(name: str) -> str:
+    """Return what to say about a node that runs without the change feed."""
+    return f"node {name} keeps no change log: start every node with --feed, for example --feed 24h"

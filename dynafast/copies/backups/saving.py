@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.clock import to_ms
 from dynafast._ext.states import StatePage
+from dynafast.advice import no_feed
 from dynafast.client.calls import Call, Step
 from dynafast.copies.backups.files import Summary, Writer, file_name
 from dynafast.copies.backups.repository import BackupError, UnusableError, WrongDirectoryError
@@ -22,8 +23,6 @@ from dynafast.copies.states import scope_text, worth_saving
 from dynafast.errors import AccessDeniedError, BadCursorError, ConfigError, FeedGapError, RefusedError
 
 TIMEOUT_S = 30.0  # without progress, by default
-
-_NO_FEED = "node {} keeps no change log: start every node with --feed, for example --feed 24h"
 
 
 class Saved(NamedTuple):
@@ -69,7 +68,7 @@ def save(
         parent, reason = (None, "--full was given") if full else _parent(backups)
         has_feed = "feed" in status  # asking for a feed that is off would add to the nodes' counts of errors
         if not has_feed:
-            parent, reason = None, _NO_FEED.format(status["node"])
+            parent, reason = None, no_feed(status["node"])
         if parent is not None:
             # The feed has all writes since the parent, even hinted ones. Earlier ones are logged again on delivery.
             warning = (yield from _await_hints(0)) if parent.pending_hints else None

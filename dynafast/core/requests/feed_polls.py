@@ -11,6 +11,7 @@ from typing import Any
 
 from dynafast._ext.request.counting import majority
 from dynafast._ext.wire.connection import Connection
+from dynafast.advice import no_feed
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.feed_log import FeedLog
 from dynafast.core.cluster.identity import ClusterFacts
@@ -128,8 +129,7 @@ class FeedPolls(BackgroundTask):
             prefix = narrowed(prefix, connection.prefix)
         log, name = self.log, self.cluster.own.name
         if log is None:
-            message = f"node {name} keeps no change log: start every node with --feed, for example --feed 24h"
-            raise RefusedError(message, {"name": name}, code="no-feed")
+            raise RefusedError(no_feed(name), {"name": name}, code="no-feed")
         self.admit(connection)
         if self._count >= POLLS_MAX:
             raise OverloadedError(f"{POLLS_MAX} polls of the feed are in progress at this node", RETRY)
