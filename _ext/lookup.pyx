@@ -47,7 +47,8 @@ cdef enum:
     CACHED_NS = 40_000              # a lookup that is faster has not waited for a disk
     SAMPLE_NS = 1_000_000           # the age at which a sample of the resource usage is replaced
     WATCH_NS = 1_000_000_000        # samples are taken for this long after a slow lookup
-    SLOW_MS = 60_000                # the disk counts as slow for this long after a wait
+    SLOW_MS = 60_000                # the disk counts as slow for this long after frequent waits,
+    SLOW_WAITS = 3                  # which are so many, each at most RECUR_LOOKUPS reads after the one before
     SHORT_NS = 250_000              # the longest short wait
     SHORT_FACTOR = 2                # short waits may take the inverse of this as their share of the time
     SHORT_BURST_NS = 2_000_000
@@ -107,7 +108,9 @@ cdef class Lookup:
     cdef object on_disk, failed
     cdef int64_t short_until, long_until    # when each budget has recovered
     cdef int64_t watch_until
-    cdef int64_t waited_at                  # when a read has last waited; 0: never
+    cdef int64_t slow_at                    # when waits have last been frequent; 0: never
+    cdef uint64_t reads, waited_read        # the number of reads that could wait, and of the last one that did
+    cdef int close_waits
     cdef int64_t overlap_until, probe_at    # see `prolong`
     cdef int streak                         # waits in a row
     cdef long streak_sleeps                 # `sleeps` after the last of them
@@ -145,6 +148,7 @@ cdef class Lookup:
             if begun - self.sampled_ns > SAMPLE_NS:
                 self.sample(begun)
         self.lookups += 1
+        self.reads += 1
         try:
             stored = self.get(key)
         except Exception as error:
@@ -157,7 +161,7 @@ cdef class Lookup:
     @property
     def is_slow(self):
         """See `Store`."""
-        return self.waited_at != 0 and (_time_ns(CLOCK_MONOTONIC) - self.waited_at) // 1_000_000 < SLOW_MS
+        return self.slow_at != 0 and (_time_ns(CLOCK_MONOTONIC) - self.slow_at) // 1_000_000 < SLOW_MS
 
     cpdef void prolong(self) noexcept:
         """Leave the next reads to threads too, if a core is free. Call this while several reads wait for the disk."""
@@ -167,6 +171,7 @@ cdef class Lookup:
     def start_timing(self):
         """Start to time a read that no thread can take over. Pass the result to `waited_since`."""
         cdef int64_t now = _time_ns(CLOCK_MONOTONIC)
+        self.reads += 1
         if now < self.watch_until and now - self.sampled_ns > SAMPLE_NS:
             self.sample(now)
         return now
@@ -179,7 +184,7 @@ cdef class Lookup:
         self.watch_until = max(self.watch_until, ended + WATCH_NS)
         cdef int64_t wait = self.slept_ns(begun, ended)
         if wait > SHORT_NS:
-            self.waited_at = ended
+            self.note_wait(ended)
         return wait
 
     cdef object without_waiting(self, bytes key, int64_t now):
@@ -233,7 +238,7 @@ cdef class Lookup:
         cdef int64_t wait = self.slept_ns(begun, ended)
         if wait and self.preemptions == preemptions and (self.blocks != blocks or self.recurs()):
             self.waited += 1
-            self.waited_at = ended
+            self.note_wait(ended)
             self.wait_ns += (wait - self.wait_ns) // 4
             self.probe_at = ended + PROBE_NS
             if self.is_queueing():
@@ -244,6 +249,14 @@ cdef class Lookup:
             if wait > SHORT_NS:
                 self.long_until = max(self.long_until, begun - LONG_BURST_NS) + (wait - SHORT_NS) * LONG_FACTOR
         self.watch_until = max(ended, self.long_until) + WATCH_NS
+
+    cdef void note_wait(self, int64_t now) noexcept:
+        """Count the disk as slow if waits are frequent. Rare ones cost less than a prefetch for every read would."""
+        cdef bint is_close = self.reads <= self.waited_read + RECUR_LOOKUPS
+        self.close_waits = min(self.close_waits + 1, SLOW_WAITS) if is_close else 1
+        self.waited_read = self.reads
+        if self.close_waits == SLOW_WAITS:
+            self.slow_at = now
 
     cdef bint is_queueing(self) noexcept:
         """Note a wait, and return whether it ends a streak of waits between which the loop was never idle."""

@@ -215,7 +215,7 @@ class Store(Protocol):
 
     @property
     def is_slow(self) -> bool:
-        """Whether reads have lately had to wait for the disk."""
+        """Whether reads have often had to wait for the disk lately."""
 
     @property
     def scan_limit(self) -> int:

@@ -203,8 +203,19 @@ def test_threads_take_over_a_fast_disk_only_if_requests_queue_and_a_core_is_free
     assert not hands_over(starved=True)
 
 
-def test_a_disk_counts_as_slow_after_a_wait():
+def test_a_disk_counts_as_slow_once_lookups_keep_waiting():
+    disk = Disk()
+    assert (disk.lookup.glance(b"key"), disk.lookup.is_slow) == (b"key", False)
+    disk.waiting_s = 0.001
+    wait_until(lambda: disk.lookup.glance(b"key") and disk.lookup.is_slow, "the disk counts as slow")
+
+
+@pytest.mark.parametrize(("reads_per_wait", "is_slow"), [(1, True), (50, True), (200, False)])
+def test_rare_waits_do_not_make_garbage_collection_prefetch(reads_per_wait, is_slow):
     lookup = Disk().lookup
-    assert (lookup.glance(b"key"), lookup.is_slow) == (b"key", False)
-    slow_down(lookup, 0.001)
-    assert lookup.is_slow
+    for i in range(40 * reads_per_wait):
+        begun = lookup.start_timing()
+        if i % reads_per_wait == 0:
+            time.sleep(0.001)
+        lookup.waited_since(begun)
+    assert lookup.is_slow == is_slow
