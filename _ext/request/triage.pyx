@@ -190,8 +190,10 @@ cdef class Triage:
                 self.expired.add(partition, key, record, self.table.now_ns)
         else:
             due = max(due, self.ripe_at(key, record))
-            if due > now:
-                return 0 if due > now + ms_to_time(2 * RETRY_MS) else due   # a wrong clock's time may ripen sooner
+            if due > now + ms_to_time(2 * RETRY_MS):
+                return 0                    # a wrong clock's time may ripen sooner
+            if due > now:                   # only the leader has anything to do then
+                return due + grace if self.tombstones.routes[partition] is None else due
             if record.expiry() <= now:
                 self.tombstones.add(partition, key, record, self.table.now_ns)
             elif self.tombstones.routes[partition] is not None:
