@@ -1,11 +1,13 @@
 """``python -m bench churn``: how many short-lived keys a second can a store take without falling behind its garbage?
 
-Keys either expire, or are written and deleted. Short probes search for the highest rate at which the backlog of garbage
-stays flat, and a long run confirms it. Each run has a new store. The second part measures the latency of other
-requests while many keys expire at the same moment. A full run takes about two hours.
+Keys either expire, or are written and deleted. The first run has no limit on its rate. If garbage piles up in it, short
+probes search for the highest rate at which the backlog stays flat, and a long run confirms that rate. Each run has a
+new store, and ends as soon as it cannot hold any more. The second part measures the latency of other requests while
+many keys expire at the same moment. A full run takes about two hours.
 """
 
 import argparse
+import itertools
 import math
 import sys
 import time
@@ -33,7 +35,6 @@ GROWTH_MAX = 0.01  # of the rate: a backlog that grows more slowly is flat
 BACKLOG_MAX_S = 10  # of writes
 STEP_DOWN = 0.85  # after a rate has failed its confirmation
 CONFIRMATIONS_MAX = 4
-SAMPLES = 60  # of the backlog, in each run
 COLLECTED_MAX_S = 1800.0  # after a mass expiry
 P99_SLACK_MS = 20
 
@@ -43,7 +44,7 @@ class Plan(NamedTuple):
 
     ramp_s: float = 100.0  # before each measurement, since a key becomes overdue only after about 90 s
     probe_s: float = 40.0
-    probes: int = 3  # after the first, which has no limit on its rate
+    probes: int = 3
     confirm_s: float = 600.0
     keys: int = 1_000_000  # that expire at once
 
@@ -60,7 +61,7 @@ class Store(NamedTuple):
 
 
 class Trial(NamedTuple):
-    """A run at one rate. Rates are in keys a second, and *backlog* has samples at equal distances."""
+    """A run at one rate. Rates are in keys a second, and *backlog* has a sample for each second."""
 
     offered: float
     rate: float
@@ -76,15 +77,16 @@ class Trial(NamedTuple):
         return (median(self.backlog[half:]) - median(self.backlog[:half])) / (self.seconds / 2) if half else 0.0
 
     @property
-    def is_flat(self) -> bool:
-        """Whether garbage went as fast as it came."""
-        return self.growth <= GROWTH_MAX * self.rate and max(self.backlog, default=0) <= BACKLOG_MAX_S * self.rate
+    def is_lost(self) -> bool:
+        """Whether a command has failed, or the backlog has passed its limit. Then the rest of the run is of no use."""
+        return self.failed > 0 or max(self.backlog, default=0) > BACKLOG_MAX_S * self.rate
 
     @property
     def holds(self) -> bool:
         """Whether the store has sustained the offered rate."""
-        missing = (PACE_MIN * self.offered - self.rate) * self.seconds
-        return self.is_flat and not self.failed and missing <= CONNECTIONS * BATCH  # so many can be in flight
+        missing = 0 if math.isinf(self.offered) else (PACE_MIN * self.offered - self.rate) * self.seconds
+        has_kept_pace = self.rate > 0 and missing <= CONNECTIONS * BATCH  # so many can be in flight
+        return has_kept_pace and not self.is_lost and self.growth <= GROWTH_MAX * self.rate
 
 
 class MassExpiry(NamedTuple):
@@ -118,22 +120,33 @@ def started(name: str, port: str) -> Iterator[Store]:
         yield Store([getattr(node, port) for node in nodes], [node.pid for node in nodes if node.pid], backlog)
 
 
-def trial(name: str, port: str, load: str, rate: float, seconds: float, *, ramp_s: float) -> Trial:
-    """Offer *rate* to a new store, and measure for *seconds* once garbage collection has begun."""
-    writers, backlog = Writers(LOADS[load], rate=rate), []
+def _watch(store: Store, writers: Writers, offered: float) -> Iterator[Trial]:
+    """Yield once a second how the run has gone since the first call."""
+    began, done_before, spent_before_s = time.monotonic(), writers.done, cpu_s(store.pids)
+    backlog = []
+    for second in itertools.count(1):
+        time.sleep(max(0, began + second - time.monotonic()))
+        if store.backlog is not None:
+            backlog.append(store.backlog())
+        took_s, done = time.monotonic() - began, writers.done - done_before
+        cpu_us = 1e6 * (cpu_s(store.pids) - spent_before_s) / max(done, 1)
+        yield Trial(offered, done / took_s, took_s, writers.failed, cpu_us, tuple(backlog))
+
+
+def trial(name: str, port: str, load: str, rate: float, seconds: float, *, plan: Plan) -> Trial:
+    """Offer *rate* to a new store, and measure for up to *seconds* once garbage collection has begun."""
+    writers = Writers(LOADS[load], rate=rate)
     with started(name, port) as store, writers.running(store.addresses):
-        time.sleep(ramp_s)
-        began, done, spent_s = time.monotonic(), writers.done, cpu_s(store.pids)
-        count = min(SAMPLES, math.ceil(seconds))
-        for number in range(1, count + 1):
-            time.sleep(max(0, began + number * seconds / count - time.monotonic()))
-            if store.backlog is not None:
-                backlog.append(store.backlog())
-        took_s, done, spent_s = time.monotonic() - began, writers.done - done, cpu_s(store.pids) - spent_s
-    found = Trial(rate, done / took_s, took_s, writers.failed, 1e6 * spent_s / max(done, 1), backlog)
+        if store.backlog is not None:
+            time.sleep(plan.ramp_s)
+        found = next(
+            so_far
+            for so_far in _watch(store, writers, rate)
+            if so_far.seconds >= seconds or (so_far.seconds >= plan.probe_s and so_far.is_lost)
+        )
     print(
-        f"{STORES[name]}, {load}: {found.rate:,.0f} of {rate:,.0f} keys/s for {took_s:.0f} s, "
-        f"{found.failed:,} failed, backlog {found.growth:+,.0f}/s",
+        f"{STORES[name]}, {load}: {found.rate:,.0f} of {rate:,.0f} keys/s for {found.seconds:.0f} s, "
+        f"{found.failed:,} failed, backlog {found.growth:+,.0f}/s and at most {max(found.backlog, default=0):,}",
         file=sys.stderr,
     )
     return found
@@ -141,17 +154,17 @@ def trial(name: str, port: str, load: str, rate: float, seconds: float, *, ramp_
 
 def highest_rate(attempt: Callable[[float, float], Trial], plan: Plan) -> Trial | None:
     """Return the long run at the highest rate that held, or None. *attempt* takes a rate and a duration."""
-    unlimited = attempt(math.inf, plan.probe_s)
+    unlimited = attempt(math.inf, plan.confirm_s)
+    if unlimited.holds:
+        return unlimited
     if not unlimited.rate:
         return None
-    rate = PACE_MIN * unlimited.rate
-    if unlimited.failed or not unlimited.is_flat:
-        # What the store has collected at full load, it should also collect at a lower one.
-        low, high = max(0.0, unlimited.rate - unlimited.growth) if unlimited.growth > 0 else 0.0, unlimited.rate
-        for _ in range(plan.probes):
-            middle = (low + high) / 2
-            low, high = (middle, high) if attempt(middle, plan.probe_s).holds else (low, middle)
-        rate = low or high / 2
+    # What the store has collected at full load, it should also collect at a lower one.
+    low, high = max(0.0, unlimited.rate - unlimited.growth) if unlimited.growth > 0 else 0.0, unlimited.rate
+    for _ in range(plan.probes):
+        middle = (low + high) / 2
+        low, high = (middle, high) if attempt(middle, plan.probe_s).holds else (low, middle)
+    rate = low or high / 2
     for _ in range(CONFIRMATIONS_MAX):
         if (confirmed := attempt(rate, plan.confirm_s)).holds:
             return confirmed
@@ -220,7 +233,7 @@ def run(arguments: list[str]) -> int:
         for name in options.only or STORES:
             try:
                 if part in LOADS:
-                    rates[name, part] = highest_rate(partial(trial, name, options.port, part, ramp_s=plan.ramp_s), plan)
+                    rates[name, part] = highest_rate(partial(trial, name, options.port, part, plan=plan), plan)
                 elif name != "kvrocks":  # it does nothing at the moment of expiry
                     with started(name, options.port) as store:
                         expiries[name] = mass_expiry(store, plan)
