@@ -66,7 +66,11 @@ cdef class Clock:
         self.store = store
 
     cpdef int turn(self, int64_t now_ns, int64_t system_ms) except -1:
-        """Take a reading of the monotonic clock, which must count suspend, and one of the system clock."""
+        """Take a reading of the monotonic clock, which must count suspend, and one of the system clock.
+
+        Read the monotonic clock last: after the system clock, and after the messages of this turn have been received.
+        Otherwise a stall in between makes their times look ahead, and the steady time follows them for good.
+        """
         self.now_ns = now_ns
         self.system_ms = max(system_ms, 0)
         if injected("system-clock"): self.started, self.steady_ms = False, 0

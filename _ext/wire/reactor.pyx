@@ -180,6 +180,7 @@ cdef class Channel(Watched):
     cdef int receive(self) except -1:
         cdef Py_ssize_t size = recv(self.fd, self.home.input, READ_SIZE, 0)
         if size > 0:
+            self.home.tell_time()           # the bytes may be younger than the last reading, see `Clock.turn`
             self.read_ns = self.home.now_ns
             if self.connection.filter is None:
                 self.connection.feed_raw(self.home.input, size)
@@ -503,8 +504,9 @@ cdef class Reactor:
         return 0
 
     cdef int tell_time(self) except -1:
+        cdef int64_t system_ms = _time_ns(CLOCK_REALTIME) // 1_000_000
         self.now_ns = _time_ns(CLOCK_BOOTTIME)
-        return self.handler.turn(self.now_ns, _time_ns(CLOCK_REALTIME) // 1_000_000)
+        return self.handler.turn(self.now_ns, system_ms)
 
     cdef int send_all(self) except -1:
         """Send the output of every connection, until none has new output: closing one may make output for others."""

@@ -368,11 +368,11 @@ class _Server:
             keys=self._keys,
             feed=None if feed is None else FeedLimits(duration_s(feed) * 1000, feed_size),
         )
-        node.at(monotonic_ns(), time.time_ns() // 1_000_000)
+        _tell_time(node)
         return node
 
     def _turn(self) -> None:
-        self._node.at(monotonic_ns(), time.time_ns() // 1_000_000)
+        _tell_time(self._node)
 
     async def _tick(self) -> None:
         """Perform the regular duties of the process until the node has stopped."""
@@ -454,6 +454,11 @@ class _Server:
         words += [f"{name}={bound}" for name, bound in self._redis_addresses.items()]
         print(*words, flush=True)  # noqa: T201
         notify("READY=1")
+
+
+def _tell_time(node: Node) -> None:
+    system_ms = time.time_ns() // 1_000_000  # first, see `Clock.turn`
+    node.at(monotonic_ns(), system_ms)
 
 
 def _starved_ns() -> int:

@@ -1,5 +1,6 @@
 """What the reactor alone has: it gives up stalled ends when it is asked to look (streams: `test_transport`)."""
 
+import os
 import sys
 import time
 
@@ -7,6 +8,8 @@ import cbor2
 import pytest
 import trio
 
+from dynafast.core.node import Node
+from dynafast.monotonic import monotonic_ns
 from dynafast.protocol import Op
 from tests.core.harness import framed
 from tests.net.test_sockets import MIB, PATIENCE_S, put, serving
@@ -57,3 +60,25 @@ async def test_an_end_that_takes_no_output_is_given_up() -> None:
                 await trio.sleep(0.01)
                 server.sockets._reactor.check(0)  # type: ignore[attr-defined]
         assert (await other.ask(Op.GET, 2, b"none", None))[0] == Op.FOUND
+
+
+async def test_a_message_never_meets_a_clock_reading_from_before_a_stall(monkeypatch):
+    """A peer's report of its time would seem to be ahead by the stall, and the whole cluster would follow it."""
+    readings, stalls, answer = [], [], Node.answer_request
+
+    def stalling(node, *request):
+        readings.append(node.runner.now_ns)
+        time.sleep(0.02)
+        stalls.append(monotonic_ns())
+        return answer(node, *request)
+
+    monkeypatch.setattr(Node, "answer_request", stalling)
+    async with serving("reactor") as server:
+        clients = [await server.client(), await server.client()]
+        readings.clear()
+        stalls.clear()
+        for client in clients:  # without a checkpoint, so that both arrive in one wake-up
+            os.write(client.stream.socket.fileno(), framed(cbor2.dumps([int(Op.STATUS), 1, None])))
+        for client in clients:
+            assert (await client.receive())[0] == Op.OK
+    assert readings[1] >= stalls[0]
