@@ -204,3 +204,20 @@ def test_everything_comes_to_rest_after_a_join_and_nothing_is_asked_any_more() -
     for _ in range(2_000):
         cluster.step()
     assert not {Op.GIVE, Op.CLAIM, Op.READ, Op.MERGE, Op.TREE} & set(calls)
+
+
+def test_partitions_with_different_owners_go_in_one_batch(monkeypatch):
+    """Each batch is a new version of the node's entry, which every member must learn."""
+    cluster = Cluster(3, partitions=64)
+    node = cluster.members[0].node
+    dropping = node.runner.task(Drop)
+    with monkeypatch.context() as paused:
+        paused.setattr(dropping, "_next_ns", 2**62)
+        for name in "defg":
+            cluster.add(name)
+        until_ns = cluster.now_ns + 15 * 10**9
+        cluster.run_until(lambda: cluster.now_ns > until_ns)
+        version = node.cluster.own.version
+    assert len({frozenset(node.cluster.seats.holders(partition)) for partition in dropping._due}) > 2
+    cluster.run_until(lambda: not dropping._due)
+    assert node.cluster.own.version == version + 1

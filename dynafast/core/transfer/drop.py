@@ -11,10 +11,8 @@ A seat that moves takes its content along (`Take`), so every later owner has the
 need not all have them at the same moment.
 
 One batch deletes the records and writes a new version of this node's entry. Records that are kept as hints survive: the
-same batch writes them again.
+same batch writes them again. Every member must learn that version, so a round takes many partitions, whoever owns them.
 """
-
-from collections.abc import Sequence
 
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
@@ -57,13 +55,13 @@ class Drop(BackgroundTask):
                 self._due.pop(partition, None)
 
     def tick(self, now_ns: int) -> None:
-        """Begin rounds for the partitions that are due."""
+        """Begin a round for the partitions that are due."""
         self._conversations.tick()
-        if not self._due or now_ns < self._next_ns:
+        if not self._due or now_ns < self._next_ns or self._conversations.full:
             return
         self._next_ns = now_ns + LOOK_NS
         taking = self.runner.task(Take)
-        due: dict[tuple[bytes, ...], list[int]] = {}
+        due: dict[int, list[Peer]] = {}
         for partition in sorted(self._due):
             if self._due[partition][0] > now_ns or partition in self._busy or taking.busy(partition):
                 continue
@@ -71,10 +69,11 @@ class Drop(BackgroundTask):
             if holders is None:
                 self._later(partition)
             else:
-                due.setdefault(holders, []).append(partition)
-        for holders, together in sorted(due.items()):
-            if not self._conversations.full:
-                self._start(holders, together[:TOGETHER_MAX])
+                due[partition] = holders
+            if len(due) == TOGETHER_MAX:
+                break
+        if due:
+            self._start(due)
 
     def figures(self) -> dict[str, object]:
         """See `BackgroundTask`."""
@@ -90,7 +89,7 @@ class Drop(BackgroundTask):
             and not cluster.given.get(partition)
         )
 
-    def _reached(self, partition: int) -> tuple[bytes, ...] | None:
+    def _reached(self, partition: int) -> list[Peer] | None:
         """Return the nodes that serve the seats of *partition*, or None if it cannot be dropped now.
 
         It cannot while a seat has no owner, this node serves one, an owner is not connected, or the tree is not built.
@@ -101,7 +100,7 @@ class Drop(BackgroundTask):
             return None
         if any(cluster.peers[id].link is None for id in holders) or cluster.replica.trees.root(partition) is None:
             return None
-        return tuple(holders)
+        return [cluster.peers[id] for id in holders]
 
     def _later(self, partition: int) -> None:
         if partition in self._due:
@@ -110,7 +109,8 @@ class Drop(BackgroundTask):
 
     # ---- a round
 
-    def _start(self, holders: Sequence[bytes], partitions: list[int]) -> None:
+    def _start(self, holders: dict[int, list[Peer]]) -> None:
+        partitions = list(holders)
         self._busy.update(partitions)
 
         def done(error: DynafastError | None) -> None:
@@ -120,21 +120,34 @@ class Drop(BackgroundTask):
             if error is not None:
                 self.runner.trace("drop.failed", error=str(error))
 
-        self._conversations.start(self._round([self.cluster.peers[id] for id in holders], partitions), done)
+        self._conversations.start(self._round(holders, partitions), done)
 
-    def _round(self, holders: list[Peer], partitions: list[int]) -> Conversation:
-        replica = self.cluster.replica
-        roots = {partition: replica.trees.root(partition) for partition in partitions}
+    def _round(self, holders: dict[int, list[Peer]], partitions: list[int]) -> Conversation:
+        roots = {partition: self.cluster.replica.trees.root(partition) for partition in partitions}
         seats = dict.fromkeys(partitions, 0)
-        for peer in holders:
-            stated = yield from self._stated(peer, partitions)
-            equal = [p for p in partitions if stated[p][0] is not None and stated[p][0] == roots[p]]
-            for partition in equal:
-                seats[partition] |= stated[partition][1]
-            pushed = []
-            for partition in partitions:
-                if partition in equal or not stated[partition][1] or roots[partition] is None:
-                    continue
+        served: dict[Peer, list[int]] = {}
+        for partition in partitions:
+            for peer in holders[partition]:
+                served.setdefault(peer, []).append(partition)
+        for peer, its_partitions in served.items():
+            try:
+                yield from self._hand_over(peer, its_partitions, roots, seats)
+            except DynafastError as error:  # go on with the other owners
+                self.runner.trace("drop.failed", peer=peer.name, error=str(error))
+        whole = (1 << self.cluster.facts.replicas) - 1
+        self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots)
+
+    def _hand_over(
+        self, peer: Peer, partitions: list[int], roots: dict[int, int | None], seats: dict[int, int]
+    ) -> Conversation:
+        """Have *peer* merge what it lacks of *partitions*. Add its seats to *seats* wherever that has succeeded."""
+        stated = yield from self._stated(peer, partitions)
+        pushed = []
+        for partition in partitions:
+            root, its_seats = stated[partition]
+            if root is not None and root == roots[partition]:
+                seats[partition] |= its_seats
+            elif its_seats and roots[partition] is not None:
                 try:
                     yield from push(self, peer, partition)
                 except DynafastError as error:  # go on with the other partitions
@@ -142,12 +155,10 @@ class Drop(BackgroundTask):
                     self.runner.trace("drop.failed", partition=partition, peer=peer.name, error=str(error))
                 else:
                     pushed.append(partition)
-            if pushed:
-                stated = yield from self._stated(peer, pushed)  # the peer may have given seats away meanwhile
-                for partition in pushed:
-                    seats[partition] |= stated[partition][1]
-        whole = (1 << self.cluster.facts.replicas) - 1
-        self._drop([p for p in partitions if seats[p] == whole and roots[p] is not None], roots)
+        if pushed:
+            stated = yield from self._stated(peer, pushed)  # the peer may have given seats away meanwhile
+            for partition in pushed:
+                seats[partition] |= stated[partition][1]
 
     def _stated(self, peer: Peer, partitions: list[int]):  # type: ignore[no-untyped-def]  # a part of a conversation
         answer = yield Ask(peer, Op.ROOTS, [partitions])
