@@ -56,14 +56,14 @@ cdef class Page:
         digests: object key -> the digest of its record.
         partitions: those of the keys.
         newest: the newest timestamp in any of the records.
-        found_ns: when the last record was added.
+        begun_ns, found_ns: when the first record was added, and the last.
     """
 
     cdef readonly tuple peers
     cdef readonly dict digests
     cdef readonly set partitions
     cdef readonly uint64_t newest
-    cdef readonly int64_t found_ns
+    cdef readonly int64_t begun_ns, found_ns
     cdef Py_ssize_t stored_bytes, memory_bytes
 
     def pack(self, list keys not None):
@@ -83,14 +83,15 @@ cdef class PageQueue:
     Attributes:
         routes: for each partition, the `Page.peers` of its records; None: the queue takes none of them.
         ready: the pages that are complete, oldest first.
+        filling: route -> the page that takes its next record.
         size: the bytes of memory in use.
     """
 
     cdef readonly list routes
     cdef readonly object ready
+    cdef readonly dict filling
     cdef readonly Py_ssize_t size
     cdef Py_ssize_t capacity
-    cdef dict filling               # route -> the page that takes its next record
     cdef dict queued                # object key -> the latest page that has it
 
     def __init__(self, Py_ssize_t partitions, Py_ssize_t capacity):
@@ -116,7 +117,7 @@ cdef class PageQueue:
             return 0
         if (page := self.filling.get(route)) is None:
             page = self.filling[route] = Page()
-            page.peers, page.digests, page.partitions = route, {}, set()
+            page.peers, page.digests, page.partitions, page.begun_ns = route, {}, set(), now_ns
             size += PAGE_OVERHEAD
         self.queued[key], page.digests[key] = page, digest
         page.partitions.add(partition)
@@ -129,10 +130,12 @@ cdef class PageQueue:
         return 0
 
     def seal(self):
-        """Make the incomplete pages `ready` too, since no more records are about to come."""
-        if self.filling:
-            self.ready.extend(self.filling.values())
-            self.filling = {}
+        """Make the incomplete pages `ready` too. Return whether there were any."""
+        if not self.filling:
+            return False
+        self.ready.extend(self.filling.values())
+        self.filling = {}
+        return True
 
     def is_current(self, Page page not None):
         """Whether the keys of a page still have its replicas."""

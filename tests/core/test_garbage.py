@@ -160,3 +160,20 @@ def test_malformed_pages_are_refused_and_the_next_one_is_served():
     ]:
         assert peer.ask(*request)[CODE] == "bad-request", request
     assert peer.ask(Op.GC_REAP, [KEY], bytes(8), 3)[0] == Op.OK
+
+
+def test_a_trickle_of_tombstones_shares_pages_and_is_never_overdue(monkeypatch):
+    sizes, reap = [], collection.reaping.reap
+    monkeypatch.setattr(collection.reaping, "reap", lambda *args: sizes.append(len(args[1])) or reap(*args))
+    stage = started(1)
+    [host] = stage.hosts
+    host.node.runner.rest_ms = 60_000
+    for second in range(130):
+        if second < 40:
+            time = host.node.coordinator.time & ~0xFFFF
+            record = accepted_record(Register(None, end=time, version=time), time + 1)
+            host.node.cluster.replica.merge(stored_as(ATOMIC_PREFIX + b"%d" % second), record)
+        stage.wait(1)
+        assert status(stage, host)["garbage"] == NO_GARBAGE
+    assert sum(sizes) == 40
+    assert len(sizes) <= 7  # the sweep finds them in ten or eleven spans of four seconds

@@ -83,8 +83,8 @@ class Sweep(BackgroundTask):
             if self._waiting:
                 self.runner.requests.after_gap(self._resume)  # not throttled: expiry must keep up with writers
             else:
-                self._expiry.queue.seal()
-                self._collection.queue.seal()
+                self._expiry.seal()
+                self._collection.seal()
 
     def _read_pages(self, now: int) -> bool:
         """Read a page that is due, and one of candidates. Return whether more are to come."""

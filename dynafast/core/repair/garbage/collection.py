@@ -37,6 +37,7 @@ from dynafast.protocol import Op, is_uint
 
 QUEUE_BYTES = 24 << 20  # about 100,000 short keys
 RETRY_NS = 1_000_000_000
+SEALS_PER_REST = 8  # so an incomplete page waits up to 7.5 s, and is still reaped before it is overdue
 CONFIRMED_KEYS_MAX = 8192  # that a replica still remembers after all replicas have reaped them
 
 
@@ -93,6 +94,7 @@ class PageCollection(BackgroundTask):
         self._steps, self._fences = runner.task(PageSteps), runner.task(Fences)
         self._rounds, self._backlog = runner.task(TombstoneCollection), runner.task(Backlog)
         self._fences.on_fence = self._pass_fence
+        self._sealed_ns = 0
         self._verifying = 0
         self._verify_ns = 0  # after a failure: when to verify again
         self._verified: list[_Verified] = []
@@ -124,6 +126,16 @@ class PageCollection(BackgroundTask):
         if not self.queue.is_crowded or epochs.obstacle(self) is not None:
             return False
         return self._backlog.expired == 0 or self._hindrance() is None
+
+    def seal(self) -> None:
+        """The sweep has found all that is due. Take the incomplete pages now and then, and less often under load.
+
+        A page costs each replica two syncs, however small it is. In a large cluster, few keys share their replicas.
+        """
+        rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._fenced
+        pause_ns = rest_ns if is_queueing else rest_ns // SEALS_PER_REST
+        if self.runner.now_ns >= self._sealed_ns + pause_ns and self.queue.seal():
+            self._sealed_ns = self.runner.now_ns
 
     def _hindrance(self) -> str | None:
         for reap in self._reaps.values():

@@ -72,10 +72,15 @@ class AtomicExpiry(BackgroundTask):
             return False
         return self.cluster.store.full or all(attempt.failures <= 1 for attempt in self._attempts)
 
+    def seal(self) -> None:
+        """The sweep has found all that is due. Incomplete pages keep filling for as long as others are queueing."""
+        if not self.queue.ready:
+            self.queue.seal()
+
     def is_pending(self, found_ns: int) -> bool:
-        """Whether a page still waits that the sweep had found by *found_ns*."""
-        pages = [*(attempt.page for attempt in self._attempts), *self.queue.ready]
-        return any(page.found_ns <= found_ns for page in pages)
+        """Whether a value still waits that the sweep had found by *found_ns*."""
+        pages = [*(attempt.page for attempt in self._attempts), *self.queue.ready, *self.queue.filling.values()]
+        return any(page.begun_ns <= found_ns for page in pages)
 
     def tick(self, now_ns: int) -> None:
         """Begin the next pages, and retry those that have failed."""
