@@ -18,7 +18,7 @@ from dynafast._ext.codec cimport Buffer, put_raw, store_be
 from dynafast._ext.data.atomic cimport is_atomic, is_decided
 from dynafast._ext.data.reaping cimport has_atomic_value, newest_time
 from dynafast._ext.data.record cimport RETRY_MS, Record, gc_due
-from dynafast._ext.data.records cimport POSITION_SIZE
+from dynafast._ext.data.records cimport POSITION_SIZE, Records
 from dynafast._ext.request.table cimport RequestTable
 from dynafast._ext.request.view cimport Peer
 
@@ -49,22 +49,31 @@ def is_page_of_keys(keys):
 
 @cython.final
 cdef class Page:
-    """Records that have the same replicas.
+    """Records that take the steps of an agreement together.
 
     Attributes:
-        peers: these replicas, this node included.
+        peers: the replicas that they all have, this node included; empty if their queue mixes routes.
         digests: object key -> the digest of its record.
-        partitions: those of the keys.
+        partitions: those of the keys -> their route.
         newest: the newest timestamp in any of the records.
         begun_ns, found_ns: when the first record was added, and the last.
     """
 
     cdef readonly tuple peers
-    cdef readonly dict digests
-    cdef readonly set partitions
+    cdef readonly dict digests, partitions
     cdef readonly uint64_t newest
     cdef readonly int64_t begun_ns, found_ns
     cdef Py_ssize_t stored_bytes, memory_bytes
+
+    def shares(self, list keys not None, Records records not None):
+        """Return replica -> those of some *keys* that it has, in their order."""
+        cdef dict shares = {}
+        for key in keys:
+            for peer in <tuple>self.partitions[records.partition_of(key)]:
+                if peer not in shares:
+                    shares[peer] = []
+                (<list>shares[peer]).append(key)
+        return shares
 
     def pack(self, list keys not None):
         """Return the digests of some of the keys, in 8 bytes each."""
@@ -80,10 +89,12 @@ cdef class Page:
 cdef class PageQueue:
     """The pages of one task. They take about *capacity* bytes of memory at most, and count until `release`.
 
+    A *route* is the tuple of a partition's replicas. Each has pages of its own, unless the queue *mixes* them.
+
     Attributes:
-        routes: for each partition, the `Page.peers` of its records; None: the queue takes none of them.
+        routes: that of each partition; None: the queue takes none of its records.
         ready: the pages that are complete, oldest first.
-        filling: route -> the page that takes its next record.
+        filling: `Page.peers` -> the page that takes the next such record.
         size: the bytes of memory in use.
     """
 
@@ -92,10 +103,11 @@ cdef class PageQueue:
     cdef readonly dict filling
     cdef readonly Py_ssize_t size
     cdef Py_ssize_t capacity
+    cdef bint mixes
     cdef dict queued                # object key -> the latest page that has it
 
-    def __init__(self, Py_ssize_t partitions, Py_ssize_t capacity):
-        self.routes, self.capacity = [None] * partitions, capacity
+    def __init__(self, Py_ssize_t partitions, Py_ssize_t capacity, *, bint mixes):
+        self.routes, self.capacity, self.mixes = [None] * partitions, capacity, mixes
         self.ready, self.filling, self.queued = deque(), {}, {}
 
     def __len__(self):
@@ -107,7 +119,7 @@ cdef class PageQueue:
         return 2 * self.size >= self.capacity
 
     cdef int add(self, Py_ssize_t partition, bytes key, Record record, int64_t now_ns) except -1:
-        cdef tuple route = self.routes[partition]
+        cdef tuple route = self.routes[partition], peers = () if self.mixes else route
         cdef Py_ssize_t size = KEY_OVERHEAD + len(key)
         cdef Page page
         if route is None or self.size >= self.capacity:
@@ -115,18 +127,18 @@ cdef class PageQueue:
         digest, page = record.hash(), self.queued.get(key)
         if page is not None and page.digests[key] == digest:
             return 0
-        if (page := self.filling.get(route)) is None:
-            page = self.filling[route] = Page()
-            page.peers, page.digests, page.partitions, page.begun_ns = route, {}, set(), now_ns
+        if (page := self.filling.get(peers)) is None:
+            page = self.filling[peers] = Page()
+            page.peers, page.digests, page.partitions, page.begun_ns = peers, {}, {}, now_ns
             size += PAGE_OVERHEAD
         self.queued[key], page.digests[key] = page, digest
-        page.partitions.add(partition)
+        page.partitions.setdefault(partition, route)
         page.newest, page.found_ns = max(page.newest, newest_time(record)), now_ns
         page.stored_bytes += len(key) + record.value_bytes()
         page.memory_bytes += size
         self.size += size
         if len(page.digests) == PAGE_KEYS_MAX or page.stored_bytes >= PAGE_BYTES:
-            self.ready.append(self.filling.pop(route))
+            self.ready.append(self.filling.pop(peers))
         return 0
 
     def seal(self):
@@ -138,8 +150,8 @@ cdef class PageQueue:
         return True
 
     def is_current(self, Page page not None):
-        """Whether the keys of a page still have its replicas."""
-        return all(self.routes[partition] == page.peers for partition in page.partitions)
+        """Whether the keys of a page still have the same replicas."""
+        return all(self.routes[partition] == route for partition, route in page.partitions.items())
 
     def release(self, Page page not None):
         """Forget a page that was taken from `ready`."""

@@ -177,3 +177,19 @@ def test_a_trickle_of_tombstones_shares_pages_and_is_never_overdue(monkeypatch):
         assert status(stage, host)["garbage"] == NO_GARBAGE
     assert sum(sizes) == 40
     assert len(sizes) <= 7  # the sweep finds them in ten or eleven spans of four seconds
+
+
+def test_a_page_mixes_partitions_and_gives_each_replica_only_its_own_keys(monkeypatch):
+    pages, verify = [], collection.reaping.verify
+    monkeypatch.setattr(collection.reaping, "verify", lambda *args: pages.append(args[:2]) or verify(*args))
+    stage = Stage(nodes=8, partitions=256)
+    stage.begin()
+    time = (stage.hosts[0].node.coordinator.time - from_ms(100_000)) & ~0xFFFF
+    record = accepted_record(Register(None, end=time, version=time), time + 1)
+    for key in (stored_as(ATOMIC_PREFIX + b"%d" % number) for number in range(1000)):
+        for cluster in (host.node.cluster for host in stage.hosts):
+            if cluster.view.own[cluster.partition_of(key)]:
+                cluster.replica.merge(key, record)
+    await_empty_disks(stage)
+    assert sum(len(keys) for _, keys in pages) == 3 * 1000
+    assert len(pages) <= 8 * 8

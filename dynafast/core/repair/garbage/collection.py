@@ -2,13 +2,16 @@
 
 If a tombstone is deleted while an older value is left anywhere, that value comes back. So a page takes three steps:
 
-1. **Verify.** Every owner and target of its partitions confirms that it has exactly these records. From then on, a
+1. **Verify.** Every owner and target of a key's partition confirms that it has exactly this record. From then on, a
    replica can neither send an older value nor take one in. Other members are not asked.
 2. **Fence.** All members enter a new GC epoch, and rule out the other places of older values (module `fence`).
 3. **Reap.** The replicas delete those records that are still the same.
 
 The order matters. A replica that verifies only after it has entered the epoch may have sent an older value under that
 epoch, which nobody would refuse. Such a page waits for the next fence.
+
+A page mixes all partitions of its leader, and each replica gets its share of the keys. In a large cluster few keys have
+the same replicas, so pages of only those would be tiny.
 
 A node that is no replica cannot verify: it may have nothing now, and get a hint just before the fence. So where a fence
 leaves a partition unclear, the keys go to a round (`dynafast.core.repair.tombstones`), which judges each of them at the
@@ -77,11 +80,10 @@ class _Verified:
 
 @dataclass(slots=True)
 class _Reap:
-    """Those *keys* of a page that may go, until every replica has confirmed that they are gone."""
+    """The keys of a page that may go, by replica, until it has confirmed that they are gone."""
 
     page: Page
-    keys: list[bytes]
-    unconfirmed: list[Peer]
+    unconfirmed: dict[Peer, list[bytes]]
     retry_ns: int | None = None  # None: the request is in flight
 
 
@@ -90,7 +92,7 @@ class PageCollection(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES)
+        self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=True)
         self._steps, self._fences = runner.task(PageSteps), runner.task(Fences)
         self._rounds, self._backlog = runner.task(TombstoneCollection), runner.task(Backlog)
         self._fences.on_fence = self._pass_fence
@@ -128,9 +130,9 @@ class PageCollection(BackgroundTask):
         return self._backlog.expired == 0 or self._hindrance() is None
 
     def seal(self) -> None:
-        """The sweep has found all that is due. Take the incomplete pages now and then, and less often under load.
+        """The sweep has found all that is due. Take the incomplete page now and then, and less often under load.
 
-        A page costs each replica two syncs, however small it is. In a large cluster, few keys share their replicas.
+        A page costs each of its replicas two syncs, however small it is.
         """
         rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._fenced
         pause_ns = rest_ns if is_queueing else rest_ns // SEALS_PER_REST
@@ -140,7 +142,7 @@ class PageCollection(BackgroundTask):
     def _hindrance(self) -> str | None:
         for reap in self._reaps.values():
             if reap.retry_ns is not None:
-                return f"{reap.unconfirmed[0].name} has not confirmed the last garbage collection"
+                return f"{next(iter(reap.unconfirmed)).name} has not confirmed the last garbage collection"
         return epochs.obstacle(self) or self._failure or self._fences.problem
 
     def tick(self, now_ns: int) -> None:
@@ -184,18 +186,19 @@ class PageCollection(BackgroundTask):
                 continue
             self._verifying += 1
             verified = _Verified(page, sorted(page.digests), epochs.view_hash(self.cluster))
-            fields = [verified.keys, page.pack(verified.keys), verified.view]
-            self._steps.ask(page.peers, Op.GC_VERIFY, fields, partial(self._take_verdicts, verified))
+            shares = page.shares(verified.keys, self.cluster.replica)
+            requests = {peer: [keys, page.pack(keys), verified.view] for peer, keys in shares.items()}
+            self._steps.ask(Op.GC_VERIFY, requests, partial(self._take_verdicts, verified, shares))
 
-    def _take_verdicts(self, verified: _Verified, responses: Responses) -> None:
+    def _take_verdicts(self, verified: _Verified, shares: dict[Peer, list[bytes]], responses: Responses) -> None:
         self._verifying -= 1
         self._failure, self._objection = responses.problem, None
         disputed: set[bytes] = set()
         for peer, result in responses.results.items():
             match result:
-                case [int(epoch), int(mark), bytes(verdicts)] if len(verdicts) == len(verified.keys):
+                case [int(epoch), int(mark), bytes(verdicts)] if len(verdicts) == len(shares[peer]):
                     verified.witnesses.append(_Witness(peer.id, epoch, mark))
-                    disputed.update(self._disputed(peer, verified.keys, verdicts))
+                    disputed.update(self._disputed(peer, shares[peer], verdicts))
                 case _:
                     self._failure = f"{peer.name} has sent a malformed response"
         if self._failure is not None:
@@ -236,7 +239,8 @@ class PageCollection(BackgroundTask):
         for slot in range(WINDOW_PAGES):
             if self._fenced and slot not in self._reaps:
                 verified, fence = self._fenced.popleft()
-                self._reaps[slot] = _Reap(verified.page, self._cleared(verified, fence), list(verified.page.peers))
+                shares = verified.page.shares(self._cleared(verified, fence), self.cluster.replica)
+                self._reaps[slot] = _Reap(verified.page, shares)
                 self._ask_to_reap(slot)
 
     def _cleared(self, verified: _Verified, fence: Fence) -> list[bytes]:
@@ -257,17 +261,21 @@ class PageCollection(BackgroundTask):
     def _ask_to_reap(self, slot: int) -> None:
         reap, members = self._reaps[slot], self.cluster.view.peers
         reap.retry_ns = None
-        asked = [peer for peer in reap.unconfirmed if peer in members and self._knows_pages(peer)]
-        if asked and reap.keys:
-            fields = [reap.keys, reap.page.pack(reap.keys), slot]
-            self._steps.ask(asked, Op.GC_REAP, fields, partial(self._take_confirmations, slot))
+        requests = {
+            peer: [keys, reap.page.pack(keys), slot]
+            for peer, keys in reap.unconfirmed.items()
+            if peer in members and self._knows_pages(peer)
+        }
+        if requests:
+            self._steps.ask(Op.GC_REAP, requests, partial(self._take_confirmations, slot))
         else:
             self.queue.release(self._reaps.pop(slot).page)
 
     def _take_confirmations(self, slot: int, responses: Responses) -> None:
         if responses.errors:
             reap = self._reaps[slot]
-            reap.unconfirmed, reap.retry_ns = list(responses.errors), self.runner.now_ns + RETRY_NS
+            reap.unconfirmed = {peer: reap.unconfirmed[peer] for peer in responses.errors}
+            reap.retry_ns = self.runner.now_ns + RETRY_NS
         else:
             self.queue.release(self._reaps.pop(slot).page)
             self._reap_next()

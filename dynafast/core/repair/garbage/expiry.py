@@ -49,7 +49,7 @@ class AtomicExpiry(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES)
+        self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=False)
         self._steps = runner.task(PageSteps)
         self._attempts: list[_Attempt] = []
         runner.task(StorageAnswers).is_expiring = self.is_pending
@@ -116,7 +116,7 @@ class AtomicExpiry(BackgroundTask):
             return
         if proposal.keys:
             fields = [proposal.keys, proposal.epoch, proposal.ballot, proposal.states]
-            self._steps.ask(voters, Op.GC_PROMISE, fields, partial(self._promised, attempt, proposal))
+            self._steps.ask(Op.GC_PROMISE, dict.fromkeys(voters, fields), partial(self._promised, attempt, proposal))
         else:  # a lone voter is done, but its records stay in `Replica.unsynced` until a sync
             self.runner.when_synced(partial(self._agree_singly, attempt, proposal.contested))
 
@@ -128,7 +128,7 @@ class AtomicExpiry(BackgroundTask):
         left = proposal.contested + [key for key, is_won in zip(proposal.keys, won, strict=True) if not is_won]
         chosen = [index for index, is_won in enumerate(won) if is_won]
         fields = [[proposal.keys[i] for i in chosen], proposal.epoch, [proposal.records[i] for i in chosen]]
-        self._steps.ask(list(responses.results), Op.GC_ACCEPT, fields, partial(self._accepted, attempt, left))
+        self._steps.ask(Op.GC_ACCEPT, dict.fromkeys(responses.results, fields), partial(self._accepted, attempt, left))
 
     def _accepted(self, attempt: _Attempt, left: list[bytes], responses: Responses) -> None:
         """Nobody waits for the outcome, so no votes are counted. A replica that keeps a value offers it again."""

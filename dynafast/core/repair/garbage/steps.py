@@ -6,7 +6,7 @@ must go as fast as writers make it.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -70,10 +70,10 @@ class PageSteps(BackgroundTask):
         self._steps |= steps
         return {op: partial(self._handle, op) for op in steps}
 
-    def ask(self, peers: Sequence[Peer], op: Op, fields: list[Any], done: Callable[[Responses], None]) -> None:
-        """Have some replicas take a step. Each one responds after an fsync."""
-        responses = Responses(len(peers), done)
-        for peer in peers:
+    def ask(self, op: Op, requests: dict[Peer, list[Any]], done: Callable[[Responses], None]) -> None:
+        """Have some replicas take a step, each with its own fields. They respond after an fsync."""
+        responses = Responses(len(requests), done)
+        for peer, fields in requests.items():
             respond = partial(responses.add, peer)
             if peer.me:
                 self.run(fields[0], partial(self._take, op, peer.id, fields, respond))
