@@ -433,6 +433,11 @@ cdef class Coordinator(RequestTable):
         """A number that grows with each request that does not end at once."""
         return self.pending.next_rid
 
+    @property
+    def writes(self):
+        """How many records this node has written for requests, its own and those of peers."""
+        return self.commits.writes
+
     def busy_keys(self):
         """Return the object keys of all requests in flight, whose tombstones must not be collected yet.
 

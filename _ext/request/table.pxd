@@ -89,6 +89,7 @@ cdef class GroupCommit:
     cdef list staged                # Operations whose writes wait for the next `commit`
     cdef list keys                  # the object keys of those writes
     cdef Py_ssize_t staged_bytes
+    cdef uint64_t writes            # since the start
     cdef list waiting               # Operations that wait for an fsync, by sequence
     cdef bint keep(self, bytes object_key, Record held, Record record, Local *local, uint64_t target) except -1
     cdef int stage(self, Operation request) except -1

@@ -24,6 +24,7 @@ cdef class GroupCommit:
 
         No reference to the records is kept: freeing them now, while the CPU has them cached, is cheaper than later.
         """
+        self.writes += 1
         if not self.replica.keep(object_key, held, record, local, target, stage=True):
             return False
         self.keys.append(object_key)

@@ -136,6 +136,10 @@ class Admission:
             self._used_ns += took_ns
             self._used_cpu_ns += cpu_ns - begun_cpu_ns
 
+    def now_ns(self) -> int:
+        """Return the monotonic time. Unlike that of the turn, it advances while pieces run."""
+        return self._stopwatch()[0]
+
     def tick(self, _now_ns: int) -> None:
         """Set the share from the recent load."""
         now_ns, cpu_ns = self._stopwatch()

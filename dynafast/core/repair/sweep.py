@@ -22,11 +22,11 @@ from dynafast.core.repair.garbage import epochs
 from dynafast.core.repair.garbage.backlog import Backlog
 from dynafast.core.repair.garbage.collection import PageCollection
 from dynafast.core.repair.garbage.expiry import AtomicExpiry
+from dynafast.core.repair.garbage.steps import PageSteps
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import StoreError
 
 MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
-STEP_PAGES = 2  # of the index, between which no request is served
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
 CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
 REVIEW_MAX_NS = 600_000_000_000  # but no more than this
@@ -49,7 +49,7 @@ class Sweep(BackgroundTask):
             trim=runner.task(TombstoneCollection).add,
             unverified=self._timekeeper.unverified,
         )
-        self._offer = self._triage.offer
+        self._offer, self._pace = self._triage.offer, runner.task(PageSteps).pace
         self._waiting = False  # whether the next step waits for a gap, or for its records
         self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
         self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
@@ -73,15 +73,14 @@ class Sweep(BackgroundTask):
     def _step(self, *, prefetched: bool = False) -> None:
         self._waiting = False
         now = self._timekeeper.expired_by(MARGIN_MS)
-        is_slow = self.cluster.store.is_slow
-        if now is None or (is_slow and not prefetched and self._prefetch(now)):
+        if now is None or (self.cluster.store.is_slow and not prefetched and self._prefetch(now)):
             return
         self._triage.rest_ms = self.runner.rest_ms
         try:
-            self._waiting = all(self._read_pages(now) for _ in range(1 if is_slow else STEP_PAGES))
+            self._waiting = self._read_pages(now)
         finally:
             if self._waiting:
-                self.runner.requests.after_gap(self._resume)  # not throttled: expiry must keep up with writers
+                self._pace.later(self._resume)
             else:
                 self._expiry.seal()
                 self._collection.seal()
@@ -93,9 +92,9 @@ class Sweep(BackgroundTask):
         swept = self.cluster.replica.gc.sweep(now, self._offer)
         return self._review(now) or swept
 
-    def _resume(self) -> None:
+    def _resume(self, *, prefetched: bool = False) -> None:
         with suppress(StoreError):  # the next tick meets the error again, and reports it
-            self.runner.admission.charge(self._step)
+            self._step(prefetched=prefetched)
 
     def _prefetch(self, now: int) -> bool:
         """Have threads load the records of the next step, and take that step afterwards. False: it needs none."""
@@ -105,7 +104,7 @@ class Sweep(BackgroundTask):
         self._prefetched = set(keys)
         if wanted:
             self._waiting = True
-            self.runner.prefetch(wanted, partial(self._step, prefetched=True))
+            self.runner.prefetch(wanted, partial(self._pace.later, partial(self._resume, prefetched=True)))
         return self._waiting
 
     def _review_position(self) -> bytes | None:

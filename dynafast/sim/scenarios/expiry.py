@@ -149,7 +149,7 @@ def leader_of_expiry_loses_its_clock(stage: Stage) -> None:
     """The leader's clock ceases to be verified while a page waits. It must not judge expiry by that clock."""
     leader, *others = stage.holders(KEY)
     _plant(stage)
-    stage.as_soon_as(lambda: len(leader.node.runner.task(AtomicExpiry).queue), "the page waits")
+    stage.as_soon_as(lambda: len(leader.node.runner.task(AtomicExpiry).queue.ready), "the page waits")
     leader.node.cluster.clock.verified = False
     leader.node.runner.task(AtomicExpiry).tick(leader.node.runner.now_ns)
     leader.running.pump()

@@ -1,8 +1,7 @@
 """Runs the steps of expiry and garbage collection (GC) on pages, for this node and for its peers.
 
 A step is a request whose first field lists the object keys of a page. A leader is a replica too, and takes its own
-steps through the same code. One step runs in each gap between requests. They are not throttled further, since garbage
-must go as fast as writers make it.
+steps through the same code. Module `pace` decides when they run.
 """
 
 from collections import deque
@@ -17,6 +16,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.repair.garbage.pace import Pace
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
 
@@ -58,10 +58,11 @@ class Responses:
 
 
 class PageSteps(BackgroundTask):
-    """The steps that wait at this node."""
+    """The steps that wait at this node. They share their `pace` with the sweep."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.pace = Pace(runner)
         self._steps: dict[Op, Step] = {}
         self._waiting: deque[tuple[list[bytes], Piece]] = deque()  # the first one is about to run
 
@@ -81,16 +82,16 @@ class PageSteps(BackgroundTask):
                 self.runner.call(peer, op, fields, TIMEOUT_MS, respond)
 
     def run(self, keys: list[bytes], piece: Piece) -> None:
-        """Run *piece* in a gap of its own. On a slow disk, threads load the records of *keys* first."""
+        """Run *piece* in a gap between requests. On a slow disk, threads load the records of *keys* first."""
         self._waiting.append((keys, piece))
         if len(self._waiting) == 1:
             self._schedule()
 
     def _schedule(self) -> None:
         if self.cluster.store.is_slow:
-            self.runner.prefetch(self._waiting[0][0], self._run_first)
+            self.runner.prefetch(self._waiting[0][0], partial(self.pace.later, self._run_first))
         else:
-            self.runner.requests.after_gap(partial(self.runner.admission.charge, self._run_first))
+            self.pace.later(self._run_first)
 
     def _run_first(self) -> None:
         self.runner.requests.commit()  # a step may use the reserve, which the staged writes of clients may not
