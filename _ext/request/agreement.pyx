@@ -453,8 +453,9 @@ cdef class Agreement(Ballot):
     cdef int check_quorum(self) except -1:
         cdef ChangeRequest request
         if self.majority(pending=False, same=False, digest=0):
-            self.contention.tries = self.contention.stale_ns = 0
+            self.contention.stale_ns = 0
             if self.phase == ACCEPTING:
+                self.contention.tries = 0   # not after a promise: duelling leaders win every one, and must back off
                 self.set_phase(ANSWERING)
                 for request in self.queue.take_batch():
                     request.answer(request.outcome.register)

@@ -104,3 +104,7 @@ def test_seeded_schedules_keep_the_guarantees_and_need_a_fault_to_be_uncertain()
     tally = explore(range(1000, 1600))
     assert tally.failed == 0, tally.findings
     assert {outcome for _, has_fault, outcome in tally.outcomes if not has_fault} == {"ok"}
+
+
+def test_three_leaders_that_outbid_each_other_in_lockstep_back_off():
+    played("key,atomic A:atomic-delete,via=1/0 A>1 B:atomic-delete,via=2/1 reset:20 1>2 drop:A A>0 B>2 0>1 gc")

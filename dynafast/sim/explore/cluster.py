@@ -18,6 +18,7 @@ from dynafast.core.cluster.placement import place
 from dynafast.core.members.doubt import FOREVER_NS
 from dynafast.core.members.handover import Tenure
 from dynafast.core.node import Node
+from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.explore.schedule import Setup
@@ -28,6 +29,7 @@ from dynafast.sim.scenarios.stage import KEY, Stage
 
 TICK_NS = 300 * MS  # as for an idle node
 START_NS = 30 * SECOND  # the nodes must serve within this time
+HOPS_MAX = 1000  # of messages between nodes, while no time passes
 SLIP_NS = 500 * MS  # more than any skew that is drawn
 CACHE_BYTES = 1 << 20
 
@@ -225,12 +227,19 @@ class Cluster:
         if record.context:
             machine.turn(machine.core.replica.merge, object_key, record)
 
+    def _deliver_between_nodes(self) -> None:
+        for _ in range(HOPS_MAX):
+            wires = [wire for name, wire in self.busy.items() if name[0].isdigit() and name[2].isdigit()]
+            if not wires:
+                return
+            for wire in wires:
+                wire.deliver()
+        raise InvariantViolation(f"the nodes have exchanged messages {HOPS_MAX} times without a pause")
+
     def run_background(self, is_done: Callable[[], bool], limit_ns: int) -> bool:
         """Run the nodes with all their tasks, while the clients' messages wait. Return whether *is_done* came true."""
         for _ in range(limit_ns // TICK_NS):
-            while wires := [wire for name, wire in self.busy.items() if name[0].isdigit() and name[2].isdigit()]:
-                for wire in wires:
-                    wire.deliver()
+            self._deliver_between_nodes()
             if is_done():
                 return True
             self.now_ns += TICK_NS
