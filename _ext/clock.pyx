@@ -69,7 +69,7 @@ cdef class Clock:
         """Take a reading of the monotonic clock, which must count suspend, and one of the system clock.
 
         Read the monotonic clock last: after the system clock, and after the messages of this turn have been received.
-        Otherwise a stall in between makes their times look ahead, and the steady time follows them for good.
+        Otherwise a stall in between makes their times look ahead, and the steady time stays ahead permanently.
         """
         self.now_ns = now_ns
         self.system_ms = max(system_ms, 0)
