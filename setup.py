@@ -52,7 +52,7 @@ LINUX_ONLY = {"flusher", "pacer", "reactor"}
 def compile_args(source: Path) -> list[str]:
     """Return the C compiler's flags for a module."""
     if SANITIZE:
-        return ["-O1", "-g", "-fno-omit-frame-pointer", *SANITIZERS]
+        return ["-O0", "-g1", *SANITIZERS]  # optimising the instrumented code takes several times as long
     if DEBUG:
         return ["-O0", "-g"]
     level = next((level for level, names in LEVELS.items() if source.stem in names), "-O1")
