@@ -2,7 +2,7 @@
 
 cdef enum:
     WAYS = 8                        # entries of a bucket, any of which a key may take
-    TABLE_BYTES_MAX = 1024 * 1024   # of one table: doubling it is quick
+    TABLE_BYTES_MAX = SEGMENT_MAX   # so that a table fits the gap that a freed segment of records leaves in the heap
     REPLACEABLE = 1                 # the low bits of a tag, which are not part of the key's hash
     TAKEN = 2
     EXPIRING = 4
