@@ -87,16 +87,24 @@ class Writers:
 def latency_during(address: str, seconds: float) -> tuple[Histogram, int]:
     """Write and read other keys. Return the latencies, and how many requests failed.
 
-    Each request is timed from when it was due, so a stall counts for all requests that it has held up.
+    Each request is timed from when it was due, so a stall counts for all requests that it has held up. The requests
+    take turns on several connections. On a single one they would queue in the client once they take 10 ms on average.
     """
-    latency, failed = Histogram(), 0
-    with connected(address) as exchange:
-        began = time.monotonic()
-        for number in range(round(seconds * OTHERS_PER_S)):
-            due = began + number / OTHERS_PER_S
-            time.sleep(max(0, due - time.monotonic()))
-            command = b"STRLEN other:%d" if number % 5 else b"SET other:%d 1"
-            if not exchange([command % (number % 99)]):
-                failed += 1
-            latency.add([(round((time.monotonic() - due) * 1e9), 1)])
-    return latency, failed
+    began = time.monotonic()
+
+    def visit(first: int) -> list[tuple[int, bool]]:
+        outcomes = []
+        with connected(address) as exchange:
+            for number in range(first, round(seconds * OTHERS_PER_S), CONNECTIONS):
+                due = began + number / OTHERS_PER_S
+                time.sleep(max(0, due - time.monotonic()))
+                command = b"STRLEN other:%d" if number % 5 else b"SET other:%d 1"
+                succeeded = exchange([command % (number % 99)])
+                outcomes.append((round((time.monotonic() - due) * 1e9), succeeded))
+        return outcomes
+
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        outcomes = list(itertools.chain.from_iterable(pool.map(visit, range(CONNECTIONS))))
+    latency = Histogram()
+    latency.add([(took_ns, 1) for took_ns, _ in outcomes])
+    return latency, sum(not succeeded for _, succeeded in outcomes)
