@@ -130,7 +130,7 @@ bench: build $(VENV)/libraries $(VENV)/dynalite/installed
 	-$(BENCH) shop $(QUICK) --json $(RESULTS)/shop.json
 	-$(BENCH) failover --jobs 3 --json $(RESULTS)/failover.json
 	-$(BENCH) maintenance $(call SIZED,--records 1000000) $(addprefix --only ,count expire crash replace large) --json $(RESULTS)/maintenance.json
-	-$(BENCH) churn $(QUICK) --json $(RESULTS)/churn.json
+	-for part in expiring deleted mass-expiry; do $(BENCH) churn $(QUICK) --part $$part --json $(RESULTS)/churn-$$part.json; done
 	-$(BENCH) sla $(QUICK) --json $(RESULTS)/sla.json
 	-$(BENCH) client --rounds 41 --json $(RESULTS)/client.json
 	-$(BENCH) dynamodb $(call SIZED,--rounds 3) --json $(RESULTS)/dynamodb.json
