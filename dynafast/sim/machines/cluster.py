@@ -177,6 +177,16 @@ class SimulatedCluster:
         if host in self.hosts:
             self.hosts.remove(host)
 
+    def is_outcast(self, owner: object) -> bool:
+        """Whether *owner* is the process of a removed node that reaches no member, and so cannot know of its removal.
+
+        The guarantees do not cover what such a node tells clients.
+        """
+        if not isinstance(owner, Process) or owner.host.counts or owner.host in self.hosts:
+            return False
+        members = {host.id for host in self.hosts}
+        return not any(peer.id in members for peer in owner.node.cluster.linked_peers())
+
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
         raise NotImplementedError

@@ -219,7 +219,9 @@ class Program(Owner):
 
     def received(self, end: End, data: bytes) -> None:
         """See `Owner`."""
-        if isinstance(end.tag, Link):
+        if self._sim.is_outcast(end.far.owner):
+            self._sim.network.reset(end)
+        elif isinstance(end.tag, Link):
             self.core.received(end.tag, data)
             self._perform_effects()
 
