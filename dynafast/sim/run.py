@@ -21,6 +21,7 @@ from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import derived, invariants
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.writes import crossings
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
 from dynafast.sim.faults.operators import OperatorRequest, start_over, tidy
@@ -136,9 +137,11 @@ class Simulation(SimulatedCluster):
             self.check_no_errors()
 
     def check_no_errors(self) -> None:
-        """Check that no node has sent an error to a client: the library hides most of them by retrying."""
+        """Check that no node has sent an error that clients did not cause: the library hides most by retrying."""
         for host in self.hosts:
             errors = {code: count for code, count in host.node.coordinator.shown_figures()["errors"].items() if count}
+            if "late" in errors and errors["late"] <= sum(crossings(history.writes) for history in self.histories):
+                del errors["late"]
             if not errors.keys() <= HEALTHY:
                 raise ViolationError("healthy-serves", f"without any fault, {host.name} has responded with {errors}")
 

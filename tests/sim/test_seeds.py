@@ -36,3 +36,13 @@ def test_an_expired_value_is_not_back_when_its_replacement_was_swept() -> None:
 def test_an_overwrite_is_not_written_again_after_its_name_was_forgotten() -> None:
     """It is read and deleted, and further overwrites follow, all before its quorum responds."""
     assert simulate(59100423, ops=300).violation is None
+
+
+def test_a_healthy_node_may_refuse_an_overwrite_that_was_overtaken():
+    """It comes from another region, and its client sends it again."""
+    assert simulate(77000312, ops=2000).violation is None
+
+
+def test_the_history_knows_a_delete_that_was_replaced_within_its_group_commit():
+    """The response to a put in the same commit covers the deleted values, and arrives before that to the delete."""
+    assert simulate(77000427, ops=1200).violation is None

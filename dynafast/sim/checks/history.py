@@ -359,10 +359,18 @@ class KeyHistory:
                 hidden |= dots.masks[place]
                 seen |= dots.gone[place]
         hidden &= self.acked & ~seen
+        if hidden and context is not None:
+            self._note_names(context)
         if self.kind is not Kind.NEWEST and (hidden := self._unexplained(hidden, seen, self._now, 0)):
             detail = f"a context covers {members(hidden)}, shown to nobody: shown were {members(seen)}"
             raise ViolationError("context-true", detail, self)
         return Shown(context, covers, seen, tuple(w.value for _, w in found if w.value is not None))
+
+    def _note_names(self, context: bytes) -> None:
+        """Note the writes that a context names. No disk shows one that was replaced within its own group commit."""
+        for write in self.writes:
+            if not (write.took_effect or write.refused):
+                write.named = name_of(write.id).to_bytes(8, "big") in context
 
     @property
     def _is_calm(self) -> bool:

@@ -7,6 +7,7 @@ and what that node's clock shows then. Nothing here looks at the ranks that node
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import permutations
 
 from dynafast._ext.data.record import name_of
 from dynafast.sim.machines.world import SECOND
@@ -37,12 +38,14 @@ class Write:
     offset_ns: int = 0  # how far the clock from which that counts was ahead, at least
     end: int = 0  # the hybrid time at which its value ends, once a version has shown it
     sent: int = 0  # the timestamp with which it was first sent; 0: unknown
+    first_stamp: int = 0  # the same, but a refusal as ``late`` does not change it
     told: int = 0  # the latest time that its client or a system clock had at the acknowledgement
     resent: bool = False
     quorum: int = 0  # the W that its client asked for
     copies: set[tuple[Dot, str]] = field(default_factory=set)  # see `KeyHistory.stored`
     stored_ns: int = 0  # when the last of these took effect; 0: none has
     stored_time: int = 0  # the latest timestamp by which they can be ordered
+    named: bool = False  # whether a node has listed it in a context
     follows: int = 0  # the set of writes that were acknowledged before it began, by a quorum that meets its own
     touched: bool = False  # whether a client has begun to change its expiry
     earliest_ns: int = 0  # the earliest expiry that any touch has asked for
@@ -55,8 +58,8 @@ class Write:
 
     @property
     def took_effect(self) -> bool:
-        """Whether a node has stored or acknowledged it. Any other write excuses nothing."""
-        return bool(self.stored_ns or self.dots)
+        """Whether a node has stored, acknowledged or named it. Any other write excuses nothing."""
+        return bool(self.stored_ns or self.dots or self.named)
 
     def replaces(self, other: "Write") -> bool:
         """Whether this write has seen another one, or its context covers it: contexts cover expired values unshown."""
@@ -93,6 +96,16 @@ def _is_later(one: Write, other: Write) -> bool:
 def over_before(writes: Iterable[Write], time_ns: int) -> int:
     """Return the set of writes that were acknowledged before a time, and of which no copy can take effect later."""
     return sum(write.bit for write in writes if write.acked_ns < time_ns and _is_over(write))
+
+
+def crossings(writes: Sequence[Write]) -> int:
+    """Count how often a node may have refused one of a key's writes as ``late``, since another had a later stamp."""
+    return sum(
+        (write.overwrite or other.overwrite)
+        and other.started_ns < write.acked_ns
+        and other.sent > write.first_stamp > 0
+        for write, other in permutations(writes, 2)
+    )
 
 
 def beaten_by(overwrite: Write, writes: Iterable[Write], *, calm: bool) -> int:

@@ -461,6 +461,7 @@ class Client(Program):
             if self._write is not None:
                 self._write.resent = request.repeat
                 self._write.sent = request.first_sent or self.core.time
+                self._write.first_stamp = self._write.first_stamp or self._write.sent
         if self._expiring is not None:
             time = self.core.time
             offset_ns = offset_of(time, self.now) if time else self._sim.clocks.lowest(0)

@@ -1,0 +1,73 @@
+"""What the simulator excuses, each beside the nearest case that it must not excuse."""
+
+import pytest
+
+from dynafast.errors import DynafastError
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.checks.writes import Write, crossings
+from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.workloads.programs import Program
+
+
+@pytest.fixture
+def stage():
+    stage = Stage(nodes=5)
+    stage.begin()
+    return stage
+
+
+def write(index, *, started, acked, stamp, overwrite=True):
+    return Write(index, b"", b"", {}, 0, started, overwrite, acked_ns=acked, sent=stamp, first_stamp=stamp)
+
+
+def test_an_overwrite_crosses_a_write_with_a_later_stamp():
+    assert crossings([write(0, started=1, acked=4, stamp=10), write(1, started=2, acked=3, stamp=20)]) == 1
+
+
+def test_a_write_does_not_cross_one_that_began_after_it():
+    assert crossings([write(0, started=1, acked=2, stamp=10), write(1, started=3, acked=4, stamp=20)]) == 0
+
+
+def test_plain_puts_do_not_cross():
+    first = write(0, started=1, acked=4, stamp=10, overwrite=False)
+    assert crossings([first, write(1, started=2, acked=3, stamp=20, overwrite=False)]) == 0
+
+
+def test_a_refusal_as_late_needs_a_crossing(stage):
+    host = stage.holders(KEY)[0]
+    stage.put(host, KEY, b"ada", overwrite=True)
+    stage.sim.check_no_errors()
+    with pytest.raises(ViolationError, match="late"):
+        stage.put(host, KEY, b"bob", overwrite=True, time=stage.history(KEY).writes[0].time - 1_000_000)
+    with pytest.raises(ViolationError, match="healthy-serves"):
+        stage.sim.check_no_errors()
+
+
+def test_a_delete_that_the_context_does_not_name_excuses_nothing(stage):
+    history, host = stage.history(KEY), stage.holders(KEY)[0]
+    seen = stage.put(host, KEY, b"ada")
+    history.begin_write(b"never sent......", None, seen, overwrite=True, client="test")
+    with pytest.raises(ViolationError, match="context-true"):
+        history.shown([], seen.context)
+
+
+def put_alone(stage, host, program):
+    """Start a machine while all others are down, and write to it."""
+    stage.kill(*stage.besides(host))
+    stage.start(host)
+    stage.wait(5)
+    return program.call(lambda call: call.put(KEY, b"ada", degrade=True))
+
+
+def test_clients_hear_a_member_that_is_alone(stage):
+    host, program = stage.hosts[2], Program(stage.sim, "program")
+    stage.kill(host)
+    assert put_alone(stage, host, program).receipt.replicas == 1
+
+
+def test_clients_do_not_hear_a_removed_node_that_is_alone(stage):
+    host, program = stage.hosts[2], Program(stage.sim, "program")
+    stage.bury(host, at=stage.hosts[0], after_s=5)
+    with pytest.raises(DynafastError):
+        put_alone(stage, host, program)
+    assert host.up
