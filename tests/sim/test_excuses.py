@@ -4,7 +4,7 @@ import pytest
 
 from dynafast.errors import DynafastError
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.checks.writes import Write, crossings
+from dynafast.sim.checks.writes import Write, crossings, may_lose_by_timestamp
 from dynafast.sim.scenarios.stage import KEY, Stage
 from dynafast.sim.workloads.programs import Program
 
@@ -17,7 +17,7 @@ def stage():
 
 
 def write(index, *, started, acked, stamp, overwrite=True):
-    return Write(index, b"", b"", {}, 0, started, overwrite, acked_ns=acked, sent=stamp, first_stamp=stamp)
+    return Write(index, b"", b"", {}, 0, started, overwrite, acked_ns=acked, sent=stamp, first_stamp=stamp, told=stamp)
 
 
 def test_an_overwrite_crosses_a_write_with_a_later_stamp():
@@ -31,6 +31,13 @@ def test_a_write_does_not_cross_one_that_began_after_it():
 def test_plain_puts_do_not_cross():
     first = write(0, started=1, acked=4, stamp=10, overwrite=False)
     assert crossings([first, write(1, started=2, acked=3, stamp=20, overwrite=False)]) == 0
+
+
+@pytest.mark.parametrize(("resent", "stamp", "may_lose"), [(True, 10, True), (True, 30, False), (False, 10, False)])
+def test_only_a_retry_with_an_earlier_stamp_may_lose_to_an_earlier_write(resent, stamp, may_lose):
+    earlier, later = write(0, started=1, acked=2, stamp=20), write(1, started=3, acked=4, stamp=stamp)
+    later.resent = resent
+    assert may_lose_by_timestamp(later, [earlier, later]) is may_lose
 
 
 def test_a_refusal_as_late_needs_a_crossing(stage):

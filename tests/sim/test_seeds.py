@@ -46,3 +46,8 @@ def test_a_healthy_node_may_refuse_an_overwrite_that_was_overtaken():
 def test_the_history_knows_a_delete_that_was_replaced_within_its_group_commit():
     """The response to a put in the same commit covers the deleted values, and arrives before that to the delete."""
     assert simulate(77000427, ops=1200).violation is None
+
+
+def test_the_history_knows_that_a_retried_overwrite_keeps_its_timestamp():
+    """Its client has not heard yet that the cluster's time has moved ahead, so an earlier overwrite wins."""
+    assert simulate(77001164, ops=1800).violation is None

@@ -19,7 +19,17 @@ from typing import Any
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import REPLACED_MAX_COUNT, Record, name_of, open_context
 from dynafast.sim.checks.clocks import ClockWatch, offset_of
-from dynafast.sim.checks.writes import NOTICE_NS, Deletion, Dot, Write, beaten_by, outdated, over_before, unexplained
+from dynafast.sim.checks.writes import (
+    NOTICE_NS,
+    Deletion,
+    Dot,
+    Write,
+    beaten_by,
+    may_lose_by_timestamp,
+    outdated,
+    over_before,
+    unexplained,
+)
 from dynafast.sim.machines.world import MS
 
 ALL = -1  # the set of all writes
@@ -202,7 +212,7 @@ class KeyHistory:
             self.strict |= write.bit
             self.dead = joined(self.dead, write.covers)
             self.gone |= write.seen
-            if self._ordered:
+            if self._ordered and not may_lose_by_timestamp(write, self.writes):
                 self.newest = max(self.newest, write.started_ns)
         if write.value is None and write.overwrite:
             removed = beaten_by(write, self.writes, calm=self._is_calm) & over_before(self.writes, write.started_ns)

@@ -98,6 +98,11 @@ def over_before(writes: Iterable[Write], time_ns: int) -> int:
     return sum(write.bit for write in writes if write.acked_ns < time_ns and _is_over(write))
 
 
+def may_lose_by_timestamp(write: Write, writes: Iterable[Write]) -> bool:
+    """Whether *write* was retried, and so kept a timestamp that may be below that of an earlier write."""
+    return write.resent and any(0 < other.acked_ns < write.started_ns and other.told >= write.sent for other in writes)
+
+
 def crossings(writes: Sequence[Write]) -> int:
     """Count how often a node may have refused one of a key's writes as ``late``, since another had a later stamp."""
     return sum(
