@@ -331,6 +331,8 @@ cdef class Get(Quorum):
                 self.found = self.found.merged(self.asked_with)
             if injected("same-is-now"): self.found = wrong.current(self.table.replica, self.object_key, self.found)
         elif not read_null(rest):
+            if round < self.least_round:
+                return self.fail(place)
             if not self.takes(rest.end - rest.at):
                 return 0
             theirs = decode_record(PyBytes_FromStringAndSize(<const char *>rest.at, rest.end - rest.at))

@@ -2,6 +2,7 @@
 
 from dynafast.errors import RequestError, UnavailableError
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.counting cimport overlapping
 from dynafast._ext.request.get cimport Get
@@ -58,6 +59,9 @@ cdef class Inquiry(Get):
     A retry needs so many seats that one of them has whatever a write quorum has acknowledged, such as a put that
     replaced an earlier copy. With too few it is refused, because it could bring back what was deleted. So is a touch
     that looks for its value. Any other write asks as many seats as it writes to, and continues even with fewer.
+
+    GC may have collected a record that was read in an earlier epoch, so the write then asks again. That time it does
+    without the replicas that still lag, since one with a full disk cannot adopt the epoch.
     """
 
     cdef tuple subject(self):
@@ -95,8 +99,11 @@ cdef class Inquiry(Get):
             self.repair()
         if self.deadline_ns:                    # 0 if no other node was asked: then no time has passed
             write.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
-        if self.round >= self.table.replica.round:      # else GC may have collected what was read: the write asks again
+        if self.round >= self.table.replica.round:
             write.found, write.found_by_quorum = self.found, by_quorum
+        else:
+            write.least_epoch = self.table.replica.round
+        if injected("wait-for-epoch"): write.least_epoch = 0
         return self.table.begin_put(write)
 
     cdef int expired(self) except -1:
@@ -115,7 +122,7 @@ cdef int inquire(RequestTable table, Write write) except -1:
     inquiry.write = write
     inquiry.insists = write.options.retry or write.options.touch
     inquiry.found = table.replica.nothing
-    inquiry.round = table.replica.round
+    inquiry.round, inquiry.least_round = table.replica.round, write.least_epoch
     if inquiry.insists:
         need = overlapping(table.write_quorum, table.view.replicas)
     try:

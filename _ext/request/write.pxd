@@ -23,6 +23,7 @@ cdef class Write:
     cdef bint stays                 # no other node has taken it, so this one coordinates it
     cdef Record found               # what replicas had when an `Inquiry` asked them; None: none has
     cdef bint found_by_quorum
+    cdef uint64_t least_epoch       # the GC epoch that has outdated its last `Inquiry`; 0: none has
 
 
 cdef Write new_write(

@@ -11,6 +11,7 @@ BUGS = {
     "floor-without-name": Bug("overwrites-with-one-stamp", HIDDEN),
     "ignore-rivals": Bug("overwrite-with-an-earlier-stamp", HIDDEN),
     "bound-without-quorum": Bug("overwrite-at-a-new-home-that-lags", HIDDEN),
+    "wait-for-epoch": Bug("overwrite-beside-a-replica-in-an-old-epoch", REFUSED),
     "retry-takes-new-stamp": Bug("retry-of-a-replaced-overwrite", (*HIDDEN, *WRONG)),
     "bound-forgotten": Bug("refused-write-of-a-hot-key", REFUSED),
     "any-bound-is-sure": Bug("overwrite-with-an-earlier-stamp", HIDDEN),

@@ -98,6 +98,19 @@ def overwrite_at_a_new_home_that_lags(stage: Stage) -> None:
     expect_outcome(stage, b"second")
 
 
+def overwrite_beside_a_replica_in_an_old_epoch(stage: Stage) -> None:
+    """A replica with a full disk misses a write and a GC epoch. An overwrite that asks all replicas still succeeds."""
+    home, other, full = _settled(stage)
+    _Sender(stage, b"first", overwrite=True).expect(home, "ok")
+    stage.rest()
+    stage.fill_disks(full)
+    _Sender(stage, b"second", ahead_ms=AHEAD_MS, overwrite=True).expect(home, "ok")
+    for host in home, other:
+        host.node.cluster.replica.raise_round(full.node.cluster.replica.round + 1)
+    _Sender(stage, b"third", overwrite=True, w=3).expect(home, "late", "ok")
+    expect_outcome(stage, b"third")
+
+
 @shaped(nodes=3)
 def put_that_races_the_first_overwrite(stage: Stage) -> None:
     """A replica takes a put, unaware of the key's first overwrite, which drops it. No attempt may be acknowledged."""
