@@ -68,6 +68,7 @@ class Simulation(SimulatedCluster):
     def __init__(self, options: Options, world: World, name: str = "") -> None:
         super().__init__(options, world, name)
         self._clients: list[Task] = []
+        self._resets_clocks = False  # whether an operator looks for nodes that are ahead
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -118,6 +119,8 @@ class Simulation(SimulatedCluster):
                 return f"{host.name} is {node.cluster.own.status.value}"
             if len(node.cluster.linked_peers()) < len(self.hosts) - 1:
                 return f"{host.name} is not linked to all others"
+            if self._resets_clocks and not node.cluster.clock.verified:
+                return f"the clock of {host.name} is not verified"
         try:
             invariants.check_views(self)
         except ViolationError as error:
@@ -177,6 +180,7 @@ class Simulation(SimulatedCluster):
         for host in self.hosts:
             self.restart(host)
         tidy(self)
+        self._resets_clocks = True
         self.world.after(clock_faults.LOOK_NS, clock_faults.reset_nodes_ahead, self)
 
     def read_damaged(self) -> None:

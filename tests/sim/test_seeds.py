@@ -3,6 +3,7 @@
 import pytest
 
 from dynafast.sim import draw
+from dynafast.sim.faults import clock_faults
 from dynafast.sim.run import simulate
 
 
@@ -51,3 +52,13 @@ def test_the_history_knows_a_delete_that_was_replaced_within_its_group_commit():
 def test_the_history_knows_that_a_retried_overwrite_keeps_its_timestamp():
     """Its client has not heard yet that the cluster's time has moved ahead, so an earlier overwrite wins."""
     assert simulate(77001164, ops=1800).violation is None
+
+
+def test_the_final_checks_wait_until_the_operator_has_reset_the_nodes_that_are_ahead():
+    """The data comes to rest before the operator first looks at the warnings."""
+    assert simulate(77003532, ops=2000).violation is None
+
+
+def test_a_cluster_does_not_come_to_rest_while_a_node_is_ahead(monkeypatch):
+    monkeypatch.setattr(clock_faults, "reset_nodes_ahead", lambda _sim: None)
+    assert "is not verified" in str(simulate(77003532, ops=2000).violation)
