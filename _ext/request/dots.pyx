@@ -90,10 +90,16 @@ cdef class DotIssuer:
         return options.sent + age < now or options.sent < floor
 
     cdef Record settled(self, Version *version, Record known, const Options *options):
-        """Return the record that shows that a write took effect before, and fill in its dot; None if it shows none."""
+        """Return the record that shows that a write took effect before, and fill in its dot; None if it shows none.
+
+        *version* keeps its own value. It does not own what it points to, and it may outlive *known*.
+        """
         cdef const Version *earlier = known.find_write(version.id)
+        cdef Version own
         if earlier != NULL:
+            own = version[0]
             version[0] = earlier[0]
+            version.value, version.size, version.owner = own.value, own.size, own.owner
             return known
         return as_replaced(version, known, options) if outlived(known, version.id) else None
 

@@ -5,7 +5,9 @@ from functools import partial
 from typing import Any
 
 from dynafast._ext.clock import from_ms
+from dynafast._ext.codec import FrameReader
 from dynafast._ext.data.record import name_of
+from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import NOTHING, Shown
@@ -109,6 +111,33 @@ def overwrite_beside_a_replica_in_an_old_epoch(stage: Stage) -> None:
         host.node.cluster.replica.raise_round(full.node.cluster.replica.round + 1)
     _Sender(stage, b"third", overwrite=True, w=3).expect(home, "late", "ok")
     expect_outcome(stage, b"third")
+
+
+@shaped(nodes=3)
+def retry_across_an_epoch(stage: Stage) -> None:
+    """A retry finds its first copy, and is sent again in a new GC epoch, by when an overwrite has replaced it.
+
+    The record with that copy is freed meanwhile. Under ``make sanitize``, this shows that nothing points into it.
+    """
+    home, *others = _settled(stage)
+    first = _Sender(stage, b"first", overwrite=True)
+    first.expect(home, "ok")
+    stage.rest()
+    epoch = home.node.cluster.replica.round + 1
+
+    def begin_epoch_at_a_store(_end: End, data: bytes) -> None:
+        if any(message[0] == Op.STORE for message in FrameReader().feed(data)):
+            stage.sim.network.watch = None
+            for host in others:
+                host.node.cluster.replica.raise_round(epoch)
+
+    stage.sim.network.watch = begin_epoch_at_a_store
+    first.send(home, repeat=True)
+    stage.as_soon_as(lambda: stage.sim.network.watch is None, "the retry is replicated")
+    _Sender(stage, b"second", overwrite=True).expect(home, "ok")
+    stage.expect(first.outcome() == "ok", "the retry is acknowledged")
+    stage.expect(home.node.cluster.replica.round >= epoch, "the home has followed the epoch")
+    expect_outcome(stage, b"second")
 
 
 @shaped(nodes=3)
