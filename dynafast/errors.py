@@ -35,7 +35,7 @@ class PeerProtocolError(DynafastError):
 
 
 class WorkerFailedError(DynafastError):
-    """A worker process of ``serve --workers`` ended again and again, or did not stop as it should."""
+    """A worker process of ``serve --workers`` ended again and again or did not stop, or one of ``sim`` crashed."""
 
 
 class StoreError(DynafastError):

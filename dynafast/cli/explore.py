@@ -10,8 +10,9 @@ from dynafast.cli.output import print_json
 from dynafast.sim.explore import report
 from dynafast.sim.explore.adversary import named_faults
 from dynafast.sim.explore.schedule import Schedule
-from dynafast.sim.explore.search import BATCH_COUNT, Tally, batches, explore, has_failure, in_parallel
+from dynafast.sim.explore.search import BATCH_COUNT, Tally, batches, explore, has_failure
 from dynafast.sim.explore.trial import replay
+from dynafast.sim.parallel import in_parallel
 
 DEFAULT_COUNT = 10_000
 PROGRESS_S = 60.0

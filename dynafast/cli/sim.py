@@ -1,13 +1,11 @@
 """``dynafast sim``: runs the simulator, which drives a whole cluster through faults that are drawn from a seed."""
 
 import contextlib
-import multiprocessing
 import os
 import secrets
 import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
-from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +20,7 @@ from dynafast.errors import ConfigError
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_workloads, named_faults
 from dynafast.sim.film import Film
+from dynafast.sim.parallel import in_parallel
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
 from dynafast.sim.report import as_json, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
@@ -29,7 +28,7 @@ from dynafast.web.player import player
 
 FAILED = 1
 SEED_MAX = 2**32
-BATCH_COUNT = 16  # seeds for each processor, before all wait for the slowest
+AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "plants", "as_json"}
 EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs"}
@@ -224,23 +223,20 @@ def _many(
     """Run many seeds, in *jobs* processes, and print those that fail. Return the exit status."""
     ran = failed = ops = given_up = 0
     begun = told = time.monotonic()
-    os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
-    with multiprocessing.get_context("spawn").Pool(jobs) as pool:
-        while batch := list(islice(seeds, BATCH_COUNT * jobs)):
-            for result in pool.imap_unordered(run, batch):
-                ran += 1
-                ops += result.ops
-                given_up += len(result.unchecked)
-                for line in unchecked(result):
-                    click.echo(line)
-                if result.violation is not None:
-                    failed += 1
-                    click.echo(f"{last_line(result)} {result.violation.detail[:200]}")
-                    click.echo(f"replay: {replay(result, faults=faults, bugs=broken)}")
-                    _keep(result, failures)
-                if time.monotonic() - told > TELL_S:
-                    told = time.monotonic()
-                    click.echo(f"sim: seeds={ran} failed={failed} seconds={told - begun:.0f}", err=True)
+    for result in in_parallel(run, seeds, jobs, ahead=AHEAD_COUNT):
+        ran += 1
+        ops += result.ops
+        given_up += len(result.unchecked)
+        for line in unchecked(result):
+            click.echo(line)
+        if result.violation is not None:
+            failed += 1
+            click.echo(f"{last_line(result)} {result.violation.detail[:200]}")
+            click.echo(f"replay: {replay(result, faults=faults, bugs=broken)}")
+            _keep(result, failures)
+        if time.monotonic() - told > TELL_S:
+            told = time.monotonic()
+            click.echo(f"sim: seeds={ran} failed={failed} seconds={told - begun:.0f}", err=True)
     state = "ok" if not failed else "failed"
     seconds = time.monotonic() - begun
     click.echo(f"sim: {state} seeds={ran} failed={failed} ops={ops} seconds={seconds:.0f} unchecked={given_up}")

@@ -13,9 +13,10 @@ from dynafast.protocol import Op
 from dynafast.sim.explore.adversary import Adversary
 from dynafast.sim.explore.clients import as_earlier_client
 from dynafast.sim.explore.schedule import Schedule
-from dynafast.sim.explore.search import batches, explore, in_parallel
+from dynafast.sim.explore.search import batches, explore
 from dynafast.sim.explore.shrink import shrink
 from dynafast.sim.explore.trial import Rig, Trial, replay
+from dynafast.sim.parallel import in_parallel
 
 
 def played(text):

@@ -1,12 +1,9 @@
 """Runs the schedules of many seeds, in batches that share their clusters, and adds up what they find."""
 
-import multiprocessing
-import os
 import sys
 import time
-from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterable, Iterator
-from concurrent.futures import Future, ProcessPoolExecutor
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -102,22 +99,6 @@ def batches(first: int, count: int | None, minutes: float | None) -> Iterator[ra
         yield range(start, min(start + BATCH_COUNT, end))
         if minutes is not None and time.monotonic() - began_s >= 60 * minutes:
             return
-
-
-def in_parallel(run: Callable[[range], Tally], work: Iterable[range], jobs: int) -> Iterator[Tally]:
-    """Yield the tally of each batch, in order, so that the result does not depend on *jobs*."""
-    if jobs == 1:
-        yield from map(run, work)
-        return
-    os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
-    with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn")) as pool:
-        running: deque[Future[Tally]] = deque()
-        for seeds in work:
-            running.append(pool.submit(run, seeds))
-            if len(running) > jobs:
-                yield running.popleft().result()
-        for future in running:
-            yield future.result()
 
 
 def shrunk(example: Example, bugs: Collection[str] = ()) -> Example | None:

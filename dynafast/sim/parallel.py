@@ -1,0 +1,73 @@
+"""Runs seeds in several processes, and reports a process that crashes."""
+
+import faulthandler
+import multiprocessing
+import os
+import signal
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from typing import TypeVar
+
+from dynafast.errors import WorkerFailedError
+
+_Seeds = TypeVar("_Seeds", int, range)
+_Result = TypeVar("_Result")
+
+
+def in_parallel(
+    run: Callable[[_Seeds], _Result], work: Iterable[_Seeds], jobs: int, *, ahead: int = 1
+) -> Iterator[_Result]:
+    """Yield the result of each seed or range of seeds. They come in order, so that they do not depend on *jobs*.
+
+    Each process may run so many of them *ahead* of the slowest.
+
+    Raises:
+        WorkerFailedError: a process has crashed, or was killed.
+    """
+    if jobs == 1:
+        yield from map(run, work)
+        return
+    os.environ["PYTHONSAFEPATH"] = "1"  # otherwise the pool's processes begin with imports from the current directory
+    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer=_prepare_worker)
+    running: deque[tuple[_Seeds, Future[_Result]]] = deque()
+
+    def oldest() -> _Result:
+        result = running[0][1].result()
+        running.popleft()
+        return result
+
+    try:
+        for seeds in work:
+            running.append((seeds, pool.submit(run, seeds)))
+            if len(running) > jobs * ahead:
+                yield oldest()
+        while running:
+            yield oldest()
+    except BrokenProcessPool:
+        suspects = [_named(seeds) for seeds, future in running if future.exception() is not None][:jobs]
+        raise WorkerFailedError(
+            f"a process died while these seeds ran: {', '.join(suspects) or 'none'}. Run each alone. If none crashes,"
+            " an earlier seed may have corrupted memory, which the build of make sanitize shows"
+        ) from None
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+def _named(seeds: int | range) -> str:
+    return f"{seeds[0]} to {seeds[-1]}" if isinstance(seeds, range) else str(seeds)
+
+
+def _prepare_worker() -> None:
+    """Make this process print its stack if it crashes, and end at Ctrl-C or with its parent."""
+    faulthandler.enable()
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+
+
+def _end_with_parent() -> None:
+    if (parent := multiprocessing.parent_process()) is not None:
+        parent.join()
+        os._exit(1)
