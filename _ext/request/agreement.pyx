@@ -31,7 +31,7 @@ cimport cython
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
-from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
+from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport (
     STEPS,
     Register,
@@ -518,8 +518,16 @@ cdef class Agreement(Ballot):
             request.give_up(code, message)
         return self.advance()
 
+    cdef bint awaits_votes(self) noexcept:
+        """Whether an attempt is in progress. Otherwise the slots are left from the last one, and do not count."""
+        return self.phase in (PREPARING, ACCEPTING)
+
+    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
+        """See `Ballot`. The error of a peer that stops also reaches an agreement that pauses."""
+        return Ballot.received(self, who, op, body, rest) if self.awaits_votes() else 0
+
     cdef int gone(self, Peer who) except -1:
-        return Ballot.gone(self, who) if self.phase in (PREPARING, ACCEPTING) else 0
+        return Ballot.gone(self, who) if self.awaits_votes() else 0
 
     cdef int expired(self) except -1:
         if self.phase != PAUSING and self.table.now_ns + BUCKET_NS < self.deadline_ns:

@@ -62,3 +62,7 @@ def test_the_final_checks_wait_until_the_operator_has_reset_the_nodes_that_are_a
 def test_a_cluster_does_not_come_to_rest_while_a_node_is_ahead(monkeypatch):
     monkeypatch.setattr(clock_faults, "reset_nodes_ahead", lambda _sim: None)
     assert "is not verified" in str(simulate(77003532, ops=2000).violation)
+
+
+def test_an_agreement_that_pauses_takes_no_vote_from_a_peer_that_stops():
+    assert simulate(77005744, ops=2000, workloads=("feed", "backup")).violation is None
