@@ -99,8 +99,8 @@ site: $(VENV)/site
 	@echo build/site/index.html
 
 # The tests of compiled modules and the simulator, on a copy that is built for the address and undefined-behaviour
-# sanitizers. Without them, a use of freed memory seldom shows. This takes about half an hour.
-# Python itself is not, so their library must be loaded first, and Python's own allocator must stand aside.
+# sanitizers. Without them, a use of freed memory seldom shows.
+# Python itself is not built for them, so their library must be loaded first, and Python's allocator must stand aside.
 # pytest must not capture the descriptors: the report of a sanitizer that ends the process would be lost.
 SANITIZED_PYTHON = cd $(SANITIZED) && LD_PRELOAD="$$(gcc -print-file-name=libasan.so)" PYTHONMALLOC=malloc \
     ASAN_OPTIONS=detect_leaks=0 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 $(CURDIR)/$(BIN)/python
