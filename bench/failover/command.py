@@ -143,7 +143,7 @@ def _kill(system: System, machines: Lab, workers: list[Worker]) -> None:
     victim = system.leader(machines)
     victim.kill()
     _calm(workers, time.monotonic())
-    victim.start()
+    system.start(victim)
     _calm(workers, time.monotonic())
 
 
@@ -155,10 +155,10 @@ def _cut(system: System, machines: Lab, workers: list[Worker], *, seconds: float
     _calm(workers, time.monotonic())
 
 
-def _restart(_system: System, machines: Lab, workers: list[Worker]) -> None:
+def _restart(system: System, machines: Lab, workers: list[Worker]) -> None:
     for machine in machines.machines:
         machine.stop()
-        machine.start()
+        system.start(machine)
         _calm(workers, time.monotonic())
 
 

@@ -32,13 +32,19 @@ class Machine:
         self.folder.mkdir()
         self.commands: list[list[str]] = []
         self._processes: list[subprocess.Popen[bytes]] = []
+        self._log_start = 0
 
     def start(self) -> None:
         """Start all servers of the machine."""
         with (self.folder / "log").open("ab") as log:
+            self._log_start = log.tell()
             for command in self.commands:
                 whole = ["ip", "netns", "exec", self.name, *command]
                 self._processes.append(subprocess.Popen(whole, stdout=log, stderr=log, cwd=self.folder))
+
+    def output(self) -> bytes:
+        """Return what the servers have printed since their last start."""
+        return (self.folder / "log").read_bytes()[self._log_start :]
 
     def kill(self) -> None:
         """End all servers at once, as a crash does."""

@@ -5,6 +5,7 @@ import http.client
 import json
 import subprocess
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Any, Protocol
 
 import redis
@@ -39,6 +40,15 @@ class System:
     def prepare(self, lab: Lab) -> None:
         """Give the machines their servers, start them, and wait until they serve."""
         raise NotImplementedError
+
+    def is_ready(self, machine: Machine) -> bool:
+        """Return whether a machine serves, so that another one may stop. An exception means that it does not."""
+        raise NotImplementedError
+
+    def start(self, machine: Machine) -> None:
+        """Start a machine, and wait until it is ready."""
+        machine.start()
+        wait_for(lambda: self.is_ready(machine), machine.name)
 
     def leader(self, lab: Lab) -> Machine:
         """Return a machine that is in charge of some keys."""
@@ -83,9 +93,10 @@ class Dynafast(System):
             if self.redis_flag:
                 where += [self.redis_flag, f"{machine.address}:6379"]
             machine.commands = [[*COMMAND, *where, *join, "--trusted-network"]]
-            machine.start()
-            log = machine.folder / "log"
-            wait_for(lambda log=log: "ready " in log.read_text(), "dynafast")
+            self.start(machine)
+
+    def is_ready(self, machine: Machine) -> bool:
+        return any(line.startswith(b"ready ") for line in machine.output().splitlines())
 
     def leader(self, lab: Lab) -> Machine:
         return lab.machines[0]  # no machine is in charge
@@ -134,6 +145,13 @@ def _wait_for_replicas(lab: Lab, count: int) -> None:
     wait_for(lambda: sum(map(synced, servers)) == count, "the replicas' first copy")
 
 
+def _has_data(machine: Machine) -> bool:
+    """Return whether a Redis server has loaded its data and, if it is a replica, has its primary's."""
+    with redis.Redis(machine.address, **REDIS_TIMEOUTS) as server:
+        info: Any = server.info()
+    return not info["loading"] and (info["role"] == "master" or info["master_link_status"] == "up")
+
+
 class RedisCluster(System):
     """Three primaries with a replica each."""
 
@@ -151,6 +169,9 @@ class RedisCluster(System):
         wait_for(lambda: self.store(lab).put("ready", 1) is None, "Redis Cluster")
         wait_for(lambda: self._nodes(lab).count("slave") == 3, "the replicas")
         _wait_for_replicas(lab, 3)  # one that never had the data does not take over
+
+    def is_ready(self, machine: Machine) -> bool:
+        return _has_data(machine)
 
     def _nodes(self, lab: Lab) -> str:
         for machine in lab.machines:
@@ -193,6 +214,9 @@ class RedisSentinel(System):
         for sentinel in self._sentinel(lab).sentinels:  # one that does not know everybody yet cannot fail over
             wait_for(lambda sentinel=sentinel: self._knows_all(sentinel.sentinel_master(MASTER)), "a sentinel")
         _wait_for_replicas(lab, self.machines - 1)
+
+    def is_ready(self, machine: Machine) -> bool:
+        return _has_data(machine)
 
     def _knows_all(self, primary: dict[str, Any]) -> bool:
         return bool(primary["num-slaves"] == primary["num-other-sentinels"] == self.machines - 1)
@@ -278,6 +302,11 @@ class Etcd(System):
             machine.commands = [["etcd", "--name", machine.name, "--data-dir", "data", "--log-level", "error", *where]]
             machine.start()
         wait_for(lambda: self.leader(lab), "etcd")
+
+    def is_ready(self, machine: Machine) -> bool:
+        with closing(http.client.HTTPConnection(machine.address, 2379, timeout=TIMEOUT_S)) as connection:
+            connection.request("GET", "/health")
+            return connection.getresponse().status == http.client.OK
 
     def leader(self, lab: Lab) -> Machine:
         for machine in lab.machines:

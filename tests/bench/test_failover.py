@@ -6,6 +6,8 @@ import pytest
 
 from bench.failover import command
 from bench.failover.command import Worker, losses, tables
+from bench.failover.lab import Lab
+from bench.failover.systems import System
 from bench.load import LoadError
 
 
@@ -48,6 +50,35 @@ def test_a_worker_counts_failures_and_lost_writes(monkeypatch: pytest.MonkeyPatc
     assert lost >= 3
     assert losses([worker]) == {"acknowledged": acknowledged, "writes lost": lost, "lost %": 100 * lost / acknowledged}
     assert 0 < worker.pause_s < 5
+
+
+class SlowMachine:
+    """Is ready at the third check after its start."""
+
+    def __init__(self, name, events):
+        self.name, self.events = name, events
+
+    def stop(self):
+        self.events.append(f"{self.name} stops")
+
+    def start(self):
+        self.checks_left = 3
+
+
+class SlowSystem(System):
+    def is_ready(self, machine):
+        machine.checks_left -= 1
+        if machine.checks_left:
+            raise ConnectionRefusedError
+        machine.events.append(f"{machine.name} is ready")
+        return True
+
+
+def test_a_rolling_restart_waits_for_each_machine_although_clients_are_served(monkeypatch):
+    monkeypatch.setattr(command, "_calm", lambda _workers, _since_s: None)
+    events = []
+    command._restart(SlowSystem(), Lab([SlowMachine(name, events) for name in "ab"]), [])
+    assert events == ["a stops", "a is ready", "b stops", "b is ready"]
 
 
 def test_the_table_has_a_row_for_each_system() -> None:
