@@ -1,10 +1,14 @@
 """What the simulator excuses, each beside the nearest case that it must not excuse."""
 
+from dataclasses import replace
+
 import pytest
 
 from dynafast.errors import DynafastError
+from dynafast.protocol import Status
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.writes import Write, crossings, may_lose_by_timestamp
+from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.scenarios.stage import KEY, Stage
 from dynafast.sim.workloads.programs import Program
 
@@ -78,3 +82,45 @@ def test_clients_do_not_hear_a_removed_node_that_is_alone(stage):
     with pytest.raises(DynafastError):
         put_alone(stage, host, program)
     assert host.up
+
+
+def split_off_two_replicas(stage, *, remove_first):
+    """Return two replicas of the key, and a program that reaches only them. The first was down for a while."""
+    first, second, _ = stage.holders(KEY)
+    others, program = stage.besides(first, second), Program(stage.sim, "program")
+    stage.cut_off([first, second])
+    if remove_first:
+        stage.bury(first, at=others[0], after_s=5)
+    else:
+        stage.kill(first)
+    stage.kill(*others)
+    stage.start(first)
+    stage.wait(5)
+    return first, second, program
+
+
+def test_a_removed_node_beside_an_uninformed_member_gets_no_write_with_a_quorum_of_one(stage):
+    removed, _, program = split_off_two_replicas(stage, remove_first=True)
+    with pytest.raises(DynafastError):
+        program.call(lambda call: call.put(KEY, b"ada", w=1))
+    assert removed.up
+    assert removed.disk.present(stored_as(KEY)) is None
+
+
+def test_a_removed_node_beside_an_uninformed_member_gets_writes_with_the_default_quorum(stage):
+    *_, program = split_off_two_replicas(stage, remove_first=True)
+    assert program.call(lambda call: call.put(KEY, b"ada")).receipt.replicas == 2
+
+
+def test_two_members_that_are_cut_off_get_writes_with_a_quorum_of_one(stage):
+    *_, program = split_off_two_replicas(stage, remove_first=False)
+    assert program.call(lambda call: call.put(KEY, b"ada", w=1)).receipt.needed == 1
+
+
+def test_a_member_that_knows_of_a_removal_has_no_excuse_for_keeping_its_link(stage):
+    removed, member, _ = split_off_two_replicas(stage, remove_first=True)
+    assert stage.sim.trusts_removed_node(removed.process)
+    entries = member.node.cluster.membership.entries
+    entries[removed.id] = replace(entries[removed.id], status=Status.REMOVED)
+    assert not stage.sim.trusts_removed_node(removed.process)
+    assert not stage.sim.trusts_removed_node(member.process)

@@ -187,6 +187,23 @@ class SimulatedCluster:
         members = {host.id for host in self.hosts}
         return not any(peer.id in members for peer in owner.node.cluster.linked_peers())
 
+    def trusts_removed_node(self, owner: object) -> bool:
+        """Whether the process *owner* may leave the only copy of a write on a removed node, and cannot know better.
+
+        It is that node, or is linked to it. No member that is linked to that node has heard of the removal.
+        """
+        if not isinstance(owner, Process):
+            return False
+        for removed in self.every_host:
+            if removed.counts or removed in self.hosts or not removed.up:
+                continue
+            linked = {peer.id for peer in removed.node.cluster.linked_peers()}
+            companions = [host for host in self.running if host.id in linked]
+            entries = [host.node.cluster.membership.entries.get(removed.id) for host in companions]
+            if owner.host in (removed, *companions) and all(entry is None or entry.member for entry in entries):
+                return True
+        return False
+
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
         raise NotImplementedError

@@ -89,6 +89,8 @@ class _WatchedCore(Core):
         ticket = super().send(address, request, deadline, owner)
         if request.op in (Op.GET, Op.PUT):  # nodes are told the deadlines of these requests alone
             self.program.watch(ticket)
+        if request.op == Op.PUT:
+            self.program.note_quorum(request, ticket.link)
         return ticket
 
 
@@ -102,6 +104,7 @@ class Program(Owner):
         self._sim, self._world = sim, sim.world
         self._waiting: dict[Task, Wait | list[Task]] = {}
         self._ends: dict[Link, End] = {}
+        self._single_copy_links: set[Link] = set()  # those that have been given a write with W=1
         zones = [None] if sim.network.distance_ns is None else [None, *REGIONS]  # not always the client's own
         self.core = _WatchedCore(
             [host.address for host in sim.hosts],
@@ -185,6 +188,9 @@ class Program(Owner):
                     self._world.after(0, self._wake)
                 elif isinstance(effect, Write):
                     end = self._ends.get(effect.link)
+                    if end is not None and self._risks_only_copy(end):
+                        network.reset(end)
+                        continue
                     while end is not None and (data := self.core.output(effect.link)):
                         network.send(end, data)
                 elif isinstance(effect, Close) and effect.link in self._ends:
@@ -205,6 +211,15 @@ class Program(Owner):
             self.core.connected(link)
         self._perform_effects()
 
+    def note_quorum(self, write: Request, link: Link) -> None:
+        """Note whether one node can acknowledge a write that is about to go through *link*."""
+        if (write.options or {}).get("w", self._sim.options.w) == 1:
+            self._single_copy_links.add(link)
+
+    def _risks_only_copy(self, end: End) -> bool:
+        """Whether a removed node alone may acknowledge a write on this connection, which no guarantee covers."""
+        return end.tag in self._single_copy_links and self._sim.trusts_removed_node(end.far.owner)
+
     def watch(self, ticket: Ticket) -> None:
         """Check later that a request has had its response in time."""
         left_ns = int((ticket.deadline - self.core.clock()) * SECOND)
@@ -219,7 +234,7 @@ class Program(Owner):
 
     def received(self, end: End, data: bytes) -> None:
         """See `Owner`."""
-        if self._sim.is_outcast(end.far.owner):
+        if self._sim.is_outcast(end.far.owner) or self._risks_only_copy(end):
             self._sim.network.reset(end)
         elif isinstance(end.tag, Link):
             self.core.received(end.tag, data)
