@@ -192,12 +192,17 @@ cdef class Put(Replication):
         return self.store(held, local, record)
 
     cdef bint is_touch(self, Record known, Record seen) except -1:
-        """Whether the write only changes an expiry. A touch that finds siblings becomes an update of them."""
+        """Whether the write only changes an expiry. A touch that finds siblings becomes an update of them.
+
+        Only a record that has all that the client has seen can show siblings. One that lags may hold two values that
+        the touched value has replaced. An update would then write that value again, and could undo its delete.
+        """
         cdef Options *options = &self.write.options
         if injected("touch-rewrites"): options.touch = False
         if options.touch and not options.retry:
             check_only(known, seen)
-            options.touch = known.live_count(self.table.clock.now()) <= 1
+            if covers_context(known, seen):     # else `touched` refuses it, and the client reads again
+                options.touch = known.live_count(self.table.clock.now()) <= 1
         return options.touch
 
     cdef int store(self, Record held, Local *local, Record record) except -1:

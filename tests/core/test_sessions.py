@@ -76,6 +76,34 @@ def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done():
     assert [row[4:] for row in client.ask(Op.GET, b"k", None)[2]] == [[b"new"]]
 
 
+def cluster_with_siblings(stage):
+    """Return a cluster whose replicas all have two values of a key, and the context of both."""
+    cluster = Cluster(3, stage=stage)
+    for value in (b"a", b"b"):
+        cluster.client(0).ask(Op.PUT, b"k", value, None, value * 16, {"w": 3})
+    return cluster, cluster.client(0).ask(Op.GET, b"k", None)[3]
+
+
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_delete(stage):
+    cluster, context = cluster_with_siblings(stage)
+    run_only(cluster, cluster.members[:1])
+    context = cluster.client(0).ask(Op.PUT, b"k", b"merged", context, b"1" * 16, {"w": 1})[4]
+    assert cluster.client(0).ask(Op.PUT, b"k", None, context, b"2" * 16, {"w": 1, "dw": 1})[0] == Op.WRITTEN
+    run_only(cluster, cluster.members[1:])
+    response = cluster.client(1).ask(Op.PUT, b"k", b"merged", context, b"3" * 16, TOUCH)
+    run_only(cluster, cluster.members)
+    assert [row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]] == []
+    assert response[2] == "conflict"
+
+
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+def test_a_touch_of_siblings_that_the_client_has_read_replaces_them(stage):
+    cluster, context = cluster_with_siblings(stage)
+    assert cluster.client(1).ask(Op.PUT, b"k", b"merged", context, b"1" * 16, TOUCH)[0] == Op.WRITTEN
+    assert [row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]] == [b"merged"]
+
+
 def test_records_keep_format_3_until_the_upgrade():
     cluster = Cluster(3, stage=Stage.ENABLED)
     pipe, client = RedisPipe(cluster.members[0]), cluster.client(0)

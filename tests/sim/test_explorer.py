@@ -109,3 +109,13 @@ def test_seeded_schedules_keep_the_guarantees_and_need_a_fault_to_be_uncertain()
 
 def test_three_leaders_that_outbid_each_other_in_lockstep_back_off():
     played("key,atomic A:atomic-delete,via=1/0 A>1 B:atomic-delete,via=2/1 reset:20 1>2 drop:A A>0 B>2 0>1 gc")
+
+
+def test_a_touch_does_not_take_the_values_that_its_value_has_replaced_for_siblings():
+    """D reads B, which only node 0 has. Its touch then reaches the other two replicas, which still have A and C."""
+    schedule = Schedule.parse(
+        "key,fallback,step_us=10 suspect:12 A:put-twice,via=1/0 A>1 1>0 suspect:20 B:redis-set C:put,via=2/0 C>2"
+        " D:touch,via=3/1 D>3 2>1 0>2 1>0 suspect:30 0~1 B>0 trust:12 3>1 1>0 suspect:10 0~1 1~3 3~D D>3 3>1"
+        " 1>2 2~1 1>2 2~1"
+    )
+    assert replay(schedule) == []
