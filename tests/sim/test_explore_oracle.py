@@ -60,6 +60,13 @@ def test_exactly_one_of_two_concurrent_overwrites_stays(script):
     assert [script.verdict(a), script.verdict(b)] == [None, "no-order"]
 
 
+def test_a_history_that_repeats_a_read_many_times_gets_a_verdict(script):
+    a, b = map(script.ack, [script.send(overwrite=True), script.send(overwrite=True)])
+    for _ in range(2000):
+        script.read(a)
+    assert [script.verdict(a), script.verdict(b)] == [None, "no-order"]
+
+
 def test_an_overwrite_replaces_earlier_writes_and_no_later_one(script):
     a, b, c = script.write(), script.write(overwrite=True), script.write()
     assert [script.verdict(*shown) for shown in ([b, c], [a, b, c], [b], [c])] == [None, "stale", "lost", "lost"]

@@ -40,6 +40,12 @@ def test_schedules_of_a_shared_cluster_take_the_same_course_on_a_new_one():
     assert same >= 18
 
 
+def test_a_check_that_crashes_names_its_seed_and_schedule(monkeypatch):
+    monkeypatch.setattr("dynafast.sim.explore.trial.judge", lambda _history: 1 / 0)
+    with pytest.raises(ZeroDivisionError, match="at seed 7, in this schedule: key"):
+        explore(range(7, 9))
+
+
 def test_faults_take_effect():
     [write] = played("key A:put A>0").history.writes
     assert write.strict

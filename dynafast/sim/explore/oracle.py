@@ -92,11 +92,13 @@ class _Oracle:
             missing = self._missing(read, reflected, None)
             if not missing and not any(write.overwrite for write in reflected):
                 continue
-            choices.append(list(self._explanations(read, reflected)))
-            if not choices[-1]:
+            explanations = list(self._explanations(read, reflected))
+            if not explanations:
                 if missing:
                     return _finding("lost", read, f"nothing may have replaced all of {names(missing)}")
                 return _finding("stale", read, "an overwrite must have replaced some of that")
+            if explanations not in choices:  # updates that wait for an overwrite repeat one read hundreds of times
+                choices.append(explanations)
         if len(choices) > 1 and not _has_order(self.order, sorted(choices, key=len)):
             shown = ", ".join(f"{read.name} {names(read.shown)}" for read in self.reads)
             return Finding("no-order", f"no single order of the writes explains all reads: {shown}")

@@ -73,7 +73,11 @@ def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collectio
             shares_rig = "gc" not in adversary.faults  # GC would work through the keys of all earlier trials
             rig = rigs.pop(nodes) if shares_rig and nodes in rigs else Rig(nodes)
             trial = Trial(rig, adversary.setup)
-            findings = trial.run(adversary.steps(trial))
+            try:
+                findings = trial.run(adversary.steps(trial))
+            except Exception as error:
+                error.add_note(f"A check has crashed at seed {seed}, in this schedule: {trial.schedule}")
+                raise
             if shares_rig and trial.is_sound:
                 rigs[nodes] = rig
             tally.collected += trial.collected
