@@ -319,7 +319,8 @@ cdef class Record:
         the dot) nor has outlived it (it knows that the write was replaced, under whatever dot). Of these versions,
         those below the highest floor are then dropped.
 
-        A merge is commutative, associative and idempotent, and never truncates. Cost: O(versions + entries).
+        A merge is commutative, associative and idempotent, with the exceptions in docs/internals/peer-protocol.md.
+        It never truncates. Cost: O(versions + entries).
         """
         return self.merged(other)
 

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from dynafast._ext.data.record import Record
+from dynafast._ext.data.record import Record, name_of
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.explore.history import DAY_S, History, Read, Write
 from dynafast.sim.explore.laws import broken_law
@@ -148,3 +148,31 @@ def test_each_law_of_merge_is_checked():
     assert broken_law(records, lambda _a, _b: Record())[0] == "merge-not-idempotent"
     assert broken_law(records, lambda a, _b: a)[0] == "merge-not-commutative"
     assert broken_law(records, rock_paper_scissors)[0] == "merge-not-associative"
+
+
+def records_around_a_retry(remembered):
+    """Return a retry, the write that has replaced its original, and a later write that carries other names."""
+    name = name_of(b"r" * 16)
+    return [
+        Record([(name, 1, 1)], [(name, 1, 1, b"r" * 16, b"retry")]),
+        Record([(1, 2, 2)], [(1, 2, 2, b"a" * 16, b"next", [name])]),
+        Record([(1, 9, 9)], [(1, 9, 9, b"b" * 16, b"last", remembered)]),
+    ]
+
+
+def test_the_order_of_merging_may_decide_on_a_retry_only_once_four_other_names_are_remembered():
+    assert broken_law(records_around_a_retry([5, 6, 7, 8]))[0] == "stranded-retry"
+    assert broken_law(records_around_a_retry([5, 6, 7]))[0] == "merge-not-associative"
+    assert broken_law(records_around_a_retry([5, 6, 7, name_of(b"r" * 16)])) is None
+
+
+def test_a_stranded_retry_does_not_excuse_a_difference_in_another_write():
+    retry, replacing, last = records_around_a_retry([5, 6, 7, 8])
+    both = retry.merge(replacing)
+
+    def losing_the_last_write(a, b):
+        merged = a.merge(b)
+        return Record(merged.context, retry.versions) if a.digest() == both.digest() and b is last else merged
+
+    records = (retry, replacing, last)
+    assert broken_law(records, losing_the_last_write) == ("merge-not-associative", records)

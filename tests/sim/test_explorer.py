@@ -125,3 +125,13 @@ def test_a_touch_does_not_take_the_values_that_its_value_has_replaced_for_siblin
         " 1>2 2~1 1>2 2~1"
     )
     assert replay(schedule) == []
+
+
+def test_a_retry_whose_name_a_later_record_has_forgotten_counts_as_stranded():
+    """Node 1 stores the retry of D. Node 0 replaces the original and four more writes before it hears of that."""
+    schedule = Schedule.parse(
+        "key suspect:01 A:put-twice drop:A A>1 1>0 C:update C>0 0>2 2~0 D:put-twice D>0 0>2 2~0 E:update,r=1 0>2 2~0"
+        " drop:D F:update,r=1 suspect:10 D>1 1>2 0~C C>0 0~C H:put-twice H>0 0>2 wait:150 C>0 0>2 2~0 0>2 2~1 2~0 2~0"
+        " 0~C C>0 0~H H>0 F>0 0~F F>0"
+    )
+    assert [finding.name for finding in replay(schedule)] == ["stranded-retry"]
