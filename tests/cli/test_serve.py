@@ -83,6 +83,7 @@ def test_a_node_that_is_down_is_told_from_replicas_that_differ(cluster: Cluster)
     assert "differ" not in check.stdout.decode()
     assert f"warning: {dead.name} is not responding" in run("status", "--at", at).stdout.decode()
     dead.start()
+    cluster.wait_until_up()
     cluster.wait_until_clean()
 
 

@@ -14,6 +14,7 @@ def test_nodes_of_the_last_release_follow_a_cancelled_departure(tmp_path):
         leaver.stop()
         leaver.command = COMMAND
         leaver.start()
+        cluster.wait_until_up()  # any node may get the request to leave, and must reach the leaver
         cluster.wait_until_clean()
         values = {b"%d" % number: b"value" for number in range(100)}
         assert not client.put_many(values, w=3)

@@ -96,6 +96,7 @@ def test_the_switch_to_format_5_fails_no_request_of_either_client(tmp_path):
             node.stop()
             node.command = COMMAND
             node.start()
+            cluster.wait_until_up()
             cluster.wait_until_clean()
         with traffic(cluster, release) as old, traffic(cluster, releases.ROOT) as new, cluster.client() as client:
             load.more(300)
