@@ -61,10 +61,11 @@ cdef inline int _put_found(Buffer out, RequestTable table, bytes key, Record fou
 
     *get* is None if this node's record was enough.
     """
-    cdef int count = put_live(out, found, table.clock.now(), newest)
-    put_context(out, found, key, table.seal, table.clock.now())
-    if count:
-        return FLAG_TOUCH if table.has_ranks else 0
+    cdef uint64_t now = table.clock.now()
+    cdef int count = put_live(out, found, now, newest)
+    put_context(out, found, key, table.seal, now)
+    if count:                               # with *newest*, the client cannot see that there are siblings
+        return FLAG_TOUCH if table.has_ranks and found.live_count(now) == 1 else 0
     if injected("delete-nothing"): return 0
     if table.may_be_split() or (table.has_ranks and get is not None and not _is_unanimous(get)):
         return FLAG_SPLIT

@@ -192,17 +192,17 @@ cdef class Put(Replication):
         return self.store(held, local, record)
 
     cdef bint is_touch(self, Record known, Record seen) except -1:
-        """Whether the write only changes an expiry. A touch that finds siblings becomes an update of them.
+        """Whether the write only changes an expiry. Refuses a touch if the key has a version that its read lacked.
 
-        Only a record that has all that the client has seen can show siblings. One that lags may hold two values that
-        the touched value has replaced. An update would then write that value again, and could undo its delete.
+        The read decides that (`FLAG_TOUCH`), because the record may have other live values than the client was shown.
+        For example, A had expired when the client read B, and a delayed touch has extended A since. A new version in
+        the place of both would remove A, which the client never saw.
         """
         cdef Options *options = &self.write.options
         if injected("touch-rewrites"): options.touch = False
+        if injected("touch-merges") and known.live_count(self.table.clock.now()) > 1: options.touch = False
         if options.touch and not options.retry:
             check_only(known, seen)
-            if covers_context(known, seen):     # else `touched` refuses it, and the client reads again
-                options.touch = known.live_count(self.table.clock.now()) <= 1
         return options.touch
 
     cdef int store(self, Record held, Local *local, Record record) except -1:

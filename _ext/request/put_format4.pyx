@@ -14,6 +14,7 @@ from dynafast._ext.data.record cimport (
     Local,
     Record,
     Version,
+    covers_context,
     floor_of,
     forgets,
     is_outranked,
@@ -55,6 +56,17 @@ cdef class Format4Put(Put):
                 check_only(known, seen)
             record = self.new_version(known, seen, local)
         return self.store(held, local, record)
+
+    cdef bint is_touch(self, Record known, Record seen) except -1:
+        """See `Put`. Earlier releases also send a touch after a read that found siblings, and expect an update of them.
+
+        Only a record that has all that the client has seen can show siblings. One that lags may hold two values that
+        the touched value has replaced. An update would then write that value again, and could undo its delete.
+        """
+        cdef Options *options = &self.write.options
+        if Put.is_touch(self, known, seen) and not options.retry and covers_context(known, seen):
+            options.touch = known.live_count(self.table.clock.now()) <= 1
+        return options.touch
 
     cdef Record settled(self, Record known):
         """Do as `DotIssuer.settled`, also for a retry whose name *known* may have forgotten."""

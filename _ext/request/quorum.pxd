@@ -20,7 +20,7 @@ cdef enum:
     FLAG_SLOPPY = 1                 # of a receipt
     FLAG_FORWARDED = 2
     FLAG_NO_PRIMARY = 4
-    FLAG_TOUCH = 8                  # a get has found a value, and all members know the option `touch`
+    FLAG_TOUCH = 8                  # a get has found a value without siblings, and all members know the option `touch`
     FLAG_SPLIT = 16                 # a get has found none, but a member that is out of reach may have one
 
 

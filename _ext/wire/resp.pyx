@@ -379,12 +379,12 @@ cdef class RespConnection(Connection):
             return 0
         newest = outcome.versions().latest(self.handler.timestamp())
         request = _request_of(self, id)
-        if newest == NULL and request is not None and request.overwrite:
-            return _on_nothing_to_delete(self, id, outcome)
+        if request is not None and not request.reads and (newest == NULL or not request.overwrite):
+            return _on_found_with_receipt(self, id, outcome)    # a delete that finds nothing, or a change of the TTL
         context = None if request is None or request.reads else outcome.context()
         if newest == NULL:
-            return _on_found(self, id, NULL, -1, 0, context, in_doubt=False)
-        return _on_found(self, id, newest.value, newest.size, newest.expiry, context, in_doubt=False)
+            return _on_found(self, id, NULL, -1, 0, context, flags=0)
+        return _on_found(self, id, newest.value, newest.size, newest.expiry, context, flags=0)
 
     cdef int written(self, uint64_t id, Outcome outcome, bint large) except -1:
         return 0 if self.lost else _on_written(self, id)

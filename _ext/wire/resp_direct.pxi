@@ -111,7 +111,7 @@ cdef inline int _begin_single(RespConnection conn, Direct direct) except -1:
     if kind == PLAIN_GET:                   # these two are a get and a put as they are, and need no `KeyRequest`
         overtakable = _send_get(conn, slot, key)
     elif kind == PLAIN_SET:
-        overtakable = _send_put(conn, slot, key, _word(conn, 2), None, 0, True)
+        overtakable = _send_put(conn, slot, key, _word(conn, 2), None, 0, overwrite=True, touch=False)
     else:
         if count > 2:
             operation = [direct.operation]

@@ -18,7 +18,8 @@ from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, FOUND, OK,
 
 cdef enum:
     RETRIES_MAX = 100               # of a request, after others have written the key or this node has lost its seat
-    IN_DOUBT = 16                   # a flag in the receipt of a get: its miss is no proof
+    CAN_TOUCH = 8                   # a flag in the receipt of a get: its value has no siblings, so a touch is enough
+    IN_DOUBT = 16                   # another: its miss is no proof
 
 cdef int64_t _TTL_MAX_MS = TTL_MAX_MS
 
@@ -40,6 +41,7 @@ cdef class KeyRequest:
     cdef bint reads                 # the operations change nothing
     cdef bint writing               # a write was sent, whose outcome may be unknown after an error
     cdef bint overwrite             # last write wins: the write replaces concurrent ones too
+    cdef bint can_touch             # last write wins: a change of the TTL needs no new version
     cdef list replies               # last write wins: of the operations, once they have run
     cdef int retries
 
@@ -116,14 +118,13 @@ cdef inline bint _send_get(RespConnection conn, uint64_t id, bytes key) except -
 
 
 cdef inline bint _send_put(
-    RespConnection conn, uint64_t id, bytes key, bytes data, bytes context, uint64_t ttl_ms, bint overwrite
+    RespConnection conn, uint64_t id, bytes key, bytes data, bytes context, uint64_t ttl_ms, bint overwrite, bint touch
 ) except -1:
     """Without *overwrite*, the command is one that changes only the TTL, or deletes by a TTL in the past."""
     cdef Options options
     cdef uint8_t[16] write_id
     _default_options(conn, &options)
-    options.overwrite, options.only, options.ttl_ms = overwrite, not overwrite, ttl_ms
-    options.touch = not overwrite and data is not None
+    options.overwrite, options.only, options.touch, options.ttl_ms = overwrite, not overwrite, touch, ttl_ms
     _new_write_id(conn, write_id)
     conn.outstanding += 1
     return conn.handler.put(conn, id, key, data, context, write_id, &options)
@@ -131,8 +132,9 @@ cdef inline bint _send_put(
 
 cdef bint _send_value(RespConnection conn, uint64_t id, KeyRequest request, Value value, bytes context) except -1:
     cdef int64_t ttl_ms = min(max(1, value.end - value.now), _TTL_MAX_MS) if value.end else 0
+    cdef bint touch = request.can_touch and not request.overwrite and value.data is not None
     request.writing = True
-    return _send_put(conn, id, request.key, value.data, context, <uint64_t>ttl_ms, request.overwrite)
+    return _send_put(conn, id, request.key, value.data, context, <uint64_t>ttl_ms, request.overwrite, touch)
 
 
 cdef Value _run_operations(RespConnection conn, KeyRequest request, bytes data, uint64_t expiry):
@@ -157,9 +159,9 @@ cdef inline KeyRequest _request_of(RespConnection conn, uint64_t id):
 
 cdef int _on_found(
     RespConnection conn, uint64_t id, const uint8_t *data, Py_ssize_t size, uint64_t expiry, bytes context,
-    bint in_doubt,
+    uint64_t flags,
 ) except -1:
-    """Take the newest version that a get has found; *size* is -1 if the key does not exist."""
+    """Take the newest version that a get has found, and its receipt's *flags*. *size* is -1 if there is no value."""
     cdef KeyRequest request = _request_of(conn, id)
     cdef Value value
     cdef Buffer out
@@ -179,14 +181,15 @@ cdef int _on_found(
         if request.operations[0][0] == b"GET":
             return _respond(conn, id, [found], 0)
         value = _run_operations(conn, request, found, expiry)
-    if value.written or (request.overwrite and in_doubt):
+    request.can_touch = flags & CAN_TOUCH != 0
+    if value.written or (request.overwrite and flags & IN_DOUBT):
         _send_value(conn, id, request, value, context)
         return 0
     return _respond(conn, id, request.replies, 0)
 
 
-cdef int _on_nothing_to_delete(RespConnection conn, uint64_t id, Outcome outcome) except -1:
-    """Take the miss of a delete's read as if it were relayed, since only its receipt says whether it is in doubt."""
+cdef int _on_found_with_receipt(RespConnection conn, uint64_t id, Outcome outcome) except -1:
+    """Take the result of a get as if it were relayed, since only its receipt says how to write next."""
     cdef Buffer response = Buffer()
     cdef Cursor fields
     outcome.fields(response)
@@ -211,7 +214,7 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
     if code == "unavailable" and request.overwrite and lacks_own_replica(message) and conn.handler.may_be_split():
         if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
         conn.outstanding += 1               # `_on_found` settles a request, and so does the caller
-        return _on_found(conn, id, NULL, -1, 0, None, in_doubt=True)
+        return _on_found(conn, id, NULL, -1, 0, None, IN_DOUBT)
     if code == "store-error" and request.atomic and not request.retries:    # now the node relays it, if it can
         request.retries += 1
         return _send_change(conn, id, request)
@@ -290,7 +293,7 @@ cdef int _on_relayed_value(RespConnection conn, uint64_t id, Cursor *c) except -
     return _on_found(
         conn, id, value, size, end,
         None if sealed == NULL else PyBytes_FromStringAndSize(<const char *>sealed, sealed_size),
-        in_doubt=flags & IN_DOUBT != 0,
+        flags,
     )
 
 

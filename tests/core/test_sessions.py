@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynafast.client.calls.keys import CAN_TOUCH
 from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
@@ -97,11 +98,42 @@ def test_a_touch_at_replicas_that_have_only_replaced_siblings_does_not_undo_a_de
     assert response[2] == "conflict"
 
 
-@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
-def test_a_touch_of_siblings_that_the_client_has_read_replaces_them(stage):
+@pytest.mark.parametrize(("stage", "expected"), [(Stage.ENABLED_4, [b"b"]), (Stage.ENABLED_5, [b"a", b"b"])])
+def test_a_touch_replaces_siblings_only_while_earlier_releases_may_be_members(stage, expected):
     cluster, context = cluster_with_siblings(stage)
-    assert cluster.client(1).ask(Op.PUT, b"k", b"merged", context, b"1" * 16, TOUCH)[0] == Op.WRITTEN
-    assert [row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]] == [b"merged"]
+    assert cluster.client(1).ask(Op.PUT, b"k", b"b", context, b"1" * 16, TOUCH)[0] == Op.WRITTEN
+    assert sorted(row[4] for row in cluster.client(1).ask(Op.GET, b"k", {"r": 3})[2]) == expected
+
+
+@pytest.mark.parametrize("options", [{}, {"newest": True}, {"newest": True, "r": 1}])
+def test_a_get_allows_a_touch_only_if_its_value_has_no_live_sibling(options):
+    cluster = Cluster(3, stage=Stage.ENABLED_5)
+    client = cluster.client(0)
+
+    def allows_touch():
+        return bool(client.ask(Op.GET, b"k", options)[4][5] & CAN_TOUCH)
+
+    client.ask(Op.PUT, b"k", b"a", None, b"a" * 16, {"w": 3, "ttl": 2000})
+    assert allows_touch()
+    client.ask(Op.PUT, b"k", b"b", None, b"b" * 16, {"w": 3})
+    assert not allows_touch()
+    run_only(cluster, cluster.members)
+    assert allows_touch()
+
+
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+@pytest.mark.parametrize("node", range(4))  # one of them relays
+@pytest.mark.parametrize("values", [[b"b"], [b"a", b"b"]])
+def test_expire_makes_a_new_version_only_of_siblings(stage, node, values):
+    cluster = Cluster(4, stage=stage)
+    client = cluster.client(0)
+    for value in values:
+        client.ask(Op.PUT, b"k", value, None, value * 16, {"w": 3})
+    assert ask(RedisPipe(cluster.members[node]), "EXPIRE k 7200") == 1
+    ((*_, write_id, value, expiry),) = client.ask(Op.GET, b"k", {"r": 3})[2]
+    assert value == b"b"
+    assert expiry
+    assert (write_id == b"b" * 16) == (len(values) == 1)
 
 
 def test_records_keep_format_3_until_the_upgrade():

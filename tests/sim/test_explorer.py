@@ -135,3 +135,11 @@ def test_a_retry_whose_name_a_later_record_has_forgotten_counts_as_stranded():
         " 0~C C>0 0~H H>0 F>0 0~F F>0"
     )
     assert [finding.name for finding in replay(schedule)] == ["stranded-retry"]
+
+
+def test_a_touch_keeps_a_sibling_that_had_expired_for_its_read():
+    """D reads only C, since A has expired. B's retried touch then extends A, before D's touch arrives."""
+    schedule = Schedule.parse(
+        "key A:put,via=2/1,ttl_ms=300 A>2 wait:150 2>0 B:touch,r=1 B>0 wait:150 C:put 0~B D:touch drop:B"
+    )
+    assert replay(schedule) == []

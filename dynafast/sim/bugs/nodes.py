@@ -356,6 +356,7 @@ BUGS = {
     "sweep-while-split": Bug("touch-after-a-logout", (*BACK, *WRONG)),
     "cycle-beside-a-sibling": Bug("overwrites-that-replace-each-other", ("context-true",)),
     "touch-expired-twin": Bug("touch-beside-an-expired-twin", ("ends-agree",)),
+    "touch-merges": Bug("touch-beside-a-revived-sibling", ("read-your-writes",)),
     "unhashed-touch": Bug("touch-that-a-replica-missed", ("merkle-tells", "touch-holds")),
     "ack-hidden": Bug("put-at-a-replica-whose-time-lags", HIDDEN),
     "name-hidden": Bug("put-at-a-replica-whose-time-lags", HIDDEN),

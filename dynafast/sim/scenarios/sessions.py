@@ -67,6 +67,19 @@ def touch_beside_an_expired_twin(stage: Stage) -> None:
     expect_outcome(stage, b"ada")
 
 
+def touch_beside_a_revived_sibling(stage: Stage) -> None:
+    """A sibling expires before a client reads the key, and a delayed touch extends it. The client's touch keeps it."""
+    host = stage.holders(KEY)[0]
+    stage.put(host, KEY, b"short", ttl=300, w=3)
+    early, sent = stage.get(host, KEY), host.node.coordinator.time
+    stage.put(host, KEY, b"long", ttl=HOUR_MS, w=3)
+    stage.wait(0.4)
+    late = stage.get(host, KEY)
+    stage.touch(host, KEY, HOUR_MS, early, repeat=True, time=sent)
+    stage.touch(host, KEY, 2 * HOUR_MS, late)
+    expect_outcome(stage, b"long", b"short")
+
+
 def logout_that_finds_nothing(stage: Stage) -> None:
     """One side takes a login. The other finds nothing to delete afterwards, and is told to write a tombstone anyway."""
     here, there, _ = stage.split(KEY)

@@ -214,9 +214,9 @@ class Stage:
                 reading, unasked=options.replicas - options.r, strict=strict, client="story"
             )
 
-    def touch(self, host: Host, key: bytes, ttl_ms: int, **options: object) -> None:
-        """Read a key that has one value, and give that another TTL. Raises ViolationError if that fails."""
-        history, basis, id = self.history(key), self.get(host, key), next(self._ids)
+    def touch(self, host: Host, key: bytes, ttl_ms: int, basis: Shown | None = None, **options: object) -> None:
+        """Give another TTL to the one value that *basis*, or a new read, shows. Raises ViolationError if that fails."""
+        history, basis, id = self.history(key), basis or self.get(host, key), next(self._ids)
         history.begin_touch(id, basis, "story", ttl_ms * MS)
         options |= {"only": True, "touch": True, "ttl": ttl_ms}
         answer = self._served(host, Op.PUT, key, *basis.values, basis.context, id, options)
