@@ -49,6 +49,7 @@ cdef double YIELD_S = 0.001  # between two attempts of a greenlet to take the lo
 
 cdef enum:
     RECEIVE_SIZE = 65536
+    CATCH_UP_MAX = 4                # polls after an idle time: the end of a connection shows only after its last bytes
 
 __all__ = ["IDLE_S", "RECEIVE_S", "Driver"]
 
@@ -197,13 +198,28 @@ cdef class Driver:
         if self.torn or self.closing:
             self.perform()
         if now - self.watched_at > <double>IDLE_S and self._core.links and self.watcher is None:
-            self.watch(waiter, 0.0)
+            self.catch_up()
         self.limiter.enter(waiter, now)
         waiter.limiter = self.limiter
         while waiter.waiting:
             self.sleep(waiter, QUEUED_S)
         if waiter.failure is not None:
             raise waiter.failure
+        return 0
+
+    cdef int catch_up(self) except -1:
+        """Handle what has happened on the connections while nobody watched them.
+
+        This keeps the lock. Otherwise another thread could send a write on a connection that has ended, and would not
+        know its outcome.
+        """
+        wires = self._wires
+        for _ in range(CATCH_UP_MAX):
+            masks, watched = wires.interests(self.link_read())
+            ready = self.scheduler.poll(masks, 0.0)
+            self.handle(wires, ready, watched)
+            if not ready:
+                break
         return 0
 
     cdef int leave(self, Waiter waiter, bint succeeded) except -1:
@@ -351,6 +367,10 @@ cdef class Driver:
             finally:
                 if self.watcher is waiter:
                     self.watcher = None
+        return self.handle(wires, ready, watched)
+
+    cdef int handle(self, wires, ready, watched) except -1:
+        """Handle what a poll of all connections has found."""
         self.watched_at = monotonic()
         self.begin_io()
         wires.handle(ready, watched, self.link_read())

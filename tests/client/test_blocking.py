@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from random import Random
 from typing import Any
 
@@ -15,6 +15,7 @@ import pytest
 
 from dynafast import Client, ConfigError, ConflictError, NotReachedError, RequestTimeoutError, lww
 from dynafast._ext.client import driver, limiter
+from dynafast.client import schedulers
 from tests.client.fake import GET, PUT, Fail, Twist, always
 from tests.client.server import Server, wait_until
 
@@ -147,6 +148,43 @@ def test_connection_closed_while_idle_is_noticed_before_a_put_is_risked_on_it(
         client.put(b"k", b"2")
         assert len(server[0].requests(PUT)) == 2
         assert server[0].requests(GET) == []
+
+
+def retried_puts(server):
+    return [put for put in server[0].requests(PUT) if put[-1].get("repeat")]
+
+
+def test_no_thread_sends_while_another_looks_for_closed_connections(monkeypatch):
+    poll, calls = schedulers._poll, []
+
+    def poll_beside_a_put(*arguments):
+        if not calls:
+            calls.append(pool.submit(client.put, b"other", b"1"))
+            wait(calls, timeout=0.2)
+        return poll(*arguments)
+
+    monkeypatch.setattr(driver, "IDLE_S", 0.0)
+    with Server() as server, Client(server.addresses) as client, ThreadPoolExecutor(1) as pool:
+        client.put(b"k", b"1")
+        server.hang_up(0)
+        monkeypatch.setattr(schedulers, "_poll", poll_beside_a_put)
+        client.put(b"k", b"2")
+        calls[0].result()
+        assert len(server[0].requests(PUT)) == 3
+        assert retried_puts(server) == []
+
+
+def test_a_connection_that_closed_behind_an_unread_response_is_noticed_before_a_put(monkeypatch):
+    monkeypatch.setattr(driver, "IDLE_S", 0.0)
+    with Server(releasing=False) as server, Client(server.addresses) as client:
+        client.put(b"k", b"1")
+        server[0].rule = always(GET, Twist.HOLD)
+        with pytest.raises(RequestTimeoutError):
+            client.get(b"k", timeout=0.2)
+        server.release()
+        server.hang_up(0)
+        client.put(b"k", b"2")
+        assert retried_puts(server) == []
 
 
 def test_function_of_an_update_may_use_the_client() -> None:
