@@ -438,23 +438,31 @@ cdef class Quorum(Request):
         return waits
 
     cdef int receipt(self, Buffer out, int flags) except -1:
-        cdef int i, primaries = 0, fallbacks = 0, synced = 0
-        cdef uint8_t every = 0
-        cdef Slot *slot
-        for i in range(2 * self.count):     # first those that have fsynced the write
-            slot = &self.slots[i if i < self.count else i - self.count]
-            if slot.synced != (i < self.count) or not self.counted(slot - self.slots):
-                continue
-            if slot.target >= 0:
+        cdef int i, fallbacks = 0, synced = _primary_nodes(self, synced=True)
+        for i in range(self.count):
+            if self.slots[i].target >= 0 and self.counted(i):
                 fallbacks += 1
-            elif slot.stated & ~every:
-                every |= slot.stated
-                primaries += 1
-            else:
-                continue                    # two nodes have answered for one seat, which has moved meanwhile
-            synced += slot.synced
+                synced += self.slots[i].synced
         flags |= FLAG_FORWARDED if self.forwarded else 0
-        return put_receipt(out, self.need, primaries, fallbacks, synced, flags)
+        return put_receipt(out, self.need, _primary_nodes(self, synced=False), fallbacks, synced, flags)
+
+
+cdef int _primary_nodes(Quorum quorum, bint synced) noexcept:
+    """Return how many nodes have responded for distinct seats. *synced*: count only those that have fsynced the write.
+
+    This is the count of `Quorum.tally`, by node instead of by host, so a receipt never shows less than the quorum.
+    While a seat moves, its old and its new owner may both state it. They count as two if one has another seat too.
+    """
+    cdef uint8_t[SLOTS_MAX] masks
+    cdef int[SLOTS_MAX] nodes
+    cdef Slot *slot
+    cdef int i, votes = 0
+    for i in range(quorum.count):
+        slot = &quorum.slots[i]
+        if slot.target < 0 and slot.state == DONE and slot.stated and (slot.synced or not synced):
+            masks[votes], nodes[votes] = slot.stated, i
+            votes += 1
+    return count_votes(masks, nodes, votes).replicas
 
 
 cdef int put_receipt(Buffer out, int need, int primaries, int fallbacks, int synced, int flags) except -1:
