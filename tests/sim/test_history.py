@@ -1,5 +1,7 @@
 """The history of a key excuses a missing value only as far as the guarantees do."""
 
+from functools import partial
+
 import pytest
 
 from dynafast.sim.checks.history import NOTHING, ViolationError
@@ -54,6 +56,38 @@ def test_an_expiry_that_a_touch_has_replaced_excuses_nothing(stage):
     assert_loss_is_noticed(stage)
     stage.wait(3)
     stage.history(KEY).check_final(None)
+
+
+def begin_a_touch_that_a_read_misses(stage):
+    """Return a function that sends a late retry of a touch, and a read that has found the value expired before it."""
+    host = stage.hosts[0]
+    stage.put(host, KEY, b"ada", ttl=300, w=3)
+    early, sent = stage.get(host, KEY), host.node.coordinator.time
+    stage.wait(0.4)
+    return partial(stage.touch, host, KEY, 60_000, early, repeat=True, time=sent), stage.get(host, KEY)
+
+
+def test_a_write_whose_read_has_missed_a_touch_wins_against_it(stage):
+    touch, missed = begin_a_touch_that_a_read_misses(stage)
+    stage.put(stage.hosts[0], KEY, b"bob", missed)
+    touch()
+    assert stage.outcome(KEY) == [b"bob"]
+    assert_loss_is_noticed(stage)
+
+
+def test_a_write_that_no_node_has_stored_does_not_win_against_a_touch(stage):
+    touch, missed = begin_a_touch_that_a_read_misses(stage)
+    stage.history(KEY).begin_write(b"never sent......", b"bob", missed, overwrite=False, client="test")
+    touch()
+    assert_loss_is_noticed(stage)
+
+
+def test_a_write_without_a_context_does_not_win_against_a_touch(stage):
+    touch, _ = begin_a_touch_that_a_read_misses(stage)
+    stage.put(stage.hosts[0], KEY, b"bob", ttl=300)
+    touch()
+    stage.wait(1)
+    assert_loss_is_noticed(stage)
 
 
 def test_a_touched_value_must_expire(stage):

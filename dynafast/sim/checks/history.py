@@ -327,12 +327,23 @@ class KeyHistory:
         return bool(acked_ns) and not self.has_lost and (since_ns is None or (strict and acked_ns < since_ns))
 
     def _may_have_expired(self, write: Write, latest_ns: int, since_ns: int | None) -> bool:
-        """Whether a write has expired for a clock that shows *latest_ns*, by an expiry that no touch has replaced."""
+        """Whether a write has expired for a clock that shows *latest_ns*, by an expiry that still counts."""
         is_due = bool(write.ttl_ns) and write.started_ns + write.offset_ns + write.ttl_ns < latest_ns
         if not write.touched:
             return is_due and write.took_effect
-        ends = (end for end in write.ends if end and not self._is_replaced(write, end, since_ns))
+        ends = (
+            end
+            for end in write.ends
+            if end and (not self._is_replaced(write, end, since_ns) or self._was_replaced_unseen(write))
+        )
         return (is_due or write.earliest_ns < latest_ns) and any(offset_of(end, 0) < latest_ns for end in ends)
+
+    def _was_replaced_unseen(self, write: Write) -> bool:
+        """Whether a write has replaced this one with the context of a read that found it expired.
+
+        That read may have come before a touch had arrived. The write then wins against the touch.
+        """
+        return any(other.took_effect and other.replaces(write) and not other.seen & write.bit for other in self.writes)
 
     def _over(self, now_ns: int, since_ns: int | None = 0) -> int:
         """Return the set of writes that may have expired for some node, and of the writes that these have seen.
