@@ -419,6 +419,16 @@ cdef int _encode_int(Buffer out, object item) except -1:
     return put_head(out, NEGATIVE, <uint64_t>(-1 - item))
 
 
+cdef int _encode_map(Buffer out, object pairs, int depth) except -1:
+    """Append a map. A plain dict needs no iterator and no lookups, but a subclass may have its own order and values."""
+    cdef dict plain = pairs if type(pairs) is dict else {key: pairs[key] for key in pairs}
+    put_head(out, MAP, <uint64_t>len(plain))
+    for key, value in plain.items():
+        encode_item(out, key, depth + 1)
+        encode_item(out, value, depth + 1)
+    return 0
+
+
 cdef int encode_item(Buffer out, object item, int depth) except -1:
     """Append the canonical encoding of *item*. Raises TypeError, OverflowError or ValueError (nested too deep)."""
     cdef const char *text
@@ -447,11 +457,7 @@ cdef int encode_item(Buffer out, object item, int depth) except -1:
             encode_item(out, key, depth + 1)
         return 0
     if isinstance(item, dict):
-        put_head(out, MAP, <uint64_t>len(item))
-        for key in item:
-            encode_item(out, key, depth + 1)
-            encode_item(out, item[key], depth + 1)
-        return 0
+        return _encode_map(out, item, depth)
     if isinstance(item, float):
         value = item
         memcpy(&bits, &value, 8)
@@ -471,7 +477,7 @@ def dumps(item):
     Raises:
         TypeError: another type. OverflowError: an integer out of range. ValueError: the item is nested too deep.
     """
-    cdef Buffer out = Buffer()
+    cdef Buffer out = Buffer.__new__(Buffer)
     encode_item(out, item, 0)
     return out.take()
 
@@ -502,8 +508,8 @@ cdef int emit_message(Buffer out, uint64_t id, const uint8_t *item, Py_ssize_t s
 
 def frame(item):
     """Return the message *item* (``[op, id, ...]``) as one frame, or as PART frames if it is too large for one."""
-    cdef Buffer body = Buffer()
-    cdef Buffer out = Buffer()
+    cdef Buffer body = Buffer.__new__(Buffer)
+    cdef Buffer out = Buffer.__new__(Buffer)
     encode_item(body, item, 0)
     emit_message(out, item[1], body.data, body.size)
     return out.take()

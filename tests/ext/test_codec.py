@@ -2,6 +2,7 @@
 
 import math
 import random
+from collections import OrderedDict
 from typing import Any
 
 import cbor2
@@ -197,6 +198,16 @@ def test_loads_of_keys_met_before_or_like_them_gives_each_its_own() -> None:
             assert list(loads(oracle.dumps(whole)).items()) == list(whole.items())
     for broken in (b"\xa1\x63ab", b"\xa1\x62\xc3\x28\x00", b"\xa1\x61k", b"\xa1\x77" + b"k" * 22):
         assert accepted(broken) is REFUSED
+
+
+def test_dumps_of_a_dict_subclass_takes_its_own_order_and_values():
+    class Doubled(OrderedDict):
+        def __getitem__(self, key):
+            return 2 * super().__getitem__(key)
+
+    pairs = Doubled(a=1, b=2)
+    pairs.move_to_end("a")
+    assert dumps(pairs) == cbor2.dumps({"b": 4, "a": 2})
 
 
 def test_dumps_of_a_deeply_nested_item_is_refused() -> None:
