@@ -14,6 +14,7 @@ cdef class Proposer:
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1
     cdef bint leads(self, bytes object_key, Record own) except -1
     cdef bint is_contested(self, bytes object_key) except -1
+    cdef int take_turn(self, bytes key) except -1
     cdef int _forget_agreements(self) except -1
 
 

@@ -9,7 +9,7 @@ another node leads or a GC epoch begins. `Agreement.advance` chooses where each 
     PREPARING    the promises of a majority           ACCEPTING                            PAUSING
     ACCEPTING    the votes of a majority              ANSWERING                            PAUSING
     ANSWERING    nothing, but new requests queue up   the next attempt, or RESTING
-    PAUSING      a timer; the first retry has none    PREPARING
+    PAUSING      a timer, or a nearby rival's ACCEPT  PREPARING
 
 If no majority can respond, ANSWERING gives every request an error. There are two shortcuts:
 
@@ -52,7 +52,7 @@ from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.counting cimport count_votes, reaches
 from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
 from dynafast._ext.request.relay cimport no_majority
-from dynafast._ext.request.table cimport BUCKET_NS, STALE_WAIT_NS, RequestTable, max_age
+from dynafast._ext.request.table cimport BUCKET_NS, STALE_WAIT_NS, RequestTable, max_age, object_key_of, position_in
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
@@ -160,9 +160,26 @@ cdef class Proposer:
         return accepted(own) == agreement.promise.ballot and agreement.may_step() and agreement.promise.matches(own)
 
     cdef bint is_contested(self, bytes object_key) except -1:
-        """Whether this node and a distant one have lately led agreements about a key at the same time."""
+        """Whether this node and another one have lately led agreements about a key at the same time."""
         cdef Agreement agreement = self.agreements.get(object_key)
         return agreement is not None and self.table.now_ns < agreement.contention.contested_ns
+
+    cdef int take_turn(self, bytes key) except -1:
+        """End the pause of an agreement about *key*, if this node has now accepted the state of its rival.
+
+        On a fast network, the rival could make more changes than a state lists before a timer fires. Then nobody could
+        tell whether the outbid attempt has taken effect. On a slow network, the random pause must run its course, or
+        the nearest leader would win every turn.
+        """
+        cdef Agreement agreement = self.agreements.get(object_key_of(position_in(self.table, key), key))
+        cdef Record own = None
+        cdef Local local
+        if injected("pause-outlasts-rival"): return 0
+        if agreement is None or agreement.phase != PAUSING or agreement.round_trip_ns() >= BUCKET_NS:
+            return 0
+        with suppress(StoreError):
+            own = self.table.peek_staged(agreement.object_key, &local)
+        return agreement.advance() if own is not None and is_decided(own) else 0
 
     cdef int _forget_agreements(self) except -1:
         """Forget the promises for atomic keys that nobody changes at the moment. It costs the next change one trip."""
@@ -299,7 +316,6 @@ cdef class Agreement(Ballot):
         if injected("alone-by-need"): alone = self.need == 1
         if alone and own is not None:
             self.promise.is_implied = True
-            self.queue.note_unsent()
             return self.propose_over(own)
         if not self.expects_majority(from_reserve=self.reads_garbage(own)):
             return self.abandon("unavailable", no_majority(self.holders))
@@ -359,6 +375,7 @@ cdef class Agreement(Ballot):
     cdef int arrived(self, object error) except -1:
         self.read_ns = self.table.now_ns
         if self.phase == ACCEPTING and self.promise.status == HELD:
+            self.queue.unsent = []          # the read may be that of an earlier attempt, and this proposal sent already
             return self.ask_all(self.proposal)
         return self.prepare() if self.phase == PREPARING else self.again()
 
@@ -409,6 +426,8 @@ cdef class Agreement(Ballot):
                 self.told_round = max(self.told_round, error.details.get("round", 0))
         if self.phase == ACCEPTING and self.told_ballot and self.count > 1:
             self.contention.hear(self.told_ballot)
+            if injected("unsent-change-is-tried"): self.queue.unsent = []
+            self.queue.retract()
             return self.again()             # another node leads: the other seats would refuse too, a round trip later
         self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
         return self.fail(self.place(table.me))
@@ -467,9 +486,9 @@ cdef class Agreement(Ballot):
             return self.prepared()
         if self.majority(pending=True, same=False, digest=0):
             return 0
+        if injected("retract-sent-change") and self.phase == ACCEPTING: self.queue.retract()
         if self.promise.is_implied:         # the store has refused the only vote, so the outcome is known
-            for request in self.queue.unsent:
-                request.tried = False
+            self.queue.retract()
         self.contention.hear(self.told_ballot)
         if self.told_ballot or self.told_round:
             return self.again()
@@ -486,20 +505,30 @@ cdef class Agreement(Ballot):
         self.set_phase(PAUSING)
         return self.table.enlist(self, pause_ns // 1_000_000)
 
-    cdef int64_t rival_ns(self, Record own) except -1:
-        """Return how long to leave the promise in this node's record to the node that has just got it; or 0.
-
-        It is 0 on a fast network, where nobody loses every race.
-        """
+    cdef int64_t round_trip_ns(self) noexcept:
+        """Return the usual latency of the farthest replica."""
         cdef int64_t trip_ns = 0
         cdef Peer peer
         cdef int i
-        if promised(own) == promise_of(self.promise.ballot):
-            return 0
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
             if not peer.me:
                 trip_ns = max(trip_ns, <int64_t>min(peer.latency_ns, TRIP_MAX_NS))
+        return trip_ns
+
+    cdef int64_t rival_ns(self, Record own) except -1:
+        """Return how long to leave the promise in this node's record to the node that has just got it; or 0.
+
+        On a fast network, a node gives way only if its own last attempt has failed and the rival's is still in flight.
+        So one client that goes from node to node does not make the key contested.
+        """
+        cdef int64_t trip_ns = self.round_trip_ns()
+        if promised(own) == promise_of(self.promise.ballot):
+            return 0
+        duelling = self.contention.tries > 0 and not is_decided(own)
+        if injected("near-leaders-race"): duelling = False
+        if duelling:
+            trip_ns = max(trip_ns, BUCKET_NS)
         recent = self.table.clock.now() <= promised(own) + ms_to_time(RIVAL_TRIPS * trip_ns // 1_000_000)
         return RIVAL_TRIPS * trip_ns if recent and trip_ns >= BUCKET_NS else 0
 

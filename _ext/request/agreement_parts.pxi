@@ -53,7 +53,7 @@ cdef class Queue:
     cdef list batch                 # those whose changes are in the current proposal
     cdef list waiting               # the others
     cdef Py_ssize_t early           # how many of these had arrived when PREPARE was sent
-    cdef list unsent                # while the promise is implied: those that no other node has seen
+    cdef list unsent                # those of the batch that were in no earlier proposal
 
     def __cinit__(self):
         self.batch, self.waiting = [], []
@@ -67,8 +67,11 @@ cdef class Queue:
             del self.waiting[0]
         return 0
 
-    cdef int note_unsent(self) except -1:
-        self.unsent = [request for request in self.waiting if not (<ChangeRequest>request).tried]
+    cdef int retract(self) except -1:
+        """Note that the current proposal was neither stored nor sent, so it has applied no change."""
+        cdef ChangeRequest request
+        for request in self.unsent:
+            request.tried = False
         return 0
 
     cdef list next_batch(self):
@@ -76,6 +79,7 @@ cdef class Queue:
         self.batch, self.waiting = [request for request in self.waiting if not (<ChangeRequest>request).over], []
         if len(self.batch) > BATCH_MAX:
             self.batch, self.waiting = self.batch[:BATCH_MAX], self.batch[BATCH_MAX:]
+        self.unsent = [request for request in self.batch if not (<ChangeRequest>request).tried]
         return self.batch
 
     cdef list take_batch(self):
@@ -91,8 +95,9 @@ cdef class Queue:
 cdef class Contention:
     """What this node knows of other leaders of a key, and how long it waits for them.
 
-    Of several leaders, a distant one would lose every race. So on a slow network a node that has just promised to
-    another one lets it finish, and relays new requests to the key's first replica for a while.
+    Of several leaders, one that is distant or backs off would lose every race. Meanwhile the winner's changes would
+    push the loser's out of `Register.changes`, and leave their outcome unknown. So a node that has just promised to
+    a rival lets it finish, and relays new requests to the key's first replica for a while.
     """
 
     cdef uint64_t highest           # of the ballots that this node has heard of

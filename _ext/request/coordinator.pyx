@@ -211,7 +211,8 @@ cdef class Coordinator(RequestTable):
         return on_ballot(self, conn, id, key, round, ballot, None)
 
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t round, bytes proposal) except -1:
-        return on_ballot(self, conn, id, key, round, 0, proposal)
+        on_ballot(self, conn, id, key, round, 0, proposal)
+        return self.proposer.take_turn(key)
 
     def read_range(
         self, Connection conn not None, uint64_t id, Span span not None, int need, int timeout_ms, list fields

@@ -275,6 +275,10 @@ BUGS = {
     "read-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the read waits",)),
     "change-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the change waits",)),
     "leaders-race": Bug("one-key-from-three-regions", ("story: is served",)),
+    "near-leaders-race": Bug("one-key-through-three-nodes", ("story: is served",)),
+    "pause-outlasts-rival": Bug("one-key-through-three-nodes", ("story: is served",)),
+    "unsent-change-is-tried": Bug("proposal-that-never-left", ("story: nothing was done",)),
+    "retract-sent-change": Bug("proposal-that-one-node-has-stored", ("story: the outcome is unknown",)),
     # The next bugs concern reads for update, ranges, and changes that arrive twice.
     "for-update-of-a-minority": Bug("read-for-update-of-a-half-done-change", ("linearizable", "story: the other two")),
     "for-update-below-promise": Bug("read-for-update-below-a-promise", ("linearizable", "story: the other two")),

@@ -267,9 +267,69 @@ def promise_without_a_change(stage: Stage) -> None:
 
 def one_key_from_three_regions(stage: Stage) -> None:
     """Each replica of a counter is in another region, and gets change after change. The farthest one is served too."""
+    stage.sim.network.spread(50, [host.name for host in stage.holders(KEY)])
+    _count_at_all_replicas(stage, seconds=5)
+
+
+def one_key_through_three_nodes(stage: Stage) -> None:
+    """Each replica of a counter gets change after change, on a fast network. No outcome stays unknown."""
+    for _ in range(8):  # leaders duel only until the first replica has taken over
+        _count_at_all_replicas(stage, seconds=0.2)
+        stage.change(stage.hosts[0], NAME, "delete")
+        stage.wait(5)
+
+
+def one_client_goes_from_node_to_node(stage: Stage) -> None:
+    """The replicas of a counter lead in turn. That is no contention, so they do not depend on the first one."""
+    first, *others = stage.holders(KEY)
+    outcomes: list[str] = []
+
+    def add(host: Host, *following: Host) -> None:
+        def done(answer: list[Any] | None) -> None:
+            outcomes.append(told(answer))
+            if following:
+                add(*following)
+
+        OperatorRequest(stage.sim, host, Op.CHANGE, [NAME, "add", 1, b"%16d" % len(outcomes), {}], done)
+
+    add(*[first, *others] * 3)
+    stage.wait(0.1)
+    stage.part([first], others)
+    add(*others)
+    stage.wait(0.1)
+    stage.expect(outcomes == ["ok"] * 11, f"no change waits for the first replica: {outcomes}")
+
+
+def proposal_that_never_left(stage: Stage) -> None:
+    """A former leader proposes under its old promise, and its own node refuses. So it knows that nothing was done."""
+    one, two, _ = stage.holders(KEY)
+    outcome, value = _add_while_cut_off(stage, one, leaders=[one, two])
+    stage.expect(not may_be_done(outcome) and value == b"2", f"nothing was done: {outcome}, {value!r}")
+
+
+def proposal_that_one_node_has_stored(stage: Stage) -> None:
+    """A leader stores its proposal, and reaches nobody. It must not deny the change, which takes effect later."""
+    one, two, _ = stage.holders(KEY)
+    outcome, value = _add_while_cut_off(stage, one, leaders=[two, one])
+    stage.expect(may_be_done(outcome) and value == b"3", f"the outcome is unknown: {outcome}, {value!r}")
+
+
+def _add_while_cut_off(stage: Stage, host: Host, *, leaders: list[Host]) -> tuple[str, object]:
+    """Add 1 at each of *leaders*, and then at *host* while it is cut off. Return that outcome and the final value."""
+    for leader in leaders:
+        _count(stage, leader, NAME)
+        stage.wait(0.1)
+    stage.part([host], [other for other in stage.hosts if other is not host])
+    outcome = told(stage.change(host, NAME, "add", 1))
+    stage.heal()
+    stage.rest()
+    return outcome, _get(stage, host)
+
+
+def _count_at_all_replicas(stage: Stage, *, seconds: float) -> None:
+    """Let three clients at each replica add to one counter. Each change must succeed within a second."""
     holders = stage.holders(KEY)
-    stage.sim.network.spread(50, [host.name for host in holders])
-    ids, until = count(1), stage.world.now + 5 * SECOND
+    ids, until = count(stage.world.now), stage.world.now + seconds * SECOND
     served: list[Host] = []
 
     def add(host: Host) -> None:
@@ -285,7 +345,7 @@ def one_key_from_three_regions(stage: Stage) -> None:
 
     for host in holders * 3:
         add(host)
-    stage.wait(7)
+    stage.wait(seconds + 2)
     stage.expect(_get(stage, holders[0]) == b"%d" % len(served), "the counter has every change once")
 
 
