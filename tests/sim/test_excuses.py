@@ -7,7 +7,7 @@ import pytest
 from dynafast.errors import DynafastError
 from dynafast.protocol import Status
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.checks.writes import Write, crossings, may_lose_by_timestamp
+from dynafast.sim.checks.writes import Write, crossings, may_lose_by_timestamp, may_win_against
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.scenarios.stage import KEY, Stage
 from dynafast.sim.workloads.programs import Program
@@ -42,6 +42,13 @@ def test_only_a_retry_with_an_earlier_stamp_may_lose_to_an_earlier_write(resent,
     earlier, later = write(0, started=1, acked=2, stamp=20), write(1, started=3, acked=4, stamp=stamp)
     later.resent = resent
     assert may_lose_by_timestamp(later, [earlier, later]) is may_lose
+
+
+@pytest.mark.parametrize(("strict", "stamp", "may_win"), [(False, 30, True), (True, 30, False), (False, 10, False)])
+def test_only_a_sloppy_write_with_a_later_stamp_may_win_against_a_later_overwrite(strict, stamp, may_win):
+    earlier, later = write(0, started=1, acked=2, stamp=stamp), write(1, started=3, acked=4, stamp=20)
+    both = earlier.bit | later.bit
+    assert may_win_against(3, [earlier, later], both if strict else later.bit) == (both if may_win else later.bit)
 
 
 def test_a_refusal_as_late_needs_a_crossing(stage):

@@ -26,6 +26,7 @@ from dynafast.sim.checks.writes import (
     Write,
     beaten_by,
     may_lose_by_timestamp,
+    may_win_against,
     outdated,
     over_before,
     unexplained,
@@ -544,10 +545,8 @@ class KeyHistory:
             return
         last = max(found, key=lambda write: write.time, default=None)
         older = last is not None and last.bit & self.strict and last.acked_ns < newest_ns
-        if last is None:
-            over = self._over(now_ns)
-            if any(write.bit & over for write in self.writes if not write.acked_ns or write.acked_ns >= newest_ns):
-                return  # the newest, or one that was written at the same time and won, has ended
+        if last is None and self._over(now_ns) & may_win_against(newest_ns, self.writes, self.strict):
+            return  # the winner has expired
         if last is None or older:
             shown = "nothing" if last is None else f"w{last.index}"
             raise ViolationError("newest-wins", f"{shown}, where a later overwrite was acknowledged", self)

@@ -103,6 +103,20 @@ def may_lose_by_timestamp(write: Write, writes: Iterable[Write]) -> bool:
     return write.resent and any(0 < other.acked_ns < write.started_ns and other.told >= write.sent for other in writes)
 
 
+def may_win_against(started_ns: int, writes: Sequence[Write], strict: int) -> int:
+    """Return the set of writes that may be left once the strict overwrite that began at *started_ns* is acknowledged.
+
+    These are that overwrite, and concurrent or later writes. An earlier write that is not in the set *strict* may have
+    missed its quorum, so it also counts if its timestamp can be later.
+    """
+    stamp = max(write.sent for write in writes if write.started_ns == started_ns)
+    return sum(
+        write.bit
+        for write in writes
+        if not 0 < write.acked_ns < started_ns or (not write.bit & strict and write.told >= stamp > 0)
+    )
+
+
 def crossings(writes: Sequence[Write]) -> int:
     """Count how often a node may have refused one of a key's writes as ``late``, since another had a later stamp."""
     return sum(
