@@ -22,6 +22,7 @@ from libc.string cimport memcmp, memcpy, memset
 
 cimport cython
 
+from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time, time_to_ms
 from dynafast._ext.codec cimport load_be, store_be
 from dynafast._ext.data.change cimport ADD, DELETE, RUN, SET, Change
@@ -38,7 +39,7 @@ cdef enum:
     CHANGE_SIZE = 24
     KEPT_MIN = 8                    # changes that a state lists, however old they are
     KEPT_MAX = 64                   # changes that it lists while they are younger than KEPT_MS
-    KEPT_MS = 1000
+    KEPT_MS = 5000                  # a request's default timeout: for so long, its client or leader may retry it
     PREFIX_SIZE = 8
     POSITION_SIZE = 8
 
@@ -157,12 +158,13 @@ cdef class Register:
         """Add a change to the list of a new state, and drop the oldest ones."""
         cdef const uint8_t *first = <const uint8_t *>PyBytes_AS_STRING(self.listed)
         cdef Py_ssize_t size = PyBytes_GET_SIZE(self.listed)
-        cdef uint64_t oldest
+        cdef uint64_t oldest, kept = ms_to_time(KEPT_MS)
         cdef bytes listed
         cdef uint8_t *to
+        if injected("forget-before-timeout"): kept //= 2
         while size >= KEPT_MIN * CHANGE_SIZE:
             oldest = load_be(first + 8, 8) & ~REFUSED
-            if size < KEPT_MAX * CHANGE_SIZE and oldest + ms_to_time(KEPT_MS) >= self.version:
+            if size < KEPT_MAX * CHANGE_SIZE and oldest + kept >= self.version:
                 break
             self.forgotten = max(self.forgotten, oldest)
             first += CHANGE_SIZE

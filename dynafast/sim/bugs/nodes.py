@@ -280,6 +280,7 @@ BUGS = {
     "unsent-change-is-tried": Bug("proposal-that-never-left", ("story: nothing was done",)),
     "retract-sent-change": Bug("proposal-that-one-node-has-stored", ("story: the outcome is unknown",)),
     # The next bugs concern reads for update, ranges, and changes that arrive twice.
+    "forget-before-timeout": Bug("change-retried-just-in-time", ("story: the retry gets its sum",)),
     "for-update-of-a-minority": Bug("read-for-update-of-a-half-done-change", ("linearizable", "story: the other two")),
     "for-update-below-promise": Bug("read-for-update-below-a-promise", ("linearizable", "story: the other two")),
     "for-update-joins-late": Bug("read-for-update-after-a-prepare", ("linearizable", "story: the read shows")),

@@ -173,6 +173,22 @@ def change_that_arrives_twice(stage: Stage) -> None:
     stage.expect(_get(stage, host) == b"1", "the number was added once")
 
 
+def change_retried_just_in_time(stage: Stage) -> None:
+    """Two changes of a busy counter are retried just before the default timeout. Only one had arrived before."""
+    host = stage.holders(KEY)[0]
+    sent = {"time": _ballot(stage, 0)}
+    until = stage.world.now + 4700 * MS
+    _add(stage, host, 1, sent)
+    total = 1
+    while stage.world.now < until:
+        stage.wait(0.1)
+        _count(stage, host, NAME)
+        total += 1
+    for number, expected in ((1, 1), (2, total + 1)):
+        answer = _add(stage, host, number, {**sent, "repeat": True})
+        stage.expect(told(answer) == "ok" and answer[2][0] == expected, f"the retry gets its sum: {answer}")
+
+
 def refused_copy_that_arrives_late(stage: Stage) -> None:
     """A repeated change is refused, or finds nothing to delete. Then its first copy comes, when it could be done."""
     host = stage.holders(KEY)[0]
@@ -319,7 +335,7 @@ def _add_while_cut_off(stage: Stage, host: Host, *, leaders: list[Host]) -> tupl
     for leader in leaders:
         _count(stage, leader, NAME)
         stage.wait(0.1)
-    stage.part([host], [other for other in stage.hosts if other is not host])
+    stage.part([host], stage.besides(host))
     outcome = told(stage.change(host, NAME, "add", 1))
     stage.heal()
     stage.rest()
