@@ -30,8 +30,12 @@ def rounded(number: float, digits: int) -> str:
     return f"{float(f'{number:.{digits}g}'):,.0f}"
 
 
+def _counted(count: int, name: str) -> str:
+    return f"{rounded(count, 1)} {name.removesuffix('s') if count == 1 else name}"
+
+
 def _pages(row: shop.Row) -> str:
-    counts = [f"{rounded(row[name], 1)} {name}" for name in ("failed", "slow", "stale", *shop.HARM) if row[name]]
+    counts = [_counted(row[name], name) for name in ("failed", "slow", "stale", *shop.HARM) if row[name]]
     return ", ".join(counts) or "none"
 
 

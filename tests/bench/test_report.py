@@ -49,7 +49,7 @@ RESULTS: dict[str, dict[str, object]] = {
         "rows": [
             dict.fromkeys(shop.HEAD, 0) | {"fault": "one of three killed", "pages": 2000} | row
             for row in (
-                {"store": "dynafast", "failed": 48, "lost logins": 3},
+                {"store": "dynafast", "failed": 48, "lost logins": 3, "wrong carts": 1},
                 {"store": "dynafast, `degrade`"},  # the README compares the stores without such options
                 {"store": "Redis"},
             )
@@ -106,7 +106,7 @@ def test_the_headline_shows_rounded_ranges_losses_and_harm(tmp_path: Path) -> No
     ]
     assert "may have been the bottleneck for Valkey. 3 of 5 comparisons have no result." in text
     text, _ = filled("headline", tmp_path, "shop")
-    assert "| one of three killed | 50 failed, 3 lost logins | none |" in text
+    assert "| one of three killed | 50 failed, 3 lost logins, 1 wrong cart | none |" in text
 
 
 @pytest.mark.parametrize("page", report.PAGES, ids=lambda page: page.name)
