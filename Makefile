@@ -119,7 +119,7 @@ MINUTES ?= 10
 soak: build
 	@$(BIN)/dynafast sim --minutes $(MINUTES) --failures build/soak/failing-seeds.txt
 
-# Measures and regenerates the published results: 70 minutes on an idle machine, and over two hours more for churn.
+# Measures and regenerates the published results: 85 minutes on an idle machine, and over two hours more for churn.
 # QUICK=--quick takes minutes.
 # A benchmark that misses its target exits with status 1, and its results are published all the same.
 QUICK ?=
