@@ -121,7 +121,7 @@ soak: build
 
 # Measures and regenerates the published results: 85 minutes on an idle machine, and over two hours more for churn.
 # QUICK=--quick takes minutes.
-# A benchmark that misses its target exits with status 1, and its results are published all the same.
+# Some benchmarks exit with status 1 if they miss a target. Their results are published all the same.
 QUICK ?=
 BENCH = $(BIN)/python -m bench
 RESULTS = bench/results
