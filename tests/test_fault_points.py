@@ -9,7 +9,7 @@ import pytest
 from dynafast._ext.clock import Clock, from_ms
 from dynafast.sim.bugs.patches import ACTIVE
 from dynafast.sim.registry import bugs, injected
-from tests.test_layers import ROOT, python_imports, python_nodes
+from tests.sources import ROOT, python_imports, python_nodes
 
 SIMULATOR = (ROOT / "dynafast/sim", ROOT / "dynafast/cli/sim.py", ROOT / "dynafast/cli/explore.py")
 PYTHON = [path for path in (ROOT / "dynafast").rglob("*.py") if not any(map(path.is_relative_to, SIMULATOR))]

@@ -2,7 +2,6 @@
 
 import ast
 import re
-from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
@@ -11,7 +10,8 @@ from Cython.Compiler import ExprNodes, Nodes
 from Cython.Compiler.TreeFragment import parse_from_strings
 from Cython.Compiler.Visitor import TreeVisitor
 
-ROOT = Path(__file__).parent.parent
+from tests.sources import ROOT, python_imports, python_nodes
+
 PURE = ["access", "address", "advice", "backoff", "errors", "limits", "protocol", "releases", "standby", "wording"]
 # These use a store.
 REPLICA = [
@@ -114,27 +114,11 @@ def cython_tree(path: Path) -> Nodes.Node:
     return parse_from_strings(path.stem, text, level="module_pxd" if path.suffix == ".pxd" else None)
 
 
-@cache
-def python_nodes(path: Path) -> list[ast.AST]:
-    return list(ast.walk(ast.parse(path.read_text())))
-
-
 def cython_names(*paths: Path) -> _CythonNames:
     found = _CythonNames()
     for path in paths:
         found.visit(cython_tree(path))
     return found
-
-
-def python_imports(path: Path) -> Iterator[str]:
-    """Every module that a file imports anywhere, for types too."""
-    for node in python_nodes(path):
-        if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{path}: imports are absolute"
-            yield node.module or ""
-            yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
 def python_names(path: Path) -> set[str]:
@@ -355,3 +339,8 @@ def test_public_import_and_blocking_client_stay_light() -> None:
 def test_only_the_driver_of_the_dynamodb_gateway_knows_the_inside_of_the_client(module: str) -> None:
     inner = {name for name in python_imports(MODULES[module]) if name.startswith(("dynafast.client", "dynafast._ext"))}
     assert module == "dynafast.dynamodb.driver" or all(name.startswith("dynafast._ext.dynamodb") for name in inner)
+
+
+def test_tests_share_code_only_through_helper_modules():
+    importing = re.compile(r"^\s*(from|import) tests\b.*\btest_", re.MULTILINE)
+    assert [path for path in (ROOT / "tests").rglob("*.py") if importing.search(path.read_text())] == []

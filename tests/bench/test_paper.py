@@ -29,7 +29,7 @@ from dynafast._ext.data.ring import Ring
 from dynafast.core.background import admission
 from dynafast.protocol import HASH_NAME
 from dynafast.testing import Cluster
-from tests.core.test_placement import node, nodes
+from tests.core.placement import node, nodes
 
 POINTS = [{"bytes": 100, "efficiency": 0.5}, {"bytes": 300, "efficiency": 0.9}]
 

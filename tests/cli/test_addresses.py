@@ -1,7 +1,5 @@
 """Commands take several addresses, and drop none silently."""
 
-import socket
-
 import click
 import pytest
 
@@ -9,6 +7,7 @@ from dynafast.cli import clusters
 from dynafast.cli.main import cli
 from dynafast.config import load
 from tests.client.server import Server
+from tests.cluster.addresses import down as down
 
 NODES = ("127.0.0.1:1", "127.0.0.1:2", "[::1]:3")
 
@@ -27,14 +26,6 @@ def parsed(command, *words):
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
     monkeypatch.setattr(clusters, "STRAGGLER_S", 30)
-
-
-@pytest.fixture
-def down():
-    """An address that refuses connections."""
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        yield f"127.0.0.1:{closed.getsockname()[1]}"
 
 
 def test_every_option_for_addresses_keeps_them_all_or_warns(capsys, monkeypatch):

@@ -18,7 +18,8 @@ from dynafast.copies.backups import bucket
 from dynafast.copies.backups.locations import backups_at
 from dynafast.copies.blocks import MARK
 from dynafast.testing import Cluster
-from tests.cli.test_backup_runs import at, between_runs, client, offline, s3, url, verified  # noqa: F401
+from tests.cli.backups import at, between_runs, client, s3, url, verified  # noqa: F401
+from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
 
 FIRST = "00000001.backup"
 

@@ -2,114 +2,30 @@
 
 import json
 import os
-import shutil
-import socket
-import subprocess
-import sys
 import time
-from contextlib import closing
 from types import SimpleNamespace
 
-import boto3
 import pytest
 
 import dynafast
 from dynafast import BackupError
 from dynafast.cli import output
-from dynafast.cli.backups import commands
 from dynafast.client.calls import Call
 from dynafast.copies.archive import ArchiveReader
 from dynafast.copies.backups import bucket
 from dynafast.copies.backups.locations import backups_at
 from dynafast.copies.blocks import write_block
 from dynafast.testing import Cluster
-from tests.cluster.load import eventually
+from tests.cli.backups import MIB, between_runs, verified
+from tests.cli.backups import at as at
+from tests.cli.backups import client as client
+from tests.cli.backups import s3 as s3
+from tests.cli.backups import url as url
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
-
-MIB = 1024 * 1024
-
-
-@pytest.fixture(scope="module")
-def client():
-    with Cluster(1, replicas=1, partitions=4, options=["--feed", "1h"]) as cluster, cluster.client() as client:
-        client.put_many({b"small%d" % number: b"%d" % number for number in range(100)})
-        client.put_many({b"large%d" % number: os.urandom(MIB) for number in range(12)})
-        yield client
-
-
-@pytest.fixture(scope="module")
-def at(client):
-    return "--at", client.status()["members"][0]["address"]
-
-
-@pytest.fixture(scope="module")
-def s3(offline, tmp_path_factory):  # noqa: F811
-    """A client of MinIO, which has the bucket ``backups``. Without that program, moto's server takes its place."""
-    with closing(socket.create_server(("127.0.0.1", 0))) as free:
-        port = free.getsockname()[1]
-    directory = tmp_path_factory.mktemp("minio")
-    command = [
-        "minio",
-        "server",
-        "--quiet",
-        "--address",
-        f"127.0.0.1:{port}",
-        "--certs-dir",
-        directory,
-        directory / "d",
-    ]
-    if shutil.which("minio") is None:
-        command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(port)]
-    settings = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{port}", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-    settings |= dict.fromkeys(
-        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"], "for-tests"
-    )
-
-    def listens():
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with pytest.MonkeyPatch.context() as patch:
-        for name, value in settings.items():
-            patch.setenv(name, value)
-        patch.setattr(bucket, "PART_SIZE", 5 * MIB)  # the least that S3 takes
-        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
-            try:
-                eventually(listens, "the S3 server", within_s=60)
-                s3 = boto3.Session().client(
-                    "s3", config=bucket.Config(retries={"mode": "standard", "max_attempts": 10})
-                )
-                s3.create_bucket(Bucket="backups")
-                yield s3
-            finally:
-                server.kill()
-
-
-@pytest.fixture
-def url(s3, request):
-    return f"s3://backups/{abs(hash(request.node.name))}/shop"
-
-
-def verified(run, location):
-    done = run("backup", str(location), "--verify", "--json")
-    assert done.status == 0, done.err
-    return [(one["number"], one["kind"], one["keys"]) for one in done.object["backups"]]
 
 
 def contents(client):
     return {key: found.values for page, _ in client.pages(atomic=True) for key, found in page}
-
-
-def between_runs(monkeypatch, *steps):
-    """Let a schedule take one step in place of each pause, and interrupt it after the last."""
-    left = list(steps)
-
-    def sleep(_seconds):
-        if not left:
-            raise KeyboardInterrupt
-        left.pop(0)()
-
-    monkeypatch.setattr(commands, "time", SimpleNamespace(monotonic=time.monotonic, sleep=sleep))
 
 
 def uploads(s3, url):

@@ -1,9 +1,7 @@
 """The asynchronous client on both backends: many tasks, thousands of cancellations, broken connections."""
 
 import time
-from collections.abc import Awaitable, Callable
 from random import Random
-from typing import Any
 
 import anyio
 import pytest
@@ -12,25 +10,11 @@ import dynafast
 from dynafast import AsyncClient, ConflictError, NotReachedError, OverloadedError, RequestTimeoutError, lww
 from dynafast._ext.client import limiter
 from tests.client.fake import GET, PUT, Twist, always
+from tests.client.loops import all_loops, both_backends, run
 from tests.client.server import Server, wait_until
-from tests.client.test_blocking import expected, fill, holding
+from tests.client.values import expected, fill, holding
 
-both_backends = pytest.mark.parametrize("backend", ["trio", "asyncio"])
-all_loops = pytest.mark.parametrize("backend", ["trio", "asyncio", "uvloop"])
 BIG = 300_000  # larger than the buffers of a socket: its frame leaves in several pieces
-
-
-def run(backend: str, main: Callable[[], Awaitable[Any]]) -> None:
-    """Run *main*, bounded in time."""
-
-    async def bounded() -> None:
-        with anyio.fail_after(60):
-            await main()
-
-    if backend == "uvloop":
-        anyio.run(bounded, backend_options={"use_uvloop": True})
-    else:
-        anyio.run(bounded, backend=backend)
 
 
 @all_loops

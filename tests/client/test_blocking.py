@@ -6,7 +6,6 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from random import Random
 from typing import Any
@@ -18,23 +17,7 @@ from dynafast._ext.client import driver, limiter
 from dynafast.client import schedulers
 from tests.client.fake import GET, PUT, Fail, Twist, always
 from tests.client.server import Server, wait_until
-
-
-def expected(key: bytes) -> bytes:
-    return key * 5
-
-
-def fill(server: Server, count: int) -> list[bytes]:
-    keys = [b"key %d" % i for i in range(count)]
-    for i, key in enumerate(keys):
-        server.store.put(key, expected(key), None, b"%16d" % i, overwrite=False)
-    return keys
-
-
-def holding(seed: str) -> Callable[[Any], Any]:
-    """Answer half of the requests late and out of order."""
-    dice = Random(seed)
-    return lambda item: Twist.HOLD if item[0] in (GET, PUT) and dice.random() < 0.5 else None
+from tests.client.values import expected, fill, holding
 
 
 def test_verbs_over_a_socket() -> None:

@@ -39,13 +39,7 @@ from tests.client.fake import (
     once,
     partition_of,
 )
-from tests.client.world import Door, World
-
-
-def asked(world: World, op: int) -> list[int]:
-    """How many requests of this kind each node got."""
-    return [len(node.requests(op)) for node in world.nodes.values()]
-
+from tests.client.world import Door, World, asked
 
 # ---- results
 

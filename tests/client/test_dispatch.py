@@ -13,9 +13,9 @@ from dynafast._ext.client import limiter
 from dynafast.client.loops import Connection
 from dynafast.client.streams import Running, Streams
 from tests.client.fake import GET, PUT, Twist, always
+from tests.client.loops import all_loops, both_backends, run
 from tests.client.server import Server, wait_until
-from tests.client.test_aio import all_loops, both_backends, run
-from tests.client.test_blocking import expected, fill
+from tests.client.values import expected, fill
 
 
 class Outcomes(list):

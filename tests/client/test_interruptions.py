@@ -22,7 +22,7 @@ from dynafast import Client, NotReachedError, RequestTimeoutError
 from dynafast._ext.client import limiter
 from tests.client.fake import GET, Twist, always
 from tests.client.server import Server
-from tests.client.test_blocking import expected, fill
+from tests.client.values import expected, fill
 
 # An exception between the creation of a socket and its assignment leaves it to the garbage collector.
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")

@@ -8,8 +8,7 @@ import pytest
 
 from dynafast import DynafastError, WriteUncertainError, lww
 from tests.client.fake import CHANGE, GET, PING, PUT, Fail, Twist, always, once
-from tests.client.test_calls import asked
-from tests.client.world import Door, World
+from tests.client.world import Door, World, asked
 
 
 def test_lost_put_is_sent_again_elsewhere_as_the_same_write_and_marked_as_a_repeat() -> None:

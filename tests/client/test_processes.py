@@ -19,7 +19,7 @@ from dynafast import AsyncClient, Client, ConflictError, lww
 from dynafast._ext.client.core import Core
 from tests.client.fake import GET, PUT, Twist
 from tests.client.server import Server, wait_until
-from tests.client.test_blocking import expected, fill, holding
+from tests.client.values import expected, fill, holding
 
 
 def test_a_child_does_not_wait_for_the_updates_of_threads_that_it_does_not_have() -> None:

@@ -17,6 +17,7 @@ import pydantic
 import pytest
 
 from dynafast.client.typed.codecs import as_codec
+from tests.client.models import Cat, WithInit
 from tests.upgrade.save_typed import ACCOUNT, PROFILE, Account, Login, Profile
 
 Size = Enum("Size", {"SMALL": "s", "LARGE": "l"})
@@ -120,11 +121,6 @@ def test_drawn_values_come_back_and_only_those_with_strays_are_refused(library):
 
 
 @dataclass
-class Cat:
-    name: str
-
-
-@dataclass
 class Kitten(Cat):
     weeks: int = 0
 
@@ -145,13 +141,6 @@ class Card(pydantic.BaseModel):
 
 class Cash(pydantic.BaseModel):
     by: Literal["cash"] = "cash"
-
-
-class WithInit(pydantic.BaseModel):
-    first_name: str | None = pydantic.Field(None, alias="firstName")
-
-    def __init__(self, **fields):
-        super().__init__(**fields)
 
 
 class Swapped(WithInit):

@@ -14,7 +14,7 @@ import pytest
 
 from dynafast.client.typed.codecs import as_codec
 from dynafast.testing import Cluster
-from tests.client.test_typed_round_trip import Cat, WithInit
+from tests.client.models import Cat, WithInit
 
 MAKERS = {
     "dataclasses": lambda **fields: make_dataclass("Model", fields.items()),

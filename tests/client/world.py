@@ -155,3 +155,8 @@ class World:
         for link in [link for link in self._talks if link.address == address]:
             self.core.lost(link, "Connection reset by peer")
         self.perform()
+
+
+def asked(world: World, op: int) -> list[int]:
+    """How many requests of this kind each node got."""
+    return [len(node.requests(op)) for node in world.nodes.values()]

@@ -14,7 +14,7 @@ from dynafast.protocol import partition_at
 from dynafast.testing import Cluster, ClusterError
 from tests.client.server import wait_until
 from tests.cluster.command import run
-from tests.storage.test_rocks import flip_byte
+from tests.storage.files import flip_byte
 
 
 def on_disk(directory: Path, value: bytes) -> bool:

@@ -4,7 +4,6 @@ import contextlib
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -12,8 +11,7 @@ import pytest
 from dynafast import Client
 from dynafast.testing import Cluster, ClusterError
 from tests.cluster.load import Load, eventually, hints_for
-
-DISK_BYTES = 96 * 1024 * 1024  # less than the 64 MiB that RocksDB wants free before it goes on by itself
+from tests.storage.disks import small_disk
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
@@ -125,21 +123,6 @@ def test_nodes_that_all_come_back_at_new_addresses_find_each_other(tmp_path: Pat
         cluster.wait_until_up()
         with cluster.client() as client:
             assert client.get(b"k", r=3).value == b"v"
-
-
-@contextlib.contextmanager
-def small_disk(folder: Path) -> Iterator[Path]:
-    """Mount a small file system there, for a node to fill. Skips where the machine does not let us."""
-    folder.mkdir(parents=True)
-    done = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "none", str(folder)], capture_output=True, check=False
-    )
-    if done.returncode:
-        pytest.skip(f"no tmpfs can be mounted here: {done.stderr.decode().strip()}")
-    try:
-        yield folder
-    finally:
-        subprocess.run(["umount", "--lazy", str(folder)], check=True)
 
 
 def warnings_of(cluster: Cluster, name: str) -> list[str]:

@@ -23,7 +23,7 @@ from dynafast.testing import Cluster
 from dynafast.web import app
 from tests.cluster.command import run
 from tests.cluster.load import eventually, free_address
-from tests.cluster.test_workers import running
+from tests.cluster.workers import running
 from tests.web.conftest import web_of
 
 FEED = ["--feed", "1h"]

@@ -10,7 +10,7 @@ from dynafast.storage import reserve
 from dynafast.testing import Cluster
 from tests.cluster.command import run
 from tests.cluster.load import eventually
-from tests.cluster.test_failures import DISK_BYTES, small_disk
+from tests.storage.disks import DISK_BYTES, small_disk
 
 
 def value_of(key: bytes, size: int) -> bytes:

@@ -49,3 +49,7 @@ class RedisPipe:
             self.member.cluster.run_until(there)
         assert len(found) == count, found
         return found
+
+
+def ask(pipe: RedisPipe, line: str) -> Any:
+    return pipe.ask(*line.encode().split())

@@ -1,50 +1,16 @@
 """What callers may do at a node with keys, and when they may no more."""
 
-from dataclasses import replace
-
 import pytest
 
 from dynafast._ext.keys import item_key
-from dynafast.access import NOBODY, Level, Pass
+from dynafast.access import Level
 from dynafast.core.cluster.formats import Stage
-from dynafast.errors import AccessDeniedError
 from dynafast.protocol import ITEM_PREFIX, Op
+from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe
 from tests.core.redis import RedisPipe
 
 WRITE_ID = bytes(16)
-FAR = 2**50
-
-
-class Issued:
-    """Tokens by their text, and what was withdrawn of them."""
-
-    def __init__(self, *, trusted: bool = False, **tokens: Pass) -> None:
-        self.trusted = trusted
-        self.tokens = tokens
-        self.gone: set[str] = set()
-
-    def read(self, token: str) -> Pass:
-        if token not in self.tokens:
-            raise AccessDeniedError("unknown")
-        return self.tokens[token]
-
-    def is_withdrawn(self, id: str) -> bool:
-        return id in self.gone
-
-
-def made(level: Level, **changes: object) -> Pass:
-    return replace(Pass(name="app", id="1", level=level, ends_ms=FAR), **changes)
-
-
-def encrypted(cluster: Cluster) -> Pipe:
-    pipe = cluster.client(0) if cluster.keys is None else Pipe(cluster.members[0])
-    pipe.connection.caller = NOBODY
-    return pipe
-
-
-def code(answer: list[object]) -> object:
-    return answer[2] if answer[0] == Op.ERROR else "done"
 
 
 def put(pipe: Pipe, key: bytes) -> object:

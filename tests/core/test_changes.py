@@ -22,19 +22,8 @@ from tests.core.load import (
     check_one_owner,
     present,
 )
+from tests.core.members import ask, filled
 from tests.core.stories import pause, resume, run_ms
-
-
-def ask(cluster: Cluster, number: int, op: Op, *fields: Any) -> list[Any]:
-    """Ask a member for a change; the answer comes within five seconds."""
-    return cluster.client(number).ask(op, *fields, wait_ms=5_000)
-
-
-def filled(count: int, keys: int = 200) -> tuple[Cluster, Load]:
-    cluster = Cluster(count)
-    load = Load(cluster)
-    load.fill(keys)
-    return cluster, load
 
 
 def all_answered(pipes: list[Pipe]) -> bool:

@@ -5,10 +5,11 @@ import pytest
 from dynafast.core.cluster.formats import Stage
 from dynafast.core.repair.sweep import Sweep
 from dynafast.protocol import Op
+from tests.core.cold import turn_cold
 from tests.core.harness import Cluster
-from tests.core.test_cold_reads import turn_cold
-from tests.core.test_requests import W1, W3, pipe, values
-from tests.core.test_tombstones import put_and_delete, run
+from tests.core.requests import W1, W3, pipe, values
+from tests.core.stories import run_ms
+from tests.core.tombstones import put_and_delete
 
 KEYS = [b"%d" % number for number in range(100)]
 
@@ -51,7 +52,7 @@ def with_garbage(write):
 def test_garbage_goes_without_a_read_in_the_event_loop(write):
     cluster = with_garbage(write)
     in_loop = slow_down(cluster)
-    run(cluster, 25_000)
+    run_ms(cluster, 25_000)
     assert (counts(cluster), in_loop) == ([0, 0, 0], [])
 
 
@@ -59,7 +60,7 @@ def test_a_member_that_has_not_swept_yet_loads_the_records_before_it_votes(monke
     cluster = with_garbage(put_and_delete)
     in_loop = slow_down(cluster)
     monkeypatch.setattr(cluster.members[2].node.runner.task(Sweep), "_step", lambda: None)
-    run(cluster, 25_000)
+    run_ms(cluster, 25_000)
     assert counts(cluster)[2] < len(KEYS) * 0.9
     assert in_loop == []
 
@@ -67,7 +68,7 @@ def test_a_member_that_has_not_swept_yet_loads_the_records_before_it_votes(monke
 def test_gc_continues_if_the_threads_never_respond():
     cluster = with_garbage(put_expiring)
     slow_down(cluster, reading=False)
-    run(cluster, 30_000)
+    run_ms(cluster, 30_000)
     assert counts(cluster) == [0, 0, 0]
 
 

@@ -8,12 +8,12 @@ from dynafast.core.cluster.formats import Stage
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
 from dynafast.storage.memory import MemoryStore
+from tests.core.cold import finish, turn_cold
 from tests.core.harness import Cluster
+from tests.core.items import stored, write
+from tests.core.listing import filled, pages_of, rows_of, scanned
+from tests.core.requests import values
 from tests.core.stories import put
-from tests.core.test_cold_reads import finish, turn_cold, values
-from tests.core.test_page_reads import filled, pages_of, rows_of
-from tests.core.test_ranges import stored, write
-from tests.core.test_scan import scanned
 
 
 def with_cart(nodes=1):

@@ -7,7 +7,9 @@ import pytest
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
-from tests.core.harness import MS, Cluster, Member
+from tests.core.cold import finish, turn_cold
+from tests.core.harness import MS, Cluster
+from tests.core.requests import values
 from tests.core.stories import damage, keys_of, okey, put, record
 
 CODE = 2  # field of ERROR
@@ -19,27 +21,6 @@ def cold_cluster(count: int = 1, **options: Any) -> Cluster:
     """Nodes that keep nothing in memory, and whose disks are read in the background alone."""
     quorums = {"replicas": 1, "r": 1, "w": 1} if count == 1 else {}
     return Cluster(count, **{"cache_bytes": 0, **quorums, **options})
-
-
-def turn_cold(cluster: Cluster, *, reading: bool = False) -> None:
-    """From now on everything is on the disk alone; reads of it hang unless *reading*."""
-    for member in cluster.members:
-        member.store.cold = None
-        member.reading = reading
-
-
-def finish(member: Member, found: list[bytes | StoreError | None] | None = None) -> None:
-    """Read what waits, and hand in that, or *found* in its place."""
-    keys = member.node.take_reads()
-    result = member.store.get_many(keys) if found is None else found
-    member.cluster.enter(member)
-    member.node.read(keys, result)
-    member.cluster.pump(member)
-
-
-def values(answer: list[Any]) -> list[bytes]:
-    assert answer[0] == Op.FOUND, answer
-    return sorted(version[4] for version in answer[2])
 
 
 def test_a_get_of_a_record_on_the_disk_waits_and_others_go_on() -> None:

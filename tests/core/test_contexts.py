@@ -9,8 +9,8 @@ from dynafast._ext.data.record import NEVER, open_context
 from dynafast.errors import BadContextError
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
+from tests.core.requests import CODE, W1, W2, pipe, values
 from tests.core.stories import run_ms
-from tests.core.test_requests import CODE, W1, W2, pipe, values
 
 
 def forged(cluster: bytes, key: bytes, entries: list[tuple[int, int, int]], names: int = 0, *, form: int = 4) -> bytes:

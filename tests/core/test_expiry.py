@@ -10,8 +10,8 @@ from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import Op
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe
+from tests.core.requests import CODE, CONTEXT, LIVE, PUT_CONTEXT, VERSIONS, W1, W2, outsiders, pipe, stored, values
 from tests.core.stories import alike, held, hints, okey, put, run_ms
-from tests.core.test_requests import CODE, CONTEXT, LIVE, PUT_CONTEXT, VERSIONS, W1, W2, outsiders, pipe, stored, values
 
 END = 5  # of a version of FOUND
 

@@ -16,8 +16,8 @@ from dynafast.storage.memory import MemoryStore
 from dynafast.web.metrics import GAUGES
 from dynafast.wording import garbage_text
 from tests.core.harness import Cluster
-from tests.core.test_requests import CODE, W1, W2
-from tests.core.test_tombstones import KEY, pipe_of_peer
+from tests.core.requests import CODE, W1, W2
+from tests.core.tombstones import KEY, pipe_of_peer
 
 NO_GARBAGE = {"tombstones": 0, "expired": 0, "unswept": 0, "oldest_ms": 0}
 

@@ -18,8 +18,8 @@ from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op, partition_at
 from dynafast.storage.interface import object_key
 from tests.core.harness import EPOCH_MS, MS, Cluster, Link, Member
+from tests.core.listing import scanned
 from tests.core.stories import put, record, run_ms
-from tests.core.test_scan import scanned
 
 ITEMS = 30_000
 KEY = b"large"

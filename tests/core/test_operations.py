@@ -2,17 +2,16 @@
 
 import re
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 
 from dynafast._ext.codec import dumps
-from dynafast.access import NOBODY, Level
-from dynafast.core.cluster.formats import Stage
+from dynafast.access import Level
 from dynafast.core.tasks import TASKS
 from dynafast.protocol import ATOMIC_PREFIX, Op, Role, Scope
+from tests.core.access import Caller, connect
 from tests.core.harness import Cluster, Pipe
-from tests.core.test_access import Issued, made
 
 ROOT = Path(__file__).parents[2]
 PREFIX, INSIDE, OUTSIDE = b"shop:", b"shop:1", b"ledger:1"
@@ -34,34 +33,10 @@ ASKS_FOR_OUTSIDE = {
 }
 
 
-class Caller(NamedTuple):
-    role: Role
-    level: Level  # NONE: its credentials were revoked after its HELLO
-    prefix: bytes | None = None
-
-    def __str__(self) -> str:
-        return f"{self.role.name}-{self.level.name}{'-prefix' if self.prefix else ''}".lower()
-
-
 CALLERS = [
     *(Caller(Role.CLIENT, level, prefix) for level in Level for prefix in (None, PREFIX)),
     *(Caller(role, level) for role in (Role.PEER, Role.JOINER) for level in (Level.NONE, Level.ADMIN)),
 ]
-
-
-def connect(caller: Caller) -> Pipe:
-    keys = Issued(token=made(caller.level or Level.ADMIN, prefix=caller.prefix))
-    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1, keys=keys, stage=Stage.ENABLED)
-    pipe = Pipe(cluster.members[0])
-    if caller.role is Role.CLIENT:
-        pipe.connection.caller = NOBODY
-        assert pipe.hello(token="token")[0] == Op.HELLO
-    else:
-        pipe.connection.caller = made(Level.ADMIN)
-        of = cluster.facts.cluster if caller.role is Role.PEER else None
-        assert pipe.hello(role="peer", node=b"stranger", generation=1, cluster=of, formats=3)[0] == Op.HELLO
-    pipe.connection.level = caller.level
-    return pipe
 
 
 def request(op: Op, key: bytes | None) -> list[Any]:

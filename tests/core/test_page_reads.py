@@ -8,32 +8,12 @@ import pytest
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
-from dynafast.client.feed.consumer import Consumer
 from dynafast.core.requests import feed_reads, page_reads
 from dynafast.core.requests.page_reads import PageReads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
 from dynafast.sim.scenarios.feed import FeedStage
 from dynafast.sim.workloads.programs import Program
-
-
-def filled(nodes, count=300):
-    stage = FeedStage(nodes=nodes, build_count=2)
-    stage.begin()
-    client = Program(stage.sim, "client")
-    keys = [b"key-%d" % number for number in range(count)]
-    client.call(lambda call: call.put_many([(key, b"value of " + key) for key in keys], {}))
-    return stage, client, keys
-
-
-def pages_of(client, method, cursor=None):
-    consumer = Consumer(b"", cursor, existing=True, timeout=None, logs=False)
-    while not (page := client.call(getattr(consumer, method))).caught_up:
-        yield page
-    yield page
-
-
-def rows_of(pages):
-    return [row for page in pages for row in page.states.rows()]
+from tests.core.listing import filled, pages_of, rows_of
 
 
 @pytest.mark.parametrize("nodes", [1, 5])

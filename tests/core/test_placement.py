@@ -1,6 +1,5 @@
 """Placement: what `place` promises, over tables of fixed memberships and over random ones."""
 
-import hashlib
 import os
 import random
 import subprocess
@@ -19,27 +18,11 @@ from hypothesis import strategies as st
 
 from dynafast.core.cluster.placement import Member, Placement, place
 from dynafast.errors import ConfigError
+from tests.core.placement import digest_of_fixed_clusters, node, nodes, rows
 
 Q, N = 1024, 3
 LOAD_MAX = 1.08
 MOVES_MAX = 1.35
-
-
-def node(number: int, *, weight: int = 1, zone: str = "zone-0", host: str | None = None) -> Member:
-    """Return a member whose id looks random, but depends on its number alone."""
-    id = hashlib.sha256(f"node {number}".encode()).digest()[:8]
-    return Member(id=id, weight=weight, zone=zone, host=host or f"host-{number}")
-
-
-def nodes(count: int, *, start: int = 0, zones: int = 1, weights: Sequence[int] = (1,)) -> list[Member]:
-    return [
-        node(start + i, zone=f"zone-{i % zones}", weight=weights[i % len(weights)])  # round and round
-        for i in range(count)
-    ]
-
-
-def rows(placement: Placement) -> list[tuple[int, ...]]:
-    return [placement.ring.at(i) for i in range(placement.ring.count)]
 
 
 def targets(placement: Placement, replicas: int = N) -> list[list[Member]]:
@@ -298,21 +281,9 @@ def test_join_to_any_membership_moves_no_more_than_twice_the_minimum(
 
 
 PRINT_DIGEST = """
-from tests.core.test_placement import digest_of_fixed_clusters
+from tests.core.placement import digest_of_fixed_clusters
 print(digest_of_fixed_clusters())
 """
-
-
-def digest_of_fixed_clusters() -> str:
-    """Return a digest of the lists of four clusters: plain, zoned, too heavy a zone, everything mixed."""
-    clusters = [
-        nodes(7),
-        nodes(16, zones=5, weights=(1, 2)),
-        nodes(11, zones=3),
-        [node(i, weight=1 + i % 3, zone=f"zone-{i % 4}", host=f"host-{i % 11}") for i in range(13)],
-    ]
-    lists = [rows(place(set(members), partitions=256, replicas=3)) for members in clusters]
-    return hashlib.sha256(repr(lists).encode()).hexdigest()[:16]
 
 
 def test_lists_are_the_same_in_every_process_and_version() -> None:

@@ -1,23 +1,13 @@
 """A plan tells what a change then moves; weights are shares of the data."""
 
 from collections import Counter
-from typing import Any
 
 import pytest
 
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.load import Load, at_rest
-
-
-def plan(cluster: Cluster, **change: Any) -> Any:
-    answer = cluster.client(0).ask(Op.PLAN, change)
-    assert answer[0] == Op.OK, answer
-    return answer[2]
-
-
-def seats(cluster: Cluster) -> dict[str, set[int]]:
-    return {member.name: {seat.partition for seat in member.node.cluster.own_seats()} for member in cluster.members}
+from tests.core.members import plan, seats
 
 
 def test_plan_of_a_weight_is_what_then_moves() -> None:

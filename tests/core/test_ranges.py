@@ -1,7 +1,7 @@
 """Items and RANGE on the wire."""
 
 from collections.abc import Iterator
-from itertools import count, product
+from itertools import product
 from typing import Any
 
 import pytest
@@ -14,23 +14,17 @@ from dynafast.core.members.upgrade import Upgrade
 from dynafast.limits import ITEM_KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op
 from dynafast.storage.interface import Family, object_key
+from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe
-from tests.core.test_access import Issued, code, encrypted, made
+from tests.core.items import IDS, stored, write
 
 NAMES = [b"", b"\0", b"a", b"a\0", b"ab", b"a\xff", b"b", b"\xff", b"\xff\xff"]
-IDS = (number.to_bytes(16, "big") for number in count(1))
 both_kinds = pytest.mark.parametrize("atomic", [False, True])
 
 
 @pytest.fixture(scope="module")
 def shared() -> Cluster:
     return Cluster(4, stage=Stage.ENABLED)
-
-
-def write(pipe: Pipe, key: bytes, name: bytes, value: bytes = b"v", *, atomic: bool = False, **options: Any) -> Any:
-    if atomic:
-        return pipe.ask(Op.CHANGE, item_key(key, name), "set", value, next(IDS), options)
-    return pipe.ask(Op.PUT, item_key(key, name), value, None, next(IDS), options)
 
 
 def pages(pipe: Pipe, key: bytes, **options: Any) -> Iterator[list[Any]]:
@@ -45,10 +39,6 @@ def pages(pipe: Pipe, key: bytes, **options: Any) -> Iterator[list[Any]]:
 
 def names(pipe: Pipe, key: bytes, **options: Any) -> list[bytes]:
     return [row[0] for page in pages(pipe, key, **options) for row in page]
-
-
-def stored(key: bytes, name: bytes) -> bytes:
-    return object_key(position_of(item_key(key, b"")), item_key(key, name))
 
 
 @both_kinds

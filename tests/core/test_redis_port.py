@@ -1,14 +1,12 @@
 """The ``--redis`` port on nodes in memory: its databases, the limits of collections, WATCH, and the format switch."""
 
-from typing import Any
-
 import pytest
 
 from dynafast.core.cluster.formats import Stage, load_stage
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, database_prefix
 from tests.core.harness import Cluster, Pipe
-from tests.core.redis import RedisPipe
+from tests.core.redis import RedisPipe, ask
 from tests.core.stories import okey, run_ms
 from tests.redis.servers import InlineScripts
 
@@ -17,10 +15,6 @@ WRITE_ID = b"w" * 16
 
 def connect(cluster: Cluster, number: int = 0) -> RedisPipe:
     return RedisPipe(cluster.members[number], all_atomic=True)
-
-
-def ask(pipe: RedisPipe, line: str) -> Any:
-    return pipe.ask(*line.encode().split())
 
 
 def scanned(client: Pipe, prefix: bytes, **options: object) -> list[bytes]:

@@ -13,10 +13,10 @@ import pytest
 from dynafast.access import NOBODY, Level
 from dynafast.core.cluster.formats import Stage
 from dynafast.core.redis.table import NO_AUTH, WRITE, Command, rows
+from tests.core.access import Issued, made
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
 from tests.core.stories import run_ms
-from tests.core.test_access import Issued, made
 from tests.oracle.resp import Error
 
 TOKENS = {

@@ -8,9 +8,9 @@ from dynafast._ext.data.record import Record, name_of
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 from tests.core.harness import Cluster, Member
-from tests.core.stories import okey
-from tests.core.test_requests import CODE, CONTEXT, PUT_CONTEXT, PUT_RECEIPT, W1, W2, holders, pipe, stored, values
-from tests.core.test_tombstones import LONG_MS, nowhere
+from tests.core.requests import CODE, CONTEXT, PUT_CONTEXT, PUT_RECEIPT, W1, W2, pipe, stored, values
+from tests.core.stories import holders, okey
+from tests.core.tombstones import LONG_MS, nowhere
 
 DOT, LIVE = 2, 3
 

@@ -13,41 +13,26 @@ from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key
 from tests.core.harness import MS, Cluster, Member, Pipe, framed
-from tests.core.stories import run_ms
-
-W1, W2, W3 = b"1" * 16, b"2" * 16, b"3" * 16
-VERSIONS, CONTEXT, RECEIPT = 2, 3, 4  # fields of FOUND
-LIVE, PUT_CONTEXT, PUT_RECEIPT, RETURNED = 3, 4, 5, 7  # fields of WRITTEN
-CODE, DETAILS = 2, 4  # fields of ERROR
-
-
-def values(found: list[Any]) -> list[bytes]:
-    assert found[0] == Op.FOUND, found
-    return sorted(version[4] for version in found[VERSIONS])
-
-
-def holders(cluster: Cluster, key: bytes) -> list[Member]:
-    """The members that serve *key*, in preference order."""
-    view = cluster.members[0].node.cluster.view
-    partition = xxh3_64_intdigest(key) * cluster.facts.partitions >> 64
-    names = [peer.name for peer in view.holders[partition]]
-    return [next(member for member in cluster.members if member.name == name) for name in names]
-
-
-def outsiders(cluster: Cluster, key: bytes) -> list[Member]:
-    inside = holders(cluster, key)
-    return [member for member in cluster.members if member not in inside]
-
-
-def pipe(member: Member) -> Pipe:
-    found = Pipe(member)
-    assert found.hello()[0] == Op.HELLO
-    return found
-
-
-def stored(member: Member, key: bytes) -> Record | None:
-    data = member.store.get(object_key(xxh3_64_intdigest(key), key))
-    return None if data is None else Record.decode(data[25 + 8 * data[24] :])
+from tests.core.requests import (
+    CODE,
+    CONTEXT,
+    DETAILS,
+    LIVE,
+    PUT_CONTEXT,
+    PUT_RECEIPT,
+    RECEIPT,
+    RETURNED,
+    VERSIONS,
+    W1,
+    W2,
+    W3,
+    outsiders,
+    pipe,
+    refuse_commits,
+    stored,
+    values,
+)
+from tests.core.stories import holders, run_ms
 
 
 def key_for(cluster: Cluster, member: Member, *, prefix: bytes = b"k") -> bytes:
@@ -396,17 +381,6 @@ def test_puts_wait_while_the_store_pauses_and_take_effect_in_their_order(monkeyp
     run_ms(cluster, 100)
     assert [answer[:2] for answer in client.answers()] == [[Op.WRITTEN, number] for number in range(10)]
     assert values(client.ask(Op.GET, b"k", {})) == [b"9"]
-
-
-def refuse_commits(patch: pytest.MonkeyPatch, member: Member, error: StoreError) -> None:
-    """Let the store of *member* drop what is staged and tell its journal, as one that refuses it does."""
-
-    def refuse() -> None:
-        member.store.staged.clear()
-        member.node.cluster.replica.journal.refused()
-        raise error
-
-    patch.setattr(member.store, "commit", refuse)
 
 
 def test_writes_that_are_refused_together_leave_nothing_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,24 +11,11 @@ from dynafast._ext.data.record import Record
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
-from tests.core.harness import Cluster, Pipe
+from tests.core.harness import Cluster
+from tests.core.listing import CURSOR, KEYS, scanned
 from tests.core.stories import damage, put
 
-KEYS, CURSOR = "keys", "cursor"
 PUT_CONTEXT = 4
-
-
-def scanned(client: Pipe, **options: Any) -> list[Any]:
-    """All that a scan lists, page by page."""
-    found: list[Any] = []
-    cursor = None
-    while True:
-        answer = client.ask(Op.SCAN, {**options, **({} if cursor is None else {CURSOR: cursor})})
-        assert answer[0] == Op.OK, answer
-        found += answer[2][KEYS]
-        cursor = answer[2][CURSOR]
-        if cursor is None:
-            return found
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 5])

@@ -6,8 +6,7 @@ from dynafast.client.calls.keys import CAN_TOUCH
 from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
-from tests.core.redis import RedisPipe
-from tests.core.test_redis_port import ask
+from tests.core.redis import RedisPipe, ask
 
 KEYS = [f"session/{number}" for number in range(8)]
 TOUCH = {"only": True, "touch": True, "ttl": 7_200_000}

@@ -11,7 +11,7 @@ import pytest
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 from tests.core.harness import Cluster, Member
-from tests.core.test_requests import CODE, DETAILS, pipe
+from tests.core.requests import CODE, DETAILS, pipe
 
 KEY = b"written"
 MESSAGE = re.compile(

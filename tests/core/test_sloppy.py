@@ -10,7 +10,7 @@ from dynafast.errors import HintsFullError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, object_key
 from tests.core.harness import Cluster, Member
-from tests.core.test_requests import (
+from tests.core.requests import (
     CODE,
     CONTEXT,
     PUT_CONTEXT,
@@ -19,12 +19,12 @@ from tests.core.test_requests import (
     W1,
     W2,
     W3,
-    holders,
     outsiders,
     pipe,
     stored,
     values,
 )
+from tests.core.stories import holders
 
 KEY = object_key(xxh3_64_intdigest(b"k"), b"k")
 

@@ -7,9 +7,8 @@ from dynafast.core.transfer.take import Take
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.load import at_rest, check_nothing_left_over, check_nothing_lost
+from tests.core.members import ask, filled, plan, seats
 from tests.core.stories import run_ms
-from tests.core.test_changes import ask, filled
-from tests.core.test_plan import plan, seats
 
 
 def stored(member):

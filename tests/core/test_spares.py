@@ -6,8 +6,8 @@ import pytest
 
 from dynafast.protocol import Op
 from tests.core.harness import MS, Cluster
+from tests.core.requests import RECEIPT, values
 from tests.core.stories import held, okey, put, record, run_ms
-from tests.core.test_requests import RECEIPT, values
 
 KEY = b"key"
 

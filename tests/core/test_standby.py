@@ -7,8 +7,8 @@ from dynafast.core.cluster.formats import Stage
 from dynafast.limits import APPLY_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, Role
 from dynafast.standby import ClusterRole, Phase
+from tests.core.access import Caller, connect
 from tests.core.harness import Cluster, Pipe
-from tests.core.test_operations import Caller, connect
 
 WRITER = [None, 7, 2, 0]
 STATE = [b"key", [[b"value", 0]], 0, 0, 0]

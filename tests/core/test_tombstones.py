@@ -18,13 +18,12 @@ from dynafast.core.repair.tombstones import TombstoneCollection, plan
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
-from dynafast.storage.interface import Batch, object_key
+from dynafast.storage.interface import Batch
 from dynafast.storage.memory import MemoryStore
 from tests.core.harness import MS, Cluster, Link, Member
-from tests.core.test_requests import CODE, CONTEXT, PUT_CONTEXT, W1, W2, W3, holders, outsiders, pipe, stored, values
-
-KEY = object_key(xxh3_64_intdigest(b"k"), b"k")
-LONG_MS = 60_000
+from tests.core.requests import CODE, CONTEXT, PUT_CONTEXT, W1, W2, W3, outsiders, pipe, stored, values
+from tests.core.stories import holders, run_ms
+from tests.core.tombstones import KEY, LONG_MS, delete, nowhere, pipe_of_peer, put_and_delete
 
 
 @pytest.fixture(autouse=True)
@@ -44,26 +43,6 @@ def no_repair(monkeypatch: pytest.MonkeyPatch) -> None:
 def in_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """As beside a release without fences."""
     monkeypatch.setattr(PageCollection, "_knows_pages", lambda _self, _peer: False)
-
-
-def delete(cluster: Cluster, key: bytes = b"k", via: int = 0, *, write_id: bytes = W2) -> None:
-    client = pipe(cluster.members[via])
-    context = client.ask(Op.GET, key, {"r": 3})[CONTEXT]
-    assert client.ask(Op.PUT, key, None, context, write_id, {"w": 3})[0] == Op.WRITTEN
-
-
-def put_and_delete(cluster: Cluster, key: bytes = b"k") -> None:
-    assert pipe(cluster.members[0]).ask(Op.PUT, key, b"v", None, W1, {"w": 3})[0] == Op.WRITTEN
-    delete(cluster, key)
-
-
-def nowhere(cluster: Cluster, key: bytes = b"k") -> bool:
-    return all(stored(member, key) is None for member in cluster.members if member.up)
-
-
-def run(cluster: Cluster, ms: int) -> None:
-    for _ in range(ms // 5):
-        cluster.step()
 
 
 def waits(member: Member) -> tuple[int, str | None]:
@@ -113,9 +92,9 @@ def test_a_tombstone_is_left_alone_for_a_while_and_values_for_ever() -> None:
     cluster = Cluster(3)
     assert pipe(cluster.members[0]).ask(Op.PUT, b"other", b"v", None, W1, {"w": 3})[0] == Op.WRITTEN
     put_and_delete(cluster)
-    run(cluster, 250)
+    run_ms(cluster, 250)
     assert stored(cluster.members[0], b"k") is not None
-    run(cluster, 4000)
+    run_ms(cluster, 4000)
     assert nowhere(cluster)
     assert values(pipe(cluster.members[0]).ask(Op.GET, b"other", {})) == [b"v"]
 
@@ -131,7 +110,7 @@ def test_many_tombstones_go_in_a_few_rounds_and_then_all_is_quiet() -> None:
     number = cluster.members[0].node.cluster.replica.round
     assert number <= cluster.members[0].node.coordinator.time, "the number is an HLC timestamp"
     cluster.run_until(lambda: all(waits(member)[0] == 0 for member in cluster.members))
-    run(cluster, 5000)
+    run_ms(cluster, 5000)
     assert cluster.members[0].node.cluster.replica.round == number
     assert all(member.node.cluster.replica.trees.root(p) == _empty() for member in cluster.members for p in range(16))
 
@@ -208,7 +187,7 @@ def test_nothing_goes_while_a_member_is_down_and_status_says_so() -> None:
     put_and_delete(cluster)
     away = outsiders(cluster, b"k")[0]
     cluster.kill(away)
-    run(cluster, 10_000)
+    run_ms(cluster, 10_000)
     first = holders(cluster, b"k")[0]
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{away.name} cannot be reached")
@@ -228,7 +207,7 @@ def test_nothing_goes_while_an_outsider_holds_the_old_value() -> None:
     cluster.run_until(lambda: other.node.cluster.replica.mode(_partition(cluster)) == MODE_NONE)
     old = Record().put(actor=7, counter=1, time=5, write_id=W1, value=b"old")
     other.node.cluster.replica.merge(KEY, old, cluster.members[0].node.cluster.own.id)
-    run(cluster, 8000)
+    run_ms(cluster, 8000)
     first = holders(cluster, b"k")[0]
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{other.name} keeps a hint")
@@ -252,7 +231,7 @@ def test_nothing_goes_while_a_hint_waits_at_a_replica() -> None:
     put_and_delete(cluster)
     first, second, third = holders(cluster, b"k")
     assert second.node.cluster.replica.add_hint(KEY, third.node.cluster.own.id)
-    run(cluster, 8000)
+    run_ms(cluster, 8000)
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{second.name} keeps a hint")
 
@@ -263,7 +242,7 @@ def test_nothing_goes_while_a_replica_has_another_record() -> None:
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
     second.node.cluster.replica.merge(KEY, Record().put(actor=7, counter=1, time=5, write_id=W3, value=b"new"))
-    run(cluster, 8000)
+    run_ms(cluster, 8000)
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{second.name} has a different record")
 
@@ -274,7 +253,7 @@ def test_nothing_goes_while_a_target_lacks_the_tombstone() -> None:
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
     assert second.node.cluster.replica.gc.reap(KEY, _record(second).digest())
-    run(cluster, 8000)
+    run_ms(cluster, 8000)
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{second.name} does not have the tombstone yet")
 
@@ -289,7 +268,7 @@ def test_nothing_goes_while_a_request_for_the_key_is_under_way() -> None:
     pipe(second).send([Op.GET, 9, b"k", {"r": 3, "timeout": 20_000}])
     cluster.held.clear()
     assert KEY in second.node.coordinator.busy_keys(), "its answers are lost"
-    run(cluster, 6000)
+    run_ms(cluster, 6000)
     assert stored(first, b"k") is not None
     assert waits(first) == (1, f"{second.name} has a request in flight")
     cluster.run_until(lambda: nowhere(cluster), limit_ms=LONG_MS)
@@ -303,7 +282,7 @@ def test_nothing_goes_while_views_differ() -> None:
         cluster.hold(member, second)
         cluster.hold(second, member)
     second.node.cluster.change_own(Batch(), weight=second.node.cluster.own.weight)  # a new version that nobody hears of
-    run(cluster, 100)
+    run_ms(cluster, 100)
     request = {
         "round": 1,
         "view": view_hash(first.node.cluster),
@@ -387,22 +366,6 @@ def _as_peer(cluster: Cluster, sender: Member, to: Member, frame: list[object]) 
     return found[0]
 
 
-def pipe_of_peer(sender: Member, to: Member):  # type: ignore[no-untyped-def]
-    from tests.core.harness import Pipe
-
-    peer = Pipe(to)
-    own = sender.node.cluster.own
-    peer.hello(
-        role="peer",
-        cluster=sender.node.cluster.facts.cluster,
-        node=own.id,
-        to=to.node.cluster.own.id,
-        name=own.name,
-        **own.start.to_wire(),
-    )
-    return peer
-
-
 def test_a_put_under_way_while_numbers_rise_is_sent_again_and_counted() -> None:
     cluster = Cluster(3)
     put_and_delete(cluster, b"gone")
@@ -441,12 +404,12 @@ def test_a_crash_at_any_step_brings_nothing_back(
         cluster.crash(victim)
     else:
         cluster.kill(victim)
-    run(cluster, 3000)
+    run_ms(cluster, 3000)
     for member in cluster.members:
         assert member is victim or values_of(member) == set()
     cluster.restart(victim)
     cluster.settle()
-    run(cluster, 5000)
+    run_ms(cluster, 5000)
     for member in inside:
         assert values_of(member) == set()
     for member in inside:
@@ -503,7 +466,7 @@ def test_a_get_that_meets_a_replica_that_missed_the_end_repairs_no_tombstone() -
     cluster.run_until(lambda: nowhere(cluster))
     third.node.cluster.replica.merge(KEY, tombstone)
     assert values(pipe(first).ask(Op.GET, b"k", {"r": 3})) == []
-    run(cluster, 300)
+    run_ms(cluster, 300)
     assert stored(first, b"k") is stored(second, b"k") is None
 
 
@@ -513,7 +476,7 @@ def test_the_leader_repeats_the_end_of_a_round_until_all_have_heard_it(monkeypat
     first, second, _ = holders(cluster, b"k")
     break_at(monkeypatch, first, "round.agreed", lambda: cluster.kill(second))
     cluster.run_until(lambda: stored(first, b"k") is None)
-    run(cluster, 3000)
+    run_ms(cluster, 3000)
     assert stored(second, b"k") is not None
     assert waits(first)[1] == f"{second.name} has not confirmed the last garbage collection"
     cluster.restart(second)
@@ -537,7 +500,7 @@ def test_a_store_that_refuses_delays_a_round_and_harms_nothing() -> None:
         member.store.__class__ = RefusingStore
         assert isinstance(member.store, RefusingStore)
         member.store.refuses = True
-        run(cluster, 4000)
+        run_ms(cluster, 4000)
         assert stored(first, b"k") is not None
         member.store.refuses = False
     cluster.run_until(lambda: nowhere(cluster), limit_ms=LONG_MS)
@@ -548,7 +511,7 @@ def test_an_agreement_leaves_only_after_the_flush() -> None:
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
     second.flushing = False
-    run(cluster, 2000)
+    run_ms(cluster, 2000)
     assert second.node.cluster.replica.round > 0
     assert stored(first, b"k") is not None
     second.flushing = True

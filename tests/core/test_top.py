@@ -9,11 +9,11 @@ from dynafast.client.top import merge
 from dynafast.core.cluster.formats import Stage
 from dynafast.errors import StoreBusyError
 from dynafast.protocol import Op
+from tests.core.access import Issued, encrypted, made
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe
+from tests.core.requests import refuse_commits
 from tests.core.stories import holders, put
-from tests.core.test_access import Issued, encrypted, made
-from tests.core.test_requests import refuse_commits
 
 REQUESTS = {
     "get": [Op.GET, 1, b"k", None],

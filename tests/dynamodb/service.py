@@ -76,3 +76,7 @@ class Service:
         body = self.send(operation, {"TableName": "things", **request})
         assert body.get("__type", "").endswith("#ValidationException"), body
         return body["message"]
+
+
+def entry(text, *parameters, **more):
+    return {"Statement": text, **({"Parameters": list(map(wire, parameters))} if parameters else {}), **more}

@@ -15,8 +15,8 @@ from dynafast.dynamodb.expressions import legacy
 from dynafast.dynamodb.requests import batches, pages, transact
 from dynafast.dynamodb.serving.bodies import VALUES_MAX, Body, UnparsedItem, count_values
 from dynafast.testing import Cluster
+from tests.dynamodb.gateway import create, headers
 from tests.dynamodb.service import Service, item, placeholders
-from tests.dynamodb.test_gateway import create, headers
 
 DATA_MAX = 600 * 2**20  # address space for data, part of which is never touched
 

@@ -17,7 +17,7 @@ from dynafast.address import Address
 from dynafast.dynamodb.serving.gateway import wait_until_empty
 from dynafast.http.listener import Listener
 from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_KEY, Authority
-from tests.dynamodb.test_driver import echo, post
+from tests.dynamodb.gateway import echo, post
 
 LARGE = bytes(2**24)  # more than the kernel buffers
 with_and_without_tls = pytest.mark.parametrize("tls", [False, True], ids=["http", "https"])

@@ -9,23 +9,11 @@ import pytest
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.steps import Address
 from dynafast.dynamodb.tables import catalog
+from tests.dynamodb.compound_keys import TYPES, creation
 from tests.dynamodb.service import Service, item, placeholders
 
-TYPES = {"h1": "S", "h2": "S", "r1": "S", "r2": "N", "r3": "S"}
 TEXTS = ["a", "a\0", "a\0\x01b", "ab"]
 ROWS = [dict(zip(TYPES, row, strict=True)) for row in product(["a", "ab"], ["bc", "c"], TEXTS, [-1, 2, 10], "xy")]
-
-
-def creation(kinds, names=tuple(TYPES)):
-    key = [
-        {"AttributeName": name, "KeyType": {"H": "HASH", "R": "RANGE"}[kind]}
-        for name, kind in zip(names, kinds, strict=False)
-    ]
-    index = {"IndexName": "compound", "KeySchema": key, "Projection": {"ProjectionType": "KEYS_ONLY"}}
-    return {
-        "AttributeDefinitions": [{"AttributeName": name, "AttributeType": TYPES.get(name, "S")} for name in set(names)],
-        "GlobalSecondaryIndexUpdates": [{"Create": index}],
-    }
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.steps import Write
 from dynafast.dynamodb.streams import records
 from tests.dynamodb.service import Service, item, placeholders
-from tests.dynamodb.test_streams import Streamed
+from tests.dynamodb.streams import Streamed
 
 KEY = item(pk="a", sk=1)
 TEXT = orjson.dumps(KEY)

@@ -22,9 +22,8 @@ import pytest
 
 from dynafast.dynamodb.streams.requests import OPERATIONS as STREAM_OPERATIONS
 from tests.dynamodb import generator
-from tests.dynamodb.service import TABLE, Json, Service, item, key_schema
-from tests.dynamodb.test_partiql import entry
-from tests.dynamodb.test_streams import Streamed, on
+from tests.dynamodb.service import TABLE, Json, Service, entry, item, key_schema
+from tests.dynamodb.streams import Streamed, on
 
 CASES = int(os.environ.get("DYNAFAST_DIFFERENTIAL", "300"))
 DYNALITE = Path(sys.prefix) / "dynalite/node_modules/dynalite/cli.js"

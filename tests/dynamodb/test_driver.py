@@ -19,6 +19,7 @@ from dynafast.dynamodb.serving.metrics import Metrics
 from dynafast.dynamodb.serving.server import Application
 from dynafast.dynamodb.steps import Address, InTurn, Operation, Pause, Start, Together, perform
 from dynafast.errors import NotReachedError, error_for
+from tests.dynamodb.gateway import echo, post
 
 NOWHERE = "127.0.0.1:1"  # a client connects at its first call only
 
@@ -209,24 +210,6 @@ async def connected(handle):
             yield reader, writer
         writer.close()
         await asyncio.sleep(0.01)
-
-
-def echo(request):
-    """Respond with the path and the body. The path /silent gets no response, and /early one before its body."""
-    if request.path == b"/silent":
-        yield lambda _done: None
-    body = b""
-    while request.path != b"/early":
-        body += request.take()
-        if request.arrived is not None:
-            break
-        yield None
-    yield lambda done: asyncio.get_running_loop().call_soon(done, None, None)
-    return 200, b"", b"<%b %b>" % (request.path, body)
-
-
-def post(path: str, body: bytes, lines: str = "") -> bytes:
-    return f"POST {path} HTTP/1.1\r\n{lines}Content-Length: {len(body)}\r\n\r\n".encode() + body
 
 
 def drawn_request(random: Random) -> tuple[bytes, bytes | None]:

@@ -17,9 +17,8 @@ from dynafast.copies.formats.rows import Warnings
 from dynafast.copies.formats.typed import TypedReader
 from dynafast.copies.table_files import TableSource, read_description
 from dynafast.testing import Cluster
-from tests.cluster.command import run
+from tests.cluster.command import run, said
 from tests.dynamodb.service import TABLE, item
-from tests.dynamodb.test_import import said
 
 DIGITS = "12345678901234567890123456789012345678"
 RICH = {

@@ -28,39 +28,9 @@ from dynafast.dynamodb.serving.bodies import BODY_MAX
 from dynafast.http.clients import CLIENTS_MAX
 from dynafast.testing import Cluster, Gateway, dynafast_dynamodb  # noqa: F401 - the fixture
 from tests.cluster.load import eventually
+from tests.dynamodb.gateway import KEY, STREAM, create, error_of, headers, refused
 
 ONCE = Config(retries={"total_max_attempts": 1})
-KEY = {"id": {"S": "a"}}
-STREAM = {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}
-
-
-def create(client: Any, name: str, **more: Any) -> None:
-    client.create_table(
-        TableName=name,
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        BillingMode="PAY_PER_REQUEST",
-        **more,
-    )
-
-
-def headers(operation: str) -> dict[str, str]:
-    return {
-        "X-Amz-Target": f"DynamoDB_20120810.{operation}",
-        "Content-Type": "application/x-amz-json-1.0",
-        "Authorization": "AWS4-HMAC-SHA256 Credential=key/20260101/eu-west-1/dynamodb/aws4_request, Signature=0",
-    }
-
-
-def error_of(response: httpx.Response) -> tuple[int, str]:
-    return response.status_code, response.json()["__type"].partition("#")[2]
-
-
-@contextmanager
-def refused(code: str) -> Iterator[None]:
-    with pytest.raises(ClientError) as raised:
-        yield
-    assert raised.value.response["Error"]["Code"] == code
 
 
 @pytest.fixture(scope="module")

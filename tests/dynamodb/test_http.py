@@ -17,7 +17,7 @@ from dynafast.address import parse_address
 from dynafast.dynamodb.serving.bodies import BODY_MAX
 from dynafast.testing import Cluster, Gateway
 from tests.cluster.load import eventually
-from tests.dynamodb.test_gateway import KEY, create, error_of, headers
+from tests.dynamodb.gateway import KEY, create, error_of, headers
 
 REQUEST = b'{"Limit": 5}'
 UPGRADE = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n"

@@ -11,7 +11,7 @@ from dynafast.access import Level
 from dynafast.cli.main import main
 from dynafast.copies.sources import RowSource
 from dynafast.testing import Cluster
-from tests.cluster.command import run
+from tests.cluster.command import run, said
 from tests.dynamodb.service import TABLE, item
 
 ITEMS = [item(pk=f"p{number % 3}", sk=number, gk="g", lk=f"l{number}") for number in range(12)]
@@ -39,10 +39,6 @@ def scan(db, name):
     items = sorted(db.scan(TableName=name)["Items"], key=lambda one: int(one["sk"]["N"]))
     assert [db.scan(TableName=name, IndexName=index)["Count"] for index in ("local", "global")] == [len(items)] * 2
     return items
-
-
-def said(done):
-    return done.returncode, " ".join((done.stdout + done.stderr).split())
 
 
 @pytest.mark.parametrize("suffix", ["dyn", "jsonl"])

@@ -24,7 +24,7 @@ from pynamodb.transactions import TransactGet, TransactWrite
 
 from dynafast.testing import Cluster, Gateway
 from tests.cluster.load import eventually
-from tests.libraries.test_celery_worker import CELERY, deliver, write_shop
+from tests.libraries.celery_app import CELERY, deliver, write_shop
 
 pytestmark = pytest.mark.filterwarnings("ignore")  # warnings of the libraries are theirs
 

@@ -12,9 +12,9 @@ import pytest
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.items import receipts
 from dynafast.dynamodb.streams import batches
+from tests.dynamodb.bank import ADA, ADD, COPIES, NAMED, Bank, code
 from tests.dynamodb.service import item
-from tests.dynamodb.test_resends import ADA, ADD, COPIES, NAMED, Bank, code
-from tests.dynamodb.test_streams import OFF, on
+from tests.dynamodb.streams import OFF, on
 
 COMMIT = "a9cafe9"
 ROOT = Path(__file__).resolve().parents[2]

@@ -7,14 +7,10 @@ import pytest
 from dynafast.dynamodb.items import queries
 from dynafast.dynamodb.operations import is_write
 from dynafast.dynamodb.partiql import reads
-from tests.dynamodb.service import Service, item, wire
+from tests.dynamodb.service import Service, entry, item
 
 KEY = "pk = 'a' AND sk = 1"
 FIRST = item(pk="a", sk=1, n=1, gk="g", lk="z", tags={"x", "y"}, doc={"scores": [10, 20]})
-
-
-def entry(text, *parameters, **more):
-    return {"Statement": text, **({"Parameters": list(map(wire, parameters))} if parameters else {}), **more}
 
 
 def error_of(body):

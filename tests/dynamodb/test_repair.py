@@ -13,8 +13,7 @@ from dynafast.dynamodb.items.locks import Register
 from dynafast.dynamodb.memory import sequential
 from dynafast.dynamodb.repair import repair_tables
 from dynafast.dynamodb.steps import Write
-from tests.dynamodb.test_restore import add_index, scan, write
-from tests.dynamodb.test_storage import Shop, item, sized
+from tests.dynamodb.shop import Shop, add_index, item, scan, sized, write
 
 ITEMS = [item(f"p{number}", number, color="red", size=number) for number in range(6)]
 

@@ -14,9 +14,9 @@ from dynafast.dynamodb.memory import sequential
 from dynafast.dynamodb.requests import tables
 from dynafast.dynamodb.restore import Mode, Refused, Restore
 from dynafast.dynamodb.saved import SavedTables
-from dynafast.dynamodb.steps import Address, Pause, Write
+from dynafast.dynamodb.steps import Address, Pause
 from dynafast.dynamodb.tables import catalog
-from tests.dynamodb.test_storage import Shop, item, key_schema, sized
+from tests.dynamodb.shop import Shop, add_index, item, key_schema, scan, sized, write
 
 ITEMS = [item(f"p{number}", number, color="red", size=number) for number in range(10)]
 LEDGER = Address(b"ledger/0123456789ab/items/0", b"paid")
@@ -43,25 +43,10 @@ def restore(shop, saved, mode):
     return task
 
 
-def scan(shop, index=None):
-    return sorted(shop.all(queries.scan, index), key=lambda one: int(one["s"]["N"]))
-
-
-def add_index(shop, name="sizes", attribute="size", kind="N"):
-    index = {"IndexName": name, "KeySchema": key_schema(attribute), "Projection": {"ProjectionType": "ALL"}}
-    defined = [{"AttributeName": attribute, "AttributeType": kind}]
-    shop.call("UpdateTable", AttributeDefinitions=defined, GlobalSecondaryIndexUpdates=[{"Create": index}])
-    shop.run(janitor.rewrite)
-
-
 def purge_twice(shop):
     for _ in range(2):
         shop.run(janitor.purge)
         shop.memory.advance(janitor.STRAGGLERS_S + 1)
-
-
-def write(shop, address, value):
-    shop.memory.perform(Write(address, value, None))
 
 
 def record_of(shop):

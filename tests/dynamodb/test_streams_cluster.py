@@ -14,7 +14,7 @@ from dynafast.copies.backups.directory import Directory
 from dynafast.copies.backups.series import Backups
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually
-from tests.dynamodb.test_gateway import KEY, STREAM, create, refused
+from tests.dynamodb.gateway import KEY, STREAM, create, refused
 
 PATIENT = Config(retries={"mode": "standard", "total_max_attempts": 10})
 WRITERS, ROUNDS = 3, 15

@@ -6,26 +6,20 @@ from pathlib import Path
 import pytest
 
 from dynafast._ext.data.pages import PageMerger, PageReader
-from dynafast._ext.data.record import NEVER, Record
+from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
 from dynafast.errors import StoreError
 from dynafast.sim.machines.disk import Disk
 from dynafast.storage.interface import Batch, Family, Store, object_key, walk
 from dynafast.storage.rocks import RocksStore
+from tests.ext.replicas import NOW, PARTITIONS, SECOND, checkpoint, value
 
-PARTITIONS = 4
-SECOND = 1000 << 16
-NOW = 1_700_000_000 * SECOND
 DAY = 86_400 * SECOND
 TARGET = b"target-1"
 
 
 def key(number: int) -> bytes:
     return object_key(number * 0x9E3779B97F4A7C15 % 2**64, b"key-%d" % number)
-
-
-def value(*, end: int = 0, counter: int = 1) -> Record:
-    return Record([(3, counter, NOW)], [(3, counter, NOW, b"1" * 16, b"v", [], end)], last=end or NEVER)
 
 
 TOMBSTONE = Record([(3, 9, NOW)], [(3, 9, NOW, b"1" * 16, None)])
@@ -46,13 +40,6 @@ def filled(store: Store, count: int = 500) -> Replica:
 
 def roots(replica: Replica) -> list[int | None]:
     return [replica.trees.root(partition) for partition in range(PARTITIONS)]
-
-
-def checkpoint(replica: Replica) -> None:
-    replica.gc.index.store(NOW, everything=True)
-    covers = replica.trees.begin_checkpoint()
-    assert replica.trees.checkpoint(0, PARTITIONS) is None
-    replica.journal.trim(covers)
 
 
 def sweep(replica: Replica, now: int) -> list[bytes]:

@@ -9,7 +9,7 @@ from dynafast._ext.data.replica import Replica
 from dynafast.errors import StoreError
 from dynafast.sim.checks.derived import check_derived
 from dynafast.sim.machines.disk import Disk
-from tests.ext.test_journal import checkpoint, value
+from tests.ext.replicas import checkpoint, value
 
 COUNT = 10_000
 

@@ -10,8 +10,8 @@ import httpx
 
 from dynafast.testing import Cluster
 from tests.dynamodb import generator
+from tests.dynamodb.gateway import headers
 from tests.dynamodb.service import TABLE, item
-from tests.dynamodb.test_gateway import headers
 from tests.fuzz.mutations import mutated, mutated_bytes
 from tests.fuzz.servers import check_alive, exchange
 

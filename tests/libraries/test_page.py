@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tests.cluster.load import free_address
 from tests.docs.typist import Typist
-from tests.redis.test_import import connect, server
+from tests.redis.sources import connect, server
 
 
 def test_the_page_works_as_typed(tmp_path: Path) -> None:

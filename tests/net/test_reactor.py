@@ -12,7 +12,7 @@ from dynafast.core.node import Node
 from dynafast.monotonic import monotonic_ns
 from dynafast.protocol import Op
 from tests.core.harness import framed
-from tests.net.test_sockets import MIB, PATIENCE_S, put, serving
+from tests.net.sockets import MIB, PATIENCE_S, put, serving
 
 pytestmark = [
     pytest.mark.trio,

@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
 from dynafast._python import NEWEST, OLDEST
-from tests.cli.test_backup_runs import s3  # noqa: F401 - a fixture
+from tests.cli.backups import s3  # noqa: F401 - a fixture
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -1,10 +1,8 @@
 """``dynafast import redis://...`` from a real redis-server into a real node."""
 
-import contextlib
 import gzip
 import json
 import shlex
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,34 +15,11 @@ from dynafast import WriteUncertainError
 from dynafast.cli.main import main
 from dynafast.client.calls import Call
 from dynafast.copies.redis import source, values
-from dynafast.copies.redis.server import Server
 from dynafast.limits import VALUE_MAX
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX
 from dynafast.testing import Cluster
 from tests.cluster.load import free_address
-
-
-@contextlib.contextmanager
-def serving(command: list[str], port: int) -> Iterator[None]:
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert any("ready to accept" in line.lower() for line in process.stdout), f"no server on port {port}"
-            yield
-        finally:
-            process.kill()
-
-
-def free_port() -> int:
-    return int(free_address().rpartition(":")[2])
-
-
-@contextlib.contextmanager
-def server(directory: Path, *options: str) -> Iterator[str]:
-    """Run redis-server, and yield its URL."""
-    port = free_port()
-    where = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(directory), "--save", ""]
-    with serving(["redis-server", *where, *options], port):
-        yield f"redis://127.0.0.1:{port}"
+from tests.redis.sources import connect, fill, free_port, replace_reply, server, serving
 
 
 @pytest.fixture
@@ -65,10 +40,6 @@ def cluster(running: Cluster) -> Cluster:
     return running
 
 
-def connect(url: str, database: int = 0) -> redis.Redis:
-    return redis.Redis.from_url(f"{url}/{database}", protocol=2, socket_timeout=60)
-
-
 def target(cluster: Cluster, database: int = 0) -> redis.Redis:
     return connect(f"redis://{cluster.nodes[0].redis}", database)
 
@@ -86,17 +57,6 @@ def contents(database: redis.Redis) -> dict[bytes, object]:
         b"zset": lambda key: database.zrange(key, 0, -1, withscores=True),
     }
     return {key: (readers[database.type(key)](key), database.pttl(key) > 0) for key in database.scan_iter(count=1000)}
-
-
-def fill(database: redis.Redis) -> None:
-    database.mset({"text": "milk", b"\xff\x00\r\n": b"\x00\xfe", "empty": "", "number": 41})
-    database.set("session", "x", ex=1000)
-    database.set("distant", "x", pxat=2**62)
-    database.hset("hash", mapping={"name": "Ada", b"\xff": b"", "": 1})
-    database.sadd("set", "a", 1, b"\xff")
-    database.rpush("list", *range(1022), "twice", "twice")
-    database.zadd("zset", {"b": 1, "a": 1, "low": "-inf", "high": "inf", "exact": 0.1 + 0.2, "tiny": 5e-324})
-    database.expire("zset", 1000)
 
 
 def test_all_databases_are_copied_by_a_user_who_may_only_read(url, cluster, capsys, monkeypatch) -> None:
@@ -174,16 +134,6 @@ def test_what_cannot_move_is_listed_and_the_rest_is_copied(url, cluster, capsys)
     assert run(cluster, url, "--json") == 4
     told = json.loads(capsys.readouterr().out)
     assert (told["written"], told["skipped"], len(told["not_copied"])) == (12, 9, 9)
-
-
-def replace_reply(monkeypatch, name: str, reply: object) -> None:
-    real = Server.pipeline
-
-    def pipeline(server, commands, *limit):
-        replies = real(server, commands, *limit)
-        return [reply if command[0] == name else one for command, one in zip(commands, replies, strict=True)]
-
-    monkeypatch.setattr(Server, "pipeline", pipeline)
 
 
 @pytest.mark.parametrize(

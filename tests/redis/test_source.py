@@ -17,7 +17,7 @@ from dynafast.copies.redis.server import Server
 from dynafast.copies.redis.source import RedisSource
 from dynafast.copies.redis.values import Entry
 from tests.cluster.load import eventually
-from tests.redis.test_import import connect, fill, free_port, replace_reply, server
+from tests.redis.sources import connect, fill, free_port, replace_reply, server
 
 RIGHTS = ("~*", "+@read", "+select")
 KEYS = {b"parcel:%d" % number for number in range(300)}

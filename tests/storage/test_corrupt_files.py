@@ -13,7 +13,7 @@ from dynafast.storage.interface import Batch, Family
 from dynafast.storage.logs import check_log, framed, records
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
-from tests.storage.test_rocks import files, flip_byte
+from tests.storage.files import files, flip_byte
 
 
 def corrupt_store(directory: Path, suffix: str) -> tuple[RocksStore, Path]:

@@ -15,7 +15,7 @@ from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
 from tests.client.server import wait_until
-from tests.storage.test_rocks import files, flip_byte
+from tests.storage.files import files, flip_byte
 
 SECRET = random.Random(-1).randbytes(10_000)
 

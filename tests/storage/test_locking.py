@@ -10,7 +10,7 @@ import pytest
 from dynafast.errors import StoreFormatError
 from dynafast.storage.rocks import RocksStore
 from tests.storage.children import Child
-from tests.storage.test_rocks import contents, files
+from tests.storage.files import contents, files
 
 # Earlier releases, and RocksDB's tools, take only this lock.
 HOLD_LOCK = "import fcntl, sys; file = open(sys.argv[1], 'r+'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB); print(flush=True); input()"  # noqa: E501

@@ -10,7 +10,7 @@ from dynafast.storage import reclaiming, rocks
 from dynafast.storage.budget import Budget
 from dynafast.storage.interface import Batch, Family
 from tests.cluster.load import eventually
-from tests.cluster.test_failures import DISK_BYTES, small_disk
+from tests.storage.disks import DISK_BYTES, small_disk
 
 
 @pytest.fixture

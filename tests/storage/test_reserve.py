@@ -8,9 +8,11 @@ import pytest
 
 from dynafast.errors import StoreError
 from dynafast.storage import rocks
-from dynafast.storage.budget import MIB, Budget
+from dynafast.storage.budget import MIB
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.reserve import FILE, PLENTY, Reserve
+from tests.storage.disks import store as store
+from tests.storage.disks import write
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux allocates the reserve")
 
@@ -37,23 +39,6 @@ def test_the_reserve_follows_the_data_and_never_fills_the_disk(
     for _ in range(3):
         reserve.grow(lambda: stored)
     assert allocated(tmp_path) == expected
-
-
-@pytest.fixture
-def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """A store on a disk of 96 MiB, which compacts only on request."""
-    monkeypatch.setattr(rocks, "RESERVE_S", 0.0)
-    store = rocks.RocksStore(tmp_path, Budget(disk=96 * MIB))
-    store._objects.set_options({"disable_auto_compactions": "true"})
-    yield store
-    store.close(clean=False)
-
-
-def write(store: rocks.RocksStore, total: int, size: int = 3000) -> None:
-    for _ in range(total // 300_000):
-        for _ in range(300_000 // size):
-            store.put(os.urandom(8), os.urandom(size))
-        store._objects.flush()
 
 
 def test_writes_stop_before_level_0_outgrows_the_space_for_its_merge(store) -> None:

@@ -21,21 +21,8 @@ from dynafast.storage.opening import FORMAT, FORMAT_KEY
 from dynafast.storage.rocks import RocksStore
 from tests.ext.leaks import assert_no_leak
 from tests.storage.children import Child
+from tests.storage.files import contents, files, flip_byte
 from tests.storage.rigs import RocksRig
-
-
-def contents(folder: Path) -> dict[str, bytes]:
-    return {path.name: path.read_bytes() for path in folder.iterdir()}
-
-
-def files(folder: Path, suffix: str) -> list[Path]:
-    return sorted(path for path in folder.iterdir() if path.suffix == suffix and path.stat().st_size > 0)
-
-
-def flip_byte(path: Path, offset: int) -> None:
-    content = bytearray(path.read_bytes())
-    content[offset] ^= 1
-    path.write_bytes(content)
 
 
 def test_opening_makes_missing_folders(tmp_path: Path) -> None:

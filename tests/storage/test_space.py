@@ -7,8 +7,8 @@ import pytest
 from dynafast.storage import rocks, space
 from dynafast.storage.budget import MIB, Budget
 from dynafast.storage.interface import Batch, Family
-from tests.storage.test_reserve import store as store
-from tests.storage.test_reserve import write
+from tests.storage.disks import store as store
+from tests.storage.disks import write
 
 
 @pytest.mark.parametrize("size", [3000, 100_000])

@@ -21,6 +21,7 @@ RELEASES = [name for name in ALL_RELEASES if "." in name]  # those with a versio
 DEVELOPMENT_BUILDS = ["8887ba82", "cb20809b"]  # those that the tests run beside this checkout
 
 ROOT = Path(__file__).resolve().parents[2]
+SAVED = Path(__file__).with_name("saved")
 BUILD_TIMEOUT_S = 1200
 
 

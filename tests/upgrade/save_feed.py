@@ -11,9 +11,9 @@ from pathlib import Path
 
 from dynafast.testing import Cluster
 from tests.cluster.command import run
+from tests.dynamodb.compound_keys import creation
 from tests.dynamodb.service import TABLE, item
-from tests.dynamodb.test_compound_keys import creation
-from tests.dynamodb.test_streams import A, Streamed
+from tests.dynamodb.streams import A, Streamed
 from tests.upgrade.save import anonymous
 
 OPTIONS = ["--host", "saved", "--feed", "365d"]

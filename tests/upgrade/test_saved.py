@@ -14,8 +14,8 @@ import dynafast
 from dynafast.testing import Cluster, Node
 from tests.cluster.command import run
 from tests.dynamodb.conftest import offline  # noqa: F401 - a fixture
+from tests.upgrade.releases import SAVED
 
-SAVED = Path(__file__).with_name("saved")
 COMMITS = sorted(path.parent for path in SAVED.glob("*/data.tar.xz"))
 
 

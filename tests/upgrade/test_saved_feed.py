@@ -13,8 +13,8 @@ from dynafast.errors import RefusedError
 from dynafast.testing import Cluster
 from tests.cluster.command import run
 from tests.dynamodb.service import item, placeholders
-from tests.dynamodb.test_streams import A, Streamed
-from tests.upgrade.test_saved import SAVED
+from tests.dynamodb.streams import A, Streamed
+from tests.upgrade.releases import SAVED
 
 COMMIT = SAVED / "dc38913"
 # A node that keeps its log for longer than --feed allows, so that the saved one is not trimmed however old it gets.

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from dynafast.testing import COMMAND, Cluster
-from tests.cli.test_addresses import down  # noqa: F401 - a fixture
+from tests.cluster.addresses import down  # noqa: F401 - a fixture
 from tests.cluster.load import Load
 from tests.upgrade import releases
 
