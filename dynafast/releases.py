@@ -45,6 +45,11 @@ RELEASES = {  # the oldest first
     ),
     "8887ba82": Release("8887ba82d1a6da5b3ce810dcde472410ca3a9827", 4, "FENCE PAGE MATCH APPLY_PAGE"),
     "cb20809b": Release("cb20809b9486ef9c54bd66de6e117df834af63ae", 4, "OFFER PREFETCH SLOPPY_RANGE TOP USAGE"),
+    "0.2.0": Release(
+        "5a703faadf4f4f0e65426fe899e8c8a79cec19ab",
+        5,
+        "HOME STAY GC_PROMISE GC_ACCEPT GC_VERIFY GC_FENCE GC_FENCED GC_REAP",
+    ),
 }
 
 

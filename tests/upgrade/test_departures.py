@@ -1,12 +1,15 @@
-"""A departure can be cancelled while all other nodes run the last release."""
+"""A departure can be cancelled while all other nodes run an earlier release."""
+
+import pytest
 
 from dynafast.testing import COMMAND, Cluster
 from tests.cluster.load import eventually
 from tests.upgrade import releases
 
 
-def test_nodes_of_the_last_release_follow_a_cancelled_departure(tmp_path):
-    variables = releases.environment(releases.build(list(releases.RELEASES)[-1]))
+@pytest.mark.parametrize("version", releases.RELEASES)
+def test_nodes_of_an_earlier_release_follow_a_cancelled_departure(tmp_path, version):
+    variables = releases.environment(releases.build(version))
     cluster = Cluster(4, folder=tmp_path, partitions=64)
     cluster.command = ("env", *(f"{name}={value}" for name, value in variables.items()), *COMMAND)
     with cluster, cluster.client(timeout=30) as client:

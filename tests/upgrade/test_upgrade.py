@@ -1,4 +1,4 @@
-"""The last release and this one serve together, whichever nodes run which of them, and no request fails.
+"""Each earlier release and this one serve together, whichever nodes run which of them, and no request fails.
 
 Programs that were written for a release behave the same with this one.
 """
@@ -20,7 +20,6 @@ from tests.cluster.addresses import down  # noqa: F401 - a fixture
 from tests.cluster.load import Load
 from tests.upgrade import releases
 
-LAST = list(releases.RELEASES)[-1]
 # Which node is restarted with the other release. So the nodes go through each mix of the two releases: all have the new
 # one after the fifth restart, and all have the old one again at the end.
 RESTARTS = (0, 1, 0, 2, 0, 1, 0, 2)
@@ -49,11 +48,11 @@ def traffic(cluster: Cluster, source: Path) -> Iterator[dict[str, Any]]:
             process.kill()
 
 
-@pytest.mark.parametrize("version", [LAST, *releases.DEVELOPMENT_BUILDS])
+@pytest.mark.parametrize("version", [*releases.RELEASES, *releases.DEVELOPMENT_BUILDS])
 def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str) -> None:
     """Data folders go forward and back with their nodes."""
-    last_release = releases.build(version)
-    variables = [f"{name}={value}" for name, value in releases.environment(last_release).items()]
+    earlier = releases.build(version)
+    variables = [f"{name}={value}" for name, value in releases.environment(earlier).items()]
     old_command = ("env", *variables, *COMMAND)
     cluster = Cluster(3, folder=tmp_path, options=["--resp", "127.0.0.1:0"])
     cluster.command = old_command
@@ -61,7 +60,7 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
         for node in cluster.nodes:
             node.options += ("--resp", str(node.resp))  # redis clients look for it at the same address again
         stops: list[tuple[float, bool]] = []  # when a node was stopped, and whether it had the old release
-        with Load(cluster) as load, traffic(cluster, last_release) as old, traffic(cluster, releases.ROOT) as new:
+        with Load(cluster) as load, traffic(cluster, earlier) as old, traffic(cluster, releases.ROOT) as new:
             load.more(100)
             for number in RESTARTS:
                 node = cluster.nodes[number]
@@ -73,7 +72,7 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
                 load.more(100)
         assert {node.command for node in cluster.nodes} == {old_command}
         cluster.wait_until_clean()
-        assert (Path(old["source"]), Path(new["source"])) == (last_release, releases.ROOT)
+        assert (Path(old["source"]), Path(new["source"])) == (earlier, releases.ROOT)
         assert load.failures + old["failures"] + new["failures"] == []
         # Where a node or a client of 0.1 takes part, an update may end as unknown (docs/operations/upgrade.md), but not
         # between a node and a client of this release.
