@@ -8,6 +8,7 @@ import atexit
 import secrets
 from functools import cache
 from importlib import import_module
+from pickle import PickleError
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -15,18 +16,20 @@ from django.conf import settings
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.core import signing
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.core.signals import setting_changed
 
 from dynafast.client.blocking import Client
-from dynafast.errors import ConfigError, UnavailableError
+from dynafast.errors import ConfigError, TooLargeError, UnavailableError
 from dynafast.sessions.ids import ID_FORM, ID_SIZE
 from dynafast.sessions.rules import Session, SessionEndedError, State
 from dynafast.sessions.store import PREFIX, Sessions, lifetime_for
-from dynafast.sessions.values import log_undecodable
+from dynafast.sessions.values import log_undecodable, logger
 
 _USER = "_auth_user_id"  # where django.contrib.auth keeps the login
 _GONE = (State.MISSING, State.ENDED)
+# What a backend raises for a value that it cannot decode or unpickle. An outage raises none of these.
+_BAD_VALUE = (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, ImportError, EOFError, PickleError)
 
 
 @cache
@@ -200,19 +203,35 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
     def _move_in(self, previous: SessionBase) -> Session | None:
         """Copy a session with its key. Delete the source, which could otherwise bring back an outdated session."""
         key = previous.session_key
-        # Unlike `load`, `exists` does not take an unreachable cache for a missing session.
-        if not ID_FORM.fullmatch(key) or not previous.exists(key) or not (values := dict(previous.items())):
-            return None
-        age = previous.get_expiry_age()
-        if hasattr(previous, "model"):  # only a database tells how much time is left
-            for expiry in previous.model.objects.filter(session_key=key).values_list("expire_date", flat=True):
-                age = previous.get_expiry_age(expiry=expiry)
         try:
-            moved = self._sessions().create(self.encode(values).encode(), age, id=key)
-        except SessionEndedError:
-            moved = None
+            # Unlike `load`, `exists` does not take an unreachable cache for a missing session.
+            if not ID_FORM.fullmatch(key) or not previous.exists(key) or not (values := dict(previous.items())):
+                return None
+            age = _time_left(previous)
+        except SuspiciousOperation:  # the backend has no keys of this form
+            return None
+        except _BAD_VALUE as error:
+            previous.exists(self._get_new_session_key())  # raises if the fault is the backend's, not this session's
+            _log_unmoved(error)
+            return None
+        moved = self._create_copy(key, values, age)
         previous.delete(key)
         return moved
+
+    def _create_copy(self, key: str, values: dict[str, Any], age: float) -> Session | None:
+        """Store all values or none. One that was left out might have said that a second factor is still due."""
+        try:
+            data = self.encode(values).encode()
+        except Exception as error:  # noqa: BLE001 - the application's serializer can raise anything
+            _log_unmoved(error)
+            return None
+        try:
+            return self._sessions().create(data, age, id=key)
+        except TooLargeError as error:
+            _log_unmoved(error)
+        except SessionEndedError:
+            pass
+        return None
 
     def _get_new_session_key(self) -> str:
         """Return a key that is too random to be taken. Django would ask `exists`, which can fail in an outage."""
@@ -240,6 +259,23 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
     def _encoded(self, *, no_load: bool = False) -> bytes:
         encoded: str = self.encode(self._get_session(no_load=no_load))
         return encoded.encode()
+
+
+def _time_left(previous: SessionBase) -> float:
+    """Return the seconds until a session expires. Only a database tells how much of its age has passed."""
+    if hasattr(previous, "model"):
+        rows = previous.model.objects.filter(session_key=previous.session_key)
+        for expiry in rows.values_list("expire_date", flat=True):
+            return float(previous.get_expiry_age(expiry=expiry))
+    return float(previous.get_expiry_age())
+
+
+def _log_unmoved(error: Exception) -> None:
+    logger.warning(
+        "a session of the previous backend cannot be moved (%s), and is treated as empty: check that "
+        "SESSION_SERIALIZER can encode all that the site stores",
+        type(error).__name__,
+    )
 
 
 def _previous_store(engine: str, session_key: str) -> SessionBase:

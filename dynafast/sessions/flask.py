@@ -1,6 +1,6 @@
 """Sessions for Flask: ``app.session_interface = SessionInterface(client)``."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from importlib import import_module
 from typing import Any
 
@@ -10,6 +10,7 @@ from flask import sessions as flask_sessions
 
 from dynafast.client.blocking import Client
 from dynafast.errors import ConfigError, DynafastError
+from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies
 from dynafast.sessions.identity import LOGIN_KEYS, LoginKey, checked_keys
 from dynafast.sessions.mapping import Serializer, SessionDict, UnreadableSession
@@ -30,6 +31,17 @@ class _Session(SessionDict, flask_sessions.SecureCookieSession):
         if key != _REMEMBER:
             self.mark_accessed()
         return dict.__contains__(self, key)
+
+    def _has_data(self, values: Mapping[str, Any]) -> bool:
+        return bool(values.keys() - {"_permanent"})
+
+    def on_logged_in(self) -> None:
+        """Change the id, unless the login gives it no new rights. Some sites call ``login_user`` in every request."""
+        before = self._as_loaded()
+        is_repeated = self._began_with_login() and before.get("_user_id") == self.get("_user_id")
+        turns_fresh = self.get("_fresh") and not before.get("_fresh")
+        if not is_repeated or turns_fresh or self._logged_out:
+            self.regenerate()
 
     def on_protected(self) -> None:
         """Flask-Login's strong protection takes a stand-in for a stolen session. Do not let that end the original."""
@@ -88,7 +100,7 @@ def _follow_flask_login() -> None:
 
         signal.connect(receive, weak=False)
 
-    connect(signals.user_logged_in, _Session.regenerate)
+    connect(signals.user_logged_in, _Session.on_logged_in)
     connect(signals.user_logged_out, _Session.mark_logged_out)
     connect(signals.user_loaded_from_cookie, _Session.on_remembered)
     connect(signals.session_protected, _Session.on_protected)
@@ -146,19 +158,30 @@ class SessionInterface(flask_sessions.SessionInterface):
         """Store what the request has done to its session, and set or delete the cookie."""
         if session.accessed or session.modified:
             response.vary.add("Cookie")
-        if not isinstance(session, _Session) or not (session.used or session.modified):
+        if not isinstance(session, _Session):
+            return
+        used = session.used or session.modified  # first, since the next line reads the session
+        renew = self.should_set_cookie(app, session)
+        method = flask.request.method if flask.has_request_context() else "GET"
+        cacheable = is_cacheable(method, response.headers.items(), personal=used)
+        if not used and (cacheable or not renew):
             return
         session.drop_remembered_login()
         if _in_socket_event():
             environ = flask.request.environ
             environ[_SOCKET_LOGIN] = session.detach_login(environ.get(_SOCKET_LOGIN, ()))
-        write = session.pending_write(app.permanent_session_lifetime, renew=self.should_set_cookie(app, session))
+        write = session.pending_write(app.permanent_session_lifetime, renew=renew, cacheable=cacheable)
+        if write is None and cacheable:
+            return
         try:
             saved = None if write is None else write(self._sessions(app))
-        except SessionEndedError:
+        except DynafastError as error:
+            if used and not isinstance(error, SessionEndedError):  # other pages do without their renewal
+                raise
             return
         attributes = self._cookie_attributes(app)
         for name, id in session.cookies.changes(session._loaded, saved).items():
+            response.vary.add("Cookie")
             if id is None:
                 response.delete_cookie(name, **attributes)
             else:

@@ -35,14 +35,28 @@ def logins(session: Mapping[str, Any], paths: Collection[Path]) -> dict[Path, ob
     """Return the user's identity under each login key that has one. Two results are equal if the user is the same."""
     found: dict[Path, object] = {}
     for path in paths:
-        value: Any = session
-        for key in path:
-            value = value.get(key) if isinstance(value, Mapping) else None
-        if not _is_blank(value):
+        if not _is_blank(value := _value_at(session, path)):
             found[path] = _identity(value) or value
     if ("username",) in found and (("user_id",) in found or ("_user_id",) in found):
         found["username",] = True  # beside an id, a new name is the same user
     return found
+
+
+def gains_flag(before: Mapping[str, Any], after: Mapping[str, Any], paths: Collection[Path]) -> bool:
+    """Whether a flag has turned true in a user's dictionary, as ``verified`` may after a second factor."""
+    return any(_turns_true(_value_at(before, path), _value_at(after, path)) for path in paths)
+
+
+def _turns_true(before: object, after: object) -> bool:
+    if isinstance(after, Mapping):
+        return any(_turns_true(_value_at(before, (key,)), value) for key, value in after.items())
+    return after is True and before is not True
+
+
+def _value_at(value: object, path: Path) -> object:
+    for key in path:
+        value = value.get(key) if isinstance(value, Mapping) else None
+    return value
 
 
 def _identity(user: object) -> dict[str, object]:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, MutableMapp
 from typing import Any, Protocol
 
 from dynafast.errors import DynafastError
-from dynafast.sessions.identity import Path, logins
+from dynafast.sessions.identity import Path, gains_flag, logins
 from dynafast.sessions.rules import Session, State
 from dynafast.sessions.store import BaseSessions, Seconds
 from dynafast.sessions.values import log_undecodable
@@ -104,8 +104,11 @@ class SessionDict(dict[str, Any]):
         self.mark_accessed()
         self.modified = True
 
-    def pending_write(self, ttl: Seconds, *, renew: bool) -> Operation | None:
-        """Return the call that stores what the request has done, or None if none is needed."""
+    def pending_write(self, ttl: Seconds, *, renew: bool, cacheable: bool = False) -> Operation | None:
+        """Return the call that stores what the request has done, or None if none is needed.
+
+        *renew* says that a renewal is due. A *cacheable* response gets none, since it would carry the cookie.
+        """
         loaded, before = self._loaded, self._as_loaded()
         text = self._serializer.dumps(dict(self))
         data, after = text.encode(), self._serializer.loads(text)  # to compare like with like: JSON has no tuples
@@ -121,19 +124,30 @@ class SessionDict(dict[str, Any]):
         if data != loaded.data and text != self._serializer.dumps(before):
             return lambda sessions: sessions.save(loaded, data, ttl, anonymous=anonymous)
         cookie_is_outdated = loaded.id != self._cookie and not loaded.in_doubt
-        if before and (stored := loaded.data) is not None and (renew or cookie_is_outdated):
+        if before and (stored := loaded.data) is not None and (renew or cookie_is_outdated) and not cacheable:
             return lambda sessions: sessions.save(loaded, stored, ttl, renewal=True, anonymous=anonymous)
         return None
 
     def _is_logout(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
         if self._logged_out or (self._may_hide_a_login() and any(path[0] in self._popped for path in self._login_keys)):
             return True
+        if self._began_with_login() and self._has_data(before) and not self._has_data(after):
+            return True
         return not logins(before, self._login_keys).keys() <= logins(after, self._login_keys).keys()
 
     def _is_login(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
         if self._regenerate and (before or after):  # with nothing to move, a new id would only lose a hidden session
             return True
-        return logins(before, self._login_keys) != logins(after, self._login_keys)
+        keys = self._login_keys
+        return logins(before, keys) != logins(after, keys) or gains_flag(before, after, keys)
+
+    def _began_with_login(self) -> bool:
+        """Whether a login or `regenerate` has made this session. Neither makes a stand-in."""
+        save = self._loaded._save
+        return save is not None and not save.anonymous and not self._loaded.in_doubt
+
+    def _has_data(self, values: Mapping[str, Any]) -> bool:
+        return bool(values)
 
     def _may_hide_a_login(self) -> bool:
         return self._loaded.in_doubt or self._loaded.state is State.REPLACED or self._undecodable

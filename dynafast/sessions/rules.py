@@ -31,7 +31,7 @@ from dynafast.sessions.values import Marker, Save, same_change
 
 MARKER_MARGIN_MS = 3_600_000  # a marker outlives the saves by this much, which covers delays and clock errors
 REPLACED_MS = 10_000  # for so long after an id has changed, requests with the old one may still arrive
-STAND_INS_MAX_COUNT = 3  # an earlier release gave a stand-in that went missing one of its own
+STAND_INS_MAX_COUNT = 3  # in sessions that commit cb20809b has stored, a stand-in can have a stand-in
 SUCCESSORS_MAX_COUNT = 32  # that one logout ends
 LOGOUT = Marker(logout=True, replaced_ms=0)
 NOT_SAVED = "the session was not saved: another request has ended it, or changed its id"

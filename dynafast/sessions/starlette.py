@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Collection
-from contextlib import suppress
 from datetime import timedelta
 from typing import Literal, cast
 
@@ -15,6 +14,7 @@ from dynafast._ext.client.arguments import as_seconds
 from dynafast.client.aio import AsyncClient
 from dynafast.client.blocking import Client
 from dynafast.errors import DynafastError
+from dynafast.sessions.caching import is_cacheable
 from dynafast.sessions.cookies import Cookies
 from dynafast.sessions.identity import LOGIN_KEYS, LoginKey, checked_keys
 from dynafast.sessions.mapping import Operation, SessionDict, UnreadableSession
@@ -31,7 +31,7 @@ class SessionMiddleware:
     Args:
         app: the application.
         client: an `AsyncClient` that the app's lifespan enters, or a blocking `Client`, which is called in threads.
-        max_age: a session expires after so long without being used. None: when the browser closes, or after 14 days.
+        max_age: a session expires after so long without a request. None: when the browser closes, or after 14 days.
         session_cookie, path, same_site, https_only, domain, partitioned: the cookie's name and attributes.
         login_keys: the session gets a new id when the user under one of these keys changes. A tuple is a nested key.
         prefix, lifetime: as for `Sessions`.
@@ -83,24 +83,40 @@ class SessionMiddleware:
                 scope["session"] = UnreadableSession(error)
             else:
                 scope["session"] = SessionDict(cookies.id, loaded, json, self._login_keys)
-                send = self._saving(send, scope["session"], loaded, cookies)
+                send = self._saving(send, scope.get("method", "GET"), scope["session"], cookies)
         await self.app(scope, receive, send)
 
-    def _saving(self, send: Send, session: SessionDict, loaded: Session, cookies: Cookies) -> Send:
+    def _saving(self, send: Send, method: str, session: SessionDict, cookies: Cookies) -> Send:
         async def save_and_send(message: Message) -> None:
-            if message["type"] == "http.response.start" and (session.used or session.modified):
+            if message["type"] == "http.response.start":
                 message.setdefault("headers", [])
-                headers = MutableHeaders(scope=message)
-                headers.add_vary_header("Cookie")
-                renew = session.modified or loaded.idle_s > RENEW_AFTER * self._ttl_s
-                write = session.pending_write(self._ttl_s, renew=renew)
-                with suppress(SessionEndedError):
-                    saved = None if write is None else await self._run(write)
-                    for name, id in cookies.changes(loaded, saved).items():
-                        headers.append("Set-Cookie", self._cookie(name, id))
+                headers, used = MutableHeaders(scope=message), session.used or session.modified
+                cacheable = is_cacheable(method, headers.items(), personal=used)
+                changes = await self._save(session, cookies, used=used, cacheable=cacheable)
+                for name, id in changes.items():
+                    headers.append("Set-Cookie", self._cookie(name, id))
+                if used or changes:
+                    headers.add_vary_header("Cookie")
             await send(message)
 
         return save_and_send
+
+    async def _save(
+        self, session: SessionDict, cookies: Cookies, *, used: bool, cacheable: bool
+    ) -> dict[str, str | None]:
+        """Store or renew the session, and return the cookies to change."""
+        renew = session.modified or session._loaded.idle_s > RENEW_AFTER * self._ttl_s
+        if not used and (cacheable or not renew):
+            return {}
+        write = session.pending_write(self._ttl_s, renew=renew, cacheable=cacheable)
+        if write is None and cacheable:
+            return {}
+        try:
+            return cookies.changes(session._loaded, None if write is None else await self._run(write))
+        except DynafastError as error:
+            if used and not isinstance(error, SessionEndedError):  # other pages do without their renewal
+                raise
+            return {}
 
     def _cookie(self, name: str, id: str | None) -> str:
         if id is None:

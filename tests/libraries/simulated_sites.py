@@ -8,6 +8,8 @@ from unittest.mock import patch
 
 import flask_login
 from anyio.from_thread import start_blocking_portal
+from flask.sessions import SecureCookieSessionInterface
+from starlette.middleware.sessions import SessionMiddleware
 
 import dynafast
 from dynafast.client.calls import Defaults
@@ -143,6 +145,32 @@ class FlaskLoginViews(Views):
     def refresh_token(self, session):
         if self.user(session):
             session["token"] = session.get("token", 0) + 1
+
+
+@contextmanager
+def twin_sites(idle_s):
+    """Yield for each framework a site with its own sessions, the same with ours, and their views."""
+    client = SimulatedClient()
+
+    def flask_site(*, own, with_login):
+        app = sites.flask_app(client)
+        app.config.update(SECRET_KEY="for tests", PERMANENT_SESSION_LIFETIME=idle_s)
+        if own:
+            app.session_interface = SecureCookieSessionInterface()
+        if with_login:
+            flask_login.LoginManager(app).user_loader(User)
+        return sites.wsgi_site(app)
+
+    apps = [
+        sites.fastapi_app_with(SessionMiddleware, secret_key="for tests", max_age=idle_s),
+        sites.fastapi_app(client, max_age=idle_s),
+    ]
+    with start_blocking_portal() as portal:
+        yield {
+            "Flask": ([flask_site(own=own, with_login=False) for own in (True, False)], Views()),
+            "Flask-Login": ([flask_site(own=own, with_login=True) for own in (True, False)], FlaskLoginViews()),
+            "Starlette": ([sites.asgi_site(app, portal) for app in apps], StarletteViews()),
+        }
 
 
 @contextmanager

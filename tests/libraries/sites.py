@@ -54,7 +54,15 @@ class Browser:
             self.cookies.set("session", cookie, domain="localhost.local")  # the jar's name for localhost
 
     def visit(self, view=lambda session: session.get("user")):
-        request = request_for(view, cookies=self.cookies)
+        return self.send(request_for(view, cookies=self.cookies))
+
+    def fetch(self, page="plain", response_headers=None):
+        """Open a fixed page of Flask or Starlette. The plain one does not use the session."""
+        return self.send(
+            httpx.Request("GET", f"http://localhost/{page}", params=response_headers, cookies=self.cookies)
+        )
+
+    def send(self, request):
         response = self.site._send(request)
         response.request = request
         self.cookies.extract_cookies(response)
@@ -136,6 +144,8 @@ def flask_app(client, **options):
     app = flask.Flask(__name__)
     app.session_interface = SessionInterface(client, **options)
     app.get("/<int:number>")(lambda number: run_view(number, flask.session))
+    app.add_url_rule("/plain", "plain", lambda: ({"shown": None}, flask.request.args.to_dict()))
+    app.add_url_rule("/read", "read", lambda: ({"shown": flask.session.get("user")}, flask.request.args.to_dict()))
     return app
 
 
@@ -146,8 +156,20 @@ def flask_site(**options):
 
 
 def fastapi_app(client, **options):
+    return fastapi_app_with(SessionMiddleware, client=client, **options)
+
+
+def fastapi_app_with(middleware, **options):
     app = fastapi.FastAPI()
-    app.add_middleware(SessionMiddleware, client=client, **options)
+    app.add_middleware(middleware, **options)
+
+    @app.get("/plain")
+    def plain(request: fastapi.Request):
+        return fastapi.responses.JSONResponse({"shown": None}, headers=request.query_params)
+
+    @app.get("/read")
+    def read(request: fastapi.Request):
+        return fastapi.responses.JSONResponse({"shown": request.session.get("user")}, headers=request.query_params)
 
     @app.get("/{number}")
     def view(number: int, request: fastapi.Request):

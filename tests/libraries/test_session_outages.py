@@ -1,8 +1,13 @@
-"""Browsers visit all adapters during outages. ``DYNAFAST_SESSION_SEEDS=100`` runs more seeds."""
+"""Browsers visit all adapters during outages, and beside the frameworks' own sessions.
+
+``DYNAFAST_SESSION_SEEDS=100`` runs more seeds.
+"""
 
 import os
+import time
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 
 import flask_login
 import pytest
@@ -13,8 +18,9 @@ from dynafast.sessions.cookies import Cookies
 from dynafast.sessions.django import SessionStore
 from dynafast.sessions.rules import Rules
 from dynafast.sim.bugs.patches import applied, instead, skipped
-from tests.libraries.simulated_sites import User, in_parallel, simulated
-from tests.libraries.sites import Browser
+from dynafast.sim.scenarios.logins import Shop
+from tests.libraries.simulated_sites import User, in_parallel, simulated, twin_sites
+from tests.libraries.sites import Browser, request_for
 
 SEEDS = range(int(os.environ.get("DYNAFAST_SESSION_SEEDS", "3")))
 
@@ -118,6 +124,83 @@ def test_exactly_those_who_ask_are_logged_out(seed):
 def test_the_seeds_notice_a_bug(bug):
     with applied(bug), pytest.raises(AssertionError, match="wrong user"):
         list(map(run, range(30)))
+
+
+class Twins:
+    """Two browsers that send the same requests: one has the framework's own sessions, and the other has ours."""
+
+    def __init__(self, framework, sites, views, server):
+        self.framework, self.views, self.server = framework, views, server
+        self.browsers, self.history = [Browser(site) for site in sites], [framework]
+
+    def visit(self, page, copies=1):
+        """Open a page. Its *copies* all have the same cookie, as requests that are sent at once do."""
+
+        def view(session):
+            return [page(session), dict(session.items())]
+
+        def responses(browser):
+            requests = [request_for(view, cookies=browser.cookies) for _ in range(copies)]
+            sent = [alone(self.server, browser.send, request) for request in requests]
+            return [(response.status, response.shown, response.headers.get("Vary")) for response in sent]
+
+        self.history.append(page)
+        theirs, ours = map(responses, self.browsers)
+        assert ours == theirs, self.history
+        assert ours[0][0] == 200
+        return ours[0][1][0]
+
+    def act(self, random):
+        views = self.views
+        logins = [partial(views.log_in, name=name) for name in ("ada", "bob")]
+        pages = [views.log_out, views.form, views.flash, views.show_flash, views.refresh_token, empty, *logins]
+        self.visit(random.choice(pages))
+        if (user := self.visit(views.user)) and random.random() < 0.5:
+            self.visit(log_in := partial(views.log_in, name=user))
+            self.visit(log_in, copies=2)
+        if random.random() < 0.1:
+            for browser in self.browsers:
+                browser.restart()
+
+    def keep_alive(self):
+        """Only a modification renews Starlette's own session."""
+        theirs, ours = self.browsers
+        if self.framework == "Starlette":
+            theirs.visit(self.views.renew)
+        else:
+            theirs.fetch()
+        alone(self.server, ours.fetch)
+
+
+def empty(session):
+    for key in list(session):
+        del session[key]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_views_see_the_same_as_with_the_frameworks_own_sessions(seed, monkeypatch):
+    random, shop, waits = Random(seed), Shop(), []
+    shop.begin()
+    monkeypatch.setattr("itsdangerous.TimestampSigner.get_timestamp", lambda _: 1 + sum(waits))
+    monkeypatch.setattr("http.cookiejar.time", SimpleNamespace(time=lambda: 1, localtime=time.localtime))
+
+    def wait(seconds):
+        waits.append(seconds)
+        shop.wait(seconds)
+
+    with twin_sites(idle_s=10) as sites:
+        visitors = [Twins(framework, *twins, shop.near) for framework, twins in sites.items()]
+        for visitor in visitors:
+            for _ in range(8):
+                visitor.act(random)
+            visitor.visit(partial(visitor.views.log_in, name="ada"))
+        for _ in range(3):
+            wait(4)
+            for visitor in visitors:
+                visitor.keep_alive()
+        assert [visitor.visit(visitor.views.user) for visitor in visitors] == ["ada"] * 3
+        wait(12)
+        assert [visitor.visit(visitor.views.user) for visitor in visitors] == [None] * 3
 
 
 def test_django_takes_no_hidden_session_for_absent():

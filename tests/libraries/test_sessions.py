@@ -10,11 +10,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from decimal import Decimal
+from functools import partial
+from unittest.mock import patch
 
 import flask
 import flask_login
 import flask_socketio
-import httpx
 import pytest
 from anyio.from_thread import start_blocking_portal
 from django.core.exceptions import ImproperlyConfigured
@@ -28,6 +30,7 @@ from dynafast.sessions.flask import SessionInterface
 from dynafast.testing import Cluster
 from tests.docs.typist import SKIP, Typist, examples
 from tests.libraries import sites
+from tests.libraries.simulated_sites import User
 
 DAY_S = 86_400
 UNKNOWN = "0123456789abcdef" * 2
@@ -278,6 +281,10 @@ ADA = {"name": "ada"}
         (ADA | {"id": 0}, {"id": 0, "name": "Ada L", "email": "ada@example.org"}, False),
         ({"token": "1", "userinfo": {"sub": "a", "iat": 1}}, {"token": "2", "userinfo": {"sub": "a", "iat": 2}}, False),
         (None, {}, False),
+        (ADA | {"verified": False}, ADA | {"verified": True}, True),
+        (ADA, ADA | {"factors": {"otp": True}}, True),
+        (ADA | {"verified": True}, ADA | {"verified": False}, False),
+        (ADA | {"verified": True, "visits": 0}, ADA | {"verified": True, "visits": 1}, False),
         ({}, ADA, True),
         (None, 0, True),
         (ADA, {"name": "bob"}, True),
@@ -289,7 +296,7 @@ ADA = {"name": "ada"}
         ({"number": 1, "team": {"id": 1}}, {"number": 2, "team": {"id": 1}}, True),
     ],
 )
-def test_only_another_user_changes_the_id(client, before, after, is_login):
+def test_only_another_user_or_a_new_flag_changes_the_id(client, before, after, is_login):
     site = sites.wsgi_site(sites.flask_app(client))
     cookie = site.store(None, user=before).cookie
     new = site.store(cookie, user=after).cookie
@@ -309,6 +316,27 @@ def test_an_emptied_session_keeps_its_id(site):
     assert site.visit(cookie, lambda session: session.pop("notice")).cookie == cookie
     assert site.visit(cookie, everything).shown == {}
     assert site.store(cookie, language="fr").cookie == cookie
+
+
+@pytest.mark.parametrize("permanent", [{}, {"_permanent": True}])
+def test_emptying_a_regenerated_session_ends_it(client, permanent):
+    site = sites.wsgi_site(sites.flask_app(client))
+    cookie = site.visit(
+        None, lambda session: [session.update(permanent, account=1, tip=2), session.regenerate()]
+    ).cookie
+    assert site.visit(cookie, lambda session: session.pop("tip")).cookie == cookie
+    site.visit(cookie, lambda session: session.pop("account"))
+    assert Sessions(client).load(cookie).data is None
+
+
+def test_a_repeated_login_changes_the_id_only_for_new_rights(client):
+    app = sites.flask_app(client, login_keys=["account"])  # so only the signal can tell
+    flask_login.LoginManager(app)
+    site, cookies = sites.wsgi_site(app), [None]
+    for name, fresh in [("ada", False), ("ada", False), ("ada", True), ("ada", True), ("bob", True)]:
+        log_in = partial(flask_login.login_user, User(name), fresh=fresh)
+        cookies.append(site.visit(cookies[-1], lambda _, log_in=log_in: log_in()).cookie)
+    assert list(map(cookies.index, cookies)) == [0, 1, 1, 3, 3, 5]
 
 
 def test_only_a_login_leaves_a_lasting_marker(site, client):
@@ -339,17 +367,46 @@ def test_an_undecodable_session_is_logged_and_empty(site, client, caplog, data):
     assert site.visit(site.log_in("ada", cookie)).shown == "ada"
 
 
-def test_only_a_response_that_used_the_session_has_its_cookie(client, monkeypatch):
+@pytest.fixture(params=["Flask", "Starlette"])
+def due(request, client, monkeypatch):
+    """A browser whose session is always due for a renewal."""
     monkeypatch.setattr(starlette, "RENEW_AFTER", -1)
     app = sites.flask_app(client)
     flask_login.LoginManager(app)  # it looks at the session after every request
     with start_blocking_portal() as portal:
-        asgi = sites.asgi_site(sites.fastapi_app(client), portal)
-        for site in (sites.wsgi_site(app), asgi):
-            cookie = site.store(None, user="ada", _permanent=True).cookie
-            assert site.visit(cookie).cookie == cookie
-            other = site._send(httpx.Request("GET", "http://localhost/", headers={"Cookie": f"session={cookie}"}))
-            assert "Set-Cookie" not in other.headers
+        site = sites.wsgi_site(app) if request.param == "Flask" else sites.asgi_site(sites.fastapi_app(client), portal)
+        yield sites.Browser(site, site.store(None, user="ada", _permanent=True).cookie)
+
+
+RENEWING_PAGES = [
+    ({}, ["plain", "read"]),
+    ({"Cache-Control": "no-cache", "Expires": "0"}, ["plain", "read"]),
+    ({"Expires": "Thu, 01 Jan 1970 00:00:00 GMT"}, ["plain", "read"]),
+    ({"Cache-Control": "public, max-age=0"}, ["plain", "read"]),
+    ({"Cache-Control": "Private, max-age=60", "ETag": "1"}, ["plain", "read"]),
+    ({"Cache-Control": "no-store", "ETag": "1"}, ["plain", "read"]),
+    ({"Cache-Control": "max-age=60"}, ["read"]),
+    ({"Cache-Control": "no-cache", "ETag": "1"}, ["read"]),
+    ({"Last-Modified": "Thu, 01 Jan 1970 00:00:00 GMT"}, ["read"]),
+    ({"Expires": "Fri, 01 Jan 2100 00:00:00 GMT"}, ["read"]),
+    ({"Cache-Control": "public"}, []),
+    ({"Cache-Control": 'private="X-Trace", max-age=0, s-maxage=60'}, []),
+    ({"Cache-Control": "no-store", "CDN-Cache-Control": "max-age=60"}, []),
+]
+
+
+def test_any_response_renews_the_session_unless_a_shared_cache_may_reuse_it(due):
+    for headers, renewing in RENEWING_PAGES:
+        for page in ("plain", "read"):
+            response = due.fetch(page, headers)
+            assert (response.status, bool(response.cookie)) == (200, page in renewing), (headers, page)
+            assert not response.cookie or response.headers["Vary"] == "Cookie"
+
+
+def test_a_failed_renewal_fails_no_page_that_does_without_the_session(due):
+    with patch.object(Sessions, "save", side_effect=dynafast.UnavailableError("the disks are full")):
+        assert due.fetch()[:3] == (200, None, None)
+        assert due.visit(lambda session: session.update(cart="tea")).status == 500
 
 
 @pytest.mark.parametrize(
@@ -488,3 +545,36 @@ def test_sessions_move_from_a_cache_when_they_are_used(cluster):
         for wrong in ("no.such.engine", SessionStore.__module__):
             with override_settings(DYNAFAST_SESSION_PREVIOUS_ENGINE=wrong), pytest.raises(ImproperlyConfigured):
                 SessionStore("z" * 32).load()
+
+
+@pytest.mark.parametrize("fault", ["no JSON", "key", "file"])
+def test_nothing_in_the_previous_backend_fails_a_page(cluster, tmp_path, caplog, fault):
+    engine = "django.contrib.sessions.backends." + ("cache" if fault == "no JSON" else "file")
+    with (
+        sites.django_site(addresses=cluster.addresses) as site,
+        override_settings(DYNAFAST_SESSION_PREVIOUS_ENGINE=engine),
+        patch("django.contrib.sessions.backends.file.SessionStore._storage_path", tmp_path, create=True),
+    ):
+        cookie = secrets.token_hex(16)
+        if fault == "no JSON":
+            with override_settings(SESSION_ENGINE=engine):
+                cookie = sites.wsgi_site(sites.WSGIHandler()).store(None, user="ada", total=Decimal(9)).cookie
+        elif fault == "key":
+            cookie = ids.stand_in_id(cookie, bytes(8))
+        else:
+            (tmp_path / f"session{cookie}").write_bytes(b"\xff")
+        assert site.visit(cookie, everything)[:2] == (200, {})
+        assert ("cannot be moved" in caplog.text) == (fault != "key")
+        assert site.log_out(cookie).status == 200
+        assert site.visit(site.log_in("bob", cookie)).shown == "bob"
+
+
+@pytest.mark.parametrize("error", [ConnectionError, ImportError])
+def test_a_previous_backend_that_is_down_logs_nobody_out(cluster, error):
+    cache = "django.contrib.sessions.backends.cache"
+    with (
+        sites.django_site(addresses=cluster.addresses) as site,
+        override_settings(DYNAFAST_SESSION_PREVIOUS_ENGINE=cache),
+        patch(f"{cache}.SessionStore.exists", side_effect=error),
+    ):
+        assert site.visit(secrets.token_hex(16))[:3] == (500, None, None)
