@@ -28,14 +28,29 @@ def dump(value: Any, *, by_alias: bool = False) -> bytes:
     return (_BY_ALIAS if by_alias else _BY_NAME).encode(value)
 
 
-def reader(kind: Any) -> Reader:
-    """Return a function that reads JSON as a type. Raises TypeError for an unsupported type."""
+def stored_reader(kind: Any, read: Reader) -> Reader:
+    """Extend the `reader` of a type to all stored values. Commit cb20809b checked no field with ``init=False``."""
+
+    def read_stored(data: bytes) -> Any:
+        try:
+            return read(data)
+        except MISFITS:
+            return reader(kind, lenient=True)(data)
+
+    return read_stored
+
+
+def reader(kind: Any, *, lenient: bool = False) -> Reader:
+    """Return a function that reads JSON as a type. Raises TypeError for an unsupported type.
+
+    With *lenient*, a dataclass that has a union of models ignores a field with ``init=False`` that does not fit.
+    """
     if is_pydantic(kind):
         return partial(_read_pydantic, kind)
     try:
         decoder = msgspec.json.Decoder(kind, dec_hook=lambda of, part: _read_pydantic(of, dump(part)))
     except TypeError:
-        if (composed := _composed_reader(kind)) is None:
+        if (composed := _composed_reader(kind, lenient=lenient)) is None:
             raise
         return composed
     info = msgspec.inspect.type_info(kind)
@@ -47,48 +62,58 @@ def reader(kind: Any) -> Reader:
 # ---- unions
 
 
-def _composed_reader(kind: Any) -> Reader | None:
+def _composed_reader(kind: Any, *, lenient: bool) -> Reader | None:
     """Return the reader of a type that is or contains a union of models. msgspec has only unions of tagged structs."""
     origin, arguments = get_origin(kind), get_args(kind)
     if origin is Annotated:
-        return reader(arguments[0])
+        return reader(arguments[0], lenient=lenient)
     if origin in (Union, UnionType):
-        return partial(_read_closest, [reader(member) for member in arguments])
+        return partial(_read_closest, [reader(member, lenient=lenient) for member in arguments])
     if origin in (list, set, frozenset) or (origin is tuple and arguments[1:] == (...,)):
-        read, elements = reader(arguments[0]), reader(list[msgspec.Raw])
+        read, elements = reader(arguments[0], lenient=lenient), reader(list[msgspec.Raw])
         return lambda data: origin(read(bytes(part)) for part in elements(data))
     if origin is dict:
-        read, entries = reader(arguments[1]), reader(origin[arguments[0], msgspec.Raw])
+        read, entries = reader(arguments[1], lenient=lenient), reader(origin[arguments[0], msgspec.Raw])
         return lambda data: {key: read(bytes(part)) for key, part in entries(data).items()}
     if dataclasses.is_dataclass(kind):
-        return partial(_read_dataclass, kind)
+        return partial(_read_dataclass, kind, lenient=lenient)
     if hasattr(kind, "__value__"):  # from a `type` statement
-        return reader(kind.__value__)
+        return reader(kind.__value__, lenient=lenient)
     return None
 
 
 @lru_cache(TYPES_MAX_COUNT)
-def _field_readers(kind: Any) -> dict[str, Reader]:
-    """They are made at the first read, since a dataclass may contain itself."""
-    hints = get_type_hints(kind, include_extras=True)
-    return {field.name: reader(hints[field.name]) for field in dataclasses.fields(kind)}
+def _field_reader(kind: Any, name: str, *, lenient: bool) -> Reader:
+    """It is made at the first read, since a dataclass may contain itself."""
+    return reader(get_type_hints(kind, include_extras=True)[name], lenient=lenient)
 
 
-def _read_dataclass(kind: Any, data: bytes) -> Any:
+def _read_dataclass(kind: Any, data: bytes, *, lenient: bool) -> Any:
     parts = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
-    fields = {name: read(bytes(parts[name])) for name, read in _field_readers(kind).items() if name in parts}
-    later = [field for field in dataclasses.fields(kind) if not field.init and field.name in fields]
-    stored = {field.name: fields.pop(field.name) for field in later}
+    stored = [field for field in dataclasses.fields(kind) if field.name in parts]
+
+    def read(name: str) -> Any:
+        return _field_reader(kind, name, lenient=lenient)(bytes(parts[name]))
+
+    arguments = {field.name: read(field.name) for field in stored if field.init}
     try:
-        value = kind(**fields)
+        value = kind(**arguments)
     except TypeError as error:  # a field is missing
         raise ValueError(str(error)) from error
-    for field in later:
-        default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
-        is_derived = hasattr(kind, "__post_init__") and getattr(value, field.name, default) != default
-        if not is_derived:
-            object.__setattr__(value, field.name, stored[field.name])
+    for name in [field.name for field in stored if not field.init and not _is_derived(value, field)]:
+        try:
+            object.__setattr__(value, name, read(name))
+        except (*MISFITS, TypeError) as error:
+            has_it_already = hasattr(value, name) and dump(getattr(value, name)) == bytes(parts[name])
+            if not (has_it_already or lenient):
+                raise ValueError(f"{error} in the field {name!r}") from error
     return value
+
+
+def _is_derived(value: Any, field: "dataclasses.Field[Any]") -> bool:
+    """Whether the class has computed a field with ``init=False``, so that the stored one does not count."""
+    default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
+    return hasattr(value, "__post_init__") and getattr(value, field.name, default) != default
 
 
 def _read_closest(readers: list[Reader], data: bytes) -> Any:

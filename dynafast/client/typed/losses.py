@@ -2,7 +2,7 @@
 
 A decoded copy may differ from its value for many harmless reasons: a validator has run, a field is private or derived,
 or a tuple has become a list. Models can do anything, whereas JSON loses data in only a few ways. So this module lists
-the losses, and every other difference is accepted.
+the losses, and leaves every other difference to `alterations`.
 
 Each check returns the end of the sentence "The value would be read back ...", or None. It never quotes a value, which
 may be secret.
@@ -25,21 +25,22 @@ from dynafast.client.typed.models import (
     fields_of,
     is_pydantic,
     stored_fields,
-    unions_in,
     validator_modes,
 )
+from dynafast.client.typed.unions import unions_in
 
 _Check = Callable[[Any, Any], str | None]
 _Parts = Iterator[tuple[Any, Any, Any]]
-_BYTES = (bytes, bytearray, memoryview)
+BYTES = (bytes, bytearray, memoryview)
 
 
 def comparison(kind: Any) -> Comparison:
     """Return what finds the losses in the values of a view with the type *kind*."""
-    return Comparison(partial(_rule, kind), TYPES_MAX_COUNT)
+    return Comparison(partial(rule, kind), TYPES_MAX_COUNT)
 
 
-def _rule(kind: Any, put: Any, read: Any) -> Rule:
+def rule(kind: Any, put: Any, read: Any) -> Rule:
+    """Return how to compare a value of the class *put* with its copy of the class *read*."""
     are_two_models = put is not read and stored_fields(put) is not None and stored_fields(read) is not None
     if are_two_models and any(put in members and read in members for members in unions_in(kind)):
         return Rule(check=_mistaken_class)
@@ -60,14 +61,14 @@ def _class_rule(put: Any, read: Any) -> Rule:
         return Rule(check=_lost_infinity)
     if issubclass(put, int) and issubclass(read, float):
         return Rule(check=_rounded_integer)
-    if issubclass(put, _BYTES) and issubclass(read, (str, *_BYTES)):
+    if issubclass(put, BYTES) and issubclass(read, (str, *BYTES)):
         return Rule(check=_bytes_as_base64)
-    if issubclass(put, str) and issubclass(read, _BYTES):
+    if issubclass(put, str) and issubclass(read, BYTES):
         return Rule(check=_text_as_base64)
     if issubclass(put, Mapping) and issubclass(read, Mapping):
-        return Rule(check=_merged_keys, parts=_entries)
+        return Rule(check=_merged_keys, parts=entries)
     if issubclass(put, COLLECTIONS) and issubclass(read, (*COLLECTIONS, Iterator)):
-        return Rule(parts=_elements)
+        return Rule(parts=elements)
     return Rule()
 
 
@@ -120,13 +121,14 @@ def _merged_keys(put: Mapping[Any, Any], read: Mapping[Any, Any]) -> str | None:
     return None
 
 
-def _entries(put: Mapping[Any, Any], read: Mapping[Any, Any]) -> _Parts:
-    for _, key, read_key in _elements(put, read, likenesses=(_key_text,)):
+def entries(put: Mapping[Any, Any], read: Mapping[Any, Any]) -> _Parts:
+    """Pair the keys and values of a mapping with their copies."""
+    for _, key, read_key in elements(put, read, likenesses=(_key_text,)):
         yield key, key, read_key
         yield key, put[key], read[read_key]
 
 
-def _elements(put: Iterable[Any], read: Iterable[Any], likenesses: Iterable[Any] = (repr, type)) -> _Parts:
+def elements(put: Iterable[Any], read: Iterable[Any], likenesses: Iterable[Any] = (repr, type)) -> _Parts:
     """Pair elements with their copies. A set or a validator may reorder them, so similar ones are paired first."""
     parts, copies = dict(enumerate(put)), dict(enumerate(read))
     for likeness in likenesses:

@@ -2,10 +2,9 @@
 
 import dataclasses
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import lru_cache
-from types import UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Any
 
 TYPES_MAX_COUNT = 1024  # in each cache
 SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
@@ -70,28 +69,6 @@ def validator_modes(kind: Any) -> set[str]:
     if not is_pydantic(kind):
         return set()
     return {validator.info.mode for validator in kind.__pydantic_decorators__.model_validators.values()}
-
-
-def unions_in(kind: Any) -> Iterator[list[Any]]:
-    """Yield the members of each union in a type, or in the fields of its models."""
-    found = [kind]
-    for one in found:  # grows meanwhile
-        if get_origin(one) in (Union, UnionType):
-            yield [get_args(member)[0] if get_origin(member) is Annotated else member for member in get_args(one)]
-        found += [inner for inner in _inner_types(one) if inner not in found]
-
-
-def _inner_types(kind: Any) -> list[Any]:
-    if arguments := get_args(kind):
-        return [get_origin(kind), *arguments]
-    if hasattr(kind, "__value__"):  # from a `type` statement
-        return [kind.__value__]
-    if is_pydantic(kind):
-        return [field.annotation for field in kind.__pydantic_fields__.values()]
-    try:
-        return list(get_type_hints(kind).values()) if isinstance(kind, type) else []
-    except (NameError, TypeError):  # its annotations are only for type checkers
-        return []
 
 
 def count_parts(value: Any) -> int:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from dynafast.client.typed import conversion, losses, unknown_fields
+from dynafast.client.typed import alterations, conversion, losses, unknown_fields
 from dynafast.client.typed.formats import Format
 from dynafast.client.typed.unknown_fields import Part
 
@@ -14,8 +14,10 @@ class TypedJson(Format[Any]):
     """Converts between the values of one type and JSON. Raises `TypeError` if the type has no JSON form."""
 
     def __init__(self, kind: Any) -> None:
-        super().__init__(self.encode, conversion.reader(kind))
+        self._read = conversion.reader(kind)
+        super().__init__(self.encode, conversion.stored_reader(kind, self._read))
         self._kind = kind
+        self._find_suspect = alterations.screening(kind).find_loss
         self._find_loss = losses.comparison(kind).find_loss
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -38,7 +40,11 @@ class TypedJson(Format[Any]):
     def _fault(self, value: Any, data: bytes) -> str | None:
         """Say why *data* does not decode, or what it loses of *value*; None: it can be stored."""
         try:
-            loss = self._find_loss(value, self.decode(data))
+            decoded = self._read(data)
+            if self._find_suspect(value, decoded) is None:
+                return None
+            decoded = self._read(data)  # the comparison may have consumed an iterator
+            loss = self._find_loss(value, decoded) or alterations.find(self._kind, value, decoded, self._find_suspect)
         except conversion.MISFITS as error:
             return str(error)
         if loss is None:
