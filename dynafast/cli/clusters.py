@@ -2,7 +2,7 @@
 
 The last value names the cluster, so that a user can override the address that a wrapper script passes. An earlier
 address is used only if it belongs to the same cluster. While the last one is down, the proof of that is that the
-earlier node lists it as a member.
+earlier node lists it as a member, or else as a former member.
 """
 
 import socket
@@ -23,10 +23,17 @@ STRAGGLER_S = 0.5
 
 
 class _Response(NamedTuple):
-    """The id of a node's cluster, and whether that is known to be the cluster that the last value names."""
+    """What a node says of its cluster.
+
+    Attributes:
+        cluster: its id.
+        is_named: the last value has the address of a member.
+        was_named: it has that of a former member. This counts last, since another cluster may have the address now.
+    """
 
     cluster: bytes
     is_named: bool
+    was_named: bool
 
 
 _Responses = dict[str, _Response | DynafastError]
@@ -52,7 +59,7 @@ def choose_nodes(
         read_only: whether the command changes nothing, so that it may fall back on any cluster that responds.
 
     Raises:
-        NotReachedError: *last* is down, and no cluster lists it as a member.
+        NotReachedError: *last* is down, and no cluster lists it as a present or former member.
     """
     responses = _survey(earlier, last, connect, timeout)
     up = {address: found for address, found in responses.items() if isinstance(found, _Response)}
@@ -61,6 +68,8 @@ def choose_nodes(
     if not clusters:
         if not up or not all(_is_down(responses[address]) for address in last):
             raise next(error for error in responses.values() if isinstance(error, DynafastError))
+        clusters = {found.cluster for found in up.values() if found.was_named}
+    if not clusters:
         doubt = f"the last {option}, {','.join(last)}, does not respond, and is no member according to {','.join(up)}"
         if not read_only:
             raise NotReachedError(f"{doubt}. Nothing was changed. For nodes of one cluster, use commas in one {option}")
@@ -92,8 +101,9 @@ def _survey(
         try:
             with connect(address) as client:
                 ring = client.ring(at=address)
-            is_named = address in last or _overlap(last, [node["address"] for node in ring["nodes"]])
-            arrivals.put((address, _Response(ring["cluster"], is_named)))
+                is_named = address in last or _overlap(last, [node["address"] for node in ring["nodes"]])
+                was_named = not is_named and _overlap(last, _former_addresses(client, address))
+            arrivals.put((address, _Response(ring["cluster"], is_named, was_named)))
         except DynafastError as error:
             arrivals.put((address, error))
 
@@ -108,6 +118,13 @@ def _survey(
             if isinstance(found, _Response) and found.is_named:
                 deadline = min(deadline, time.monotonic() + STRAGGLER_S)
     return responses
+
+
+def _former_addresses(client: Client, address: str) -> list[str]:
+    """Return the addresses of a cluster's former members. Nodes before release 0.3.0 list none."""
+    with suppress(DynafastError):
+        return list(client.status(at=address).get("former_addresses", []))
+    return []
 
 
 def _overlap(given: Sequence[str], members: Sequence[str]) -> bool:

@@ -102,6 +102,19 @@ def test_while_it_is_down_the_cluster_that_lists_it_serves(run, node, other, dow
     assert "different clusters" in run("put", "key", "value", *options).err
 
 
+def test_a_former_members_address_names_its_cluster_unless_another_has_it_now(run, node, other, down):
+    node.statuses = [node.statuses[0] | {"former_addresses": [down, other.address]}]
+
+    def written_to(key, last):
+        assert run("put", key, "value", "--at", node.address, "--at", other.address, "--at", last).status == 0
+        return [one for one in (node, other) if run("get", key, "--at", one.address).status == 0]
+
+    assert written_to("a", down) == [node]
+    assert written_to("b", other.address) == [other]
+    other.peers = [other.address, down]
+    assert written_to("c", down) == [other]
+
+
 @pytest.mark.parametrize("words", ["delete key", "leave n1", "compact", "demote --yes", "mirror --to 127.0.0.1:1"])
 def test_if_none_lists_it_only_reads_are_served(run, node, down, words):
     run("put", "key", "value")

@@ -128,12 +128,17 @@ class StatusAnswers(BackgroundTask):
             },
             "node": self.cluster.own.name,
             "members": self._members(),
+            "former_addresses": self._former_addresses(),
             "requests": self.runner.requests.shown_figures(),
             **self.runner.figures(),
         }
         if options == {"config": True}:
             answer["config"] = self.runner.settings
         connection.reply(id, answer)
+
+    def _former_addresses(self) -> list[str]:
+        """Return the addresses of the nodes that have left or were removed."""
+        return sorted({entry.address for entry in self.cluster.membership.entries.values() if not entry.member})
 
     def _members(self) -> list[dict[str, object]]:
         cluster = self.cluster
