@@ -9,6 +9,7 @@ from dynafast.protocol import Op
 _RETRY = "Retry when more nodes are up"
 _STALE = "the read may then miss acknowledged writes"
 _UNSEEN = "until the other replicas have the write, reads may miss it"
+_DEGRADE = ". To lower the quorum only during an outage, pass degrade=True"
 
 
 def lacks_own_replica(message: str) -> bool:
@@ -29,12 +30,14 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
         return first
     if lacks_own_replica(str(error)) and not options.get(names[1]):
         return f"{first}: none of the key's own replicas can be reached"
+    can_degrade = op != Op.SCAN and (reachable > 0 or (op == Op.PUT and error._lacks("primaries")))
+    degrade = _DEGRADE if can_degrade else ""
     if error._lacks("primaries") and op != Op.RANGE:
         remedy = f"pass {names[1]}={reachable}" if reachable else f"do without {names[1]}"
-        return f"{first}, or {remedy}: {cost}"
+        return f"{first}, or {remedy}: {cost}{degrade}"
     if error._lacks("synced"):
         remedy = f"pass dw={reachable}" if reachable else "do without dw"
-        return f"{first}, or {remedy}: a power cut may then lose the write"
+        return f"{first}, or {remedy}: a power cut may then lose the write{degrade}"
     remedies = []
     if reachable:
         lower = [name for name in names if options.get(name, needed if name == names[0] else 0) > reachable]
@@ -43,7 +46,12 @@ def advice(error: UnavailableError, op: int, options: Mapping[str, Any]) -> str:
             cost += f", and it is lost if {'one disk fails' if reachable == 1 else f'{reachable} disks fail'}"
     if options.get("sloppy") is False:
         remedies.append("sloppy=True (if a node is up that is no replica of the key)")
-    return f"{first}, or pass {' or '.join(remedies)}: {cost}" if remedies else first
+    return f"{first}, or pass {' or '.join(remedies)}: {cost}{degrade}" if remedies else first
+
+
+def without_degrade(text: str) -> str:
+    """Return an error's text or advice for a caller who cannot use the option ``degrade``."""
+    return text.replace(_DEGRADE, "")
 
 
 def no_feed(name: str) -> str:

@@ -194,7 +194,10 @@ class ConflictError(DynafastError):
     item: str | None = None
 
     def __init__(self, values: Sequence[Any]) -> None:
-        super().__init__(f"{len(values)} concurrent versions: pass a resolver, or resolve .values yourself")
+        super().__init__(
+            f"{len(values)} concurrent versions: pass a resolver, or resolve .values yourself. "
+            "To replace a value instead of adding a version, put it with overwrite=True, or with the context of a get"
+        )
         self.values = list(values)
 
     def about(self, key: bytes, item: bytes | None = None) -> "ConflictError":

@@ -26,13 +26,13 @@ from dynafast.wording import key_text
 __all__ = ["instrument", "uninstrument"]
 
 # What the names of spans begin with -> the classes, and their methods. Other methods, and typed views, call these.
-_MAP_METHODS = "get put delete update range page put_many delete_many delete_range"
+_MAP_METHODS = "get put delete update range page put_many delete_many delete_range _pop"
 _TRACED: dict[str, tuple[tuple[type, ...], str]] = {
     "": (
         (blocking.Client, aio.AsyncClient),
         "get put delete update touch get_many put_many delete_many scan pages scan_items",
     ),
-    "atomic.": ((Atomic, AsyncAtomic), "get put delete update increment expire lock scan items scan_items"),
+    "atomic.": ((Atomic, AsyncAtomic), "get get_many put delete update increment expire lock scan items scan_items"),
     "map.": ((maps.SortedMap, async_maps.AsyncSortedMap), f"{_MAP_METHODS} touch renew"),
     "atomic.map.": ((maps.AtomicSortedMap, async_maps.AsyncAtomicSortedMap), f"{_MAP_METHODS} increment expire renew"),
 }
@@ -59,7 +59,7 @@ def instrument(*, tracer_provider: trace.TracerProvider | None = None, keys: boo
                 _undo.callback(
                     partial(setattr, cls, name, method) if name in vars(cls) else partial(delattr, cls, name)
                 )
-                setattr(cls, name, _traced(method, start + name, tracer, keys=keys))
+                setattr(cls, name, _traced(method, start + name.lstrip("_"), tracer, keys=keys))
 
 
 def uninstrument() -> None:

@@ -18,6 +18,7 @@ from typing import cast
 import click
 
 from dynafast import __version__
+from dynafast.advice import without_degrade
 from dynafast.cli.output import JSON, print_json
 from dynafast.cli.passwords import without_passwords
 from dynafast.errors import (
@@ -192,6 +193,7 @@ def _advice_with_flags(advice: str, command: str | None) -> str:
     """Reword the client's advice, which names Python's arguments. Only a few commands take quorums."""
     if command not in ("get", "put", "delete", "items"):
         return advice.partition(", or ")[0]
+    advice = without_degrade(advice).replace("overwrite=True", "--overwrite")
     return re.sub(r"\b([pd]?[rw])=", r"--\1 ", advice).replace("sloppy=True", "--sloppy")
 
 

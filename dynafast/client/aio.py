@@ -24,7 +24,7 @@ from dynafast.client.paging import AsyncRuns, async_entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.streams import AsyncLifecycle, Streams
-from dynafast.client.typed.aio import AsyncTypedView
+from dynafast.client.typed.aio import AsyncOverwritingView, AsyncTypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
 from dynafast.errors import DynafastError
@@ -539,6 +539,7 @@ class AsyncClient(AsyncLifecycle):
         codec: type[_T] | Codec[_T],
         *,
         resolver: Callable[[list[_T]], _T] | None = None,
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[_T]: ...
     @overload
@@ -548,6 +549,7 @@ class AsyncClient(AsyncLifecycle):
         codec: type[_T] | Codec[_T],
         *,
         resolver: Callable[[Iterable[Any]], Any],
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[_T]: ...
     @overload
@@ -557,6 +559,7 @@ class AsyncClient(AsyncLifecycle):
         codec: UnionType | None = None,
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[Any]: ...
     def typed(
@@ -565,6 +568,7 @@ class AsyncClient(AsyncLifecycle):
         codec: type[Any] | UnionType | Codec[Any] | None = None,
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[Any]:
         """Return a view of the keys that begin with *prefix*, with text keys and decoded values. This sends no request.
@@ -576,11 +580,13 @@ class AsyncClient(AsyncLifecycle):
                 ``(encode, decode)``. The first turns a value into bytes or text, and the second bytes into a value.
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.
+            overwrite: the default for the view's puts that have no context, and for its sorted maps.
             defaults: *r*, *w*, *pr*, *pw*, *dw*, *sloppy* and *degrade* for the view's calls, instead of the client's.
         """
         check_names("typed()", defaults, Quorums)
         coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec), resolver, self._resolver)
-        return AsyncTypedView(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
+        view = AsyncOverwritingView if overwrite else AsyncTypedView
+        return view(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
 
     def _tuned(self, defaults: Defaults, resolver: Resolver | None) -> Self:
         """Return a client that shares this one's connections, but has other defaults and another resolver."""

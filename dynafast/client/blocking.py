@@ -25,7 +25,7 @@ from dynafast.client.paging import Runs, entries
 from dynafast.client.results import GetResult, PutResult, Resolver, Restored, Version
 from dynafast.client.secure import SCHEME, Token, read_addresses
 from dynafast.client.sockets import Lifecycle, Sockets
-from dynafast.client.typed.blocking import TypedView
+from dynafast.client.typed.blocking import OverwritingView, TypedView
 from dynafast.client.typed.codecs import Codec, as_codec
 from dynafast.client.typed.values import Coder
 from dynafast.errors import DynafastError
@@ -535,6 +535,7 @@ class Client(Lifecycle):
         codec: type[_T] | Codec[_T],
         *,
         resolver: Callable[[list[_T]], _T] | None = None,
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
     @overload
@@ -544,6 +545,7 @@ class Client(Lifecycle):
         codec: type[_T] | Codec[_T],
         *,
         resolver: Callable[[Iterable[Any]], Any],
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
     @overload
@@ -553,6 +555,7 @@ class Client(Lifecycle):
         codec: UnionType | None = None,
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[Any]: ...
     def typed(
@@ -561,6 +564,7 @@ class Client(Lifecycle):
         codec: type[Any] | UnionType | Codec[Any] | None = None,
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
+        overwrite: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[Any]:
         """Return a view of the keys that begin with *prefix*, with text keys and decoded values. This sends no request.
@@ -572,11 +576,13 @@ class Client(Lifecycle):
                 ``(encode, decode)``. The first turns a value into bytes or text, and the second bytes into a value.
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.
+            overwrite: the default for the view's puts that have no context, and for its sorted maps.
             defaults: *r*, *w*, *pr*, *pw*, *dw*, *sloppy* and *degrade* for the view's calls, instead of the client's.
         """
         check_names("typed()", defaults, Quorums)
         coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec), resolver, self._resolver)
-        return TypedView(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
+        view = OverwritingView if overwrite else TypedView
+        return view(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
 
     def _tuned(self, defaults: Defaults, resolver: Resolver | None) -> Self:
         """Return a client that shares this one's connections, but has other defaults and another resolver."""

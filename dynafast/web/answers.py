@@ -9,6 +9,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, StreamingResponse
 
+from dynafast.advice import without_degrade
 from dynafast.errors import DynafastError, NotReachedError, RequestError, UnavailableError, without_tokens
 from dynafast.protocol import Next, meaning
 
@@ -73,7 +74,7 @@ async def answer_error(_: Request, error: Exception) -> JSONResponse:
         case UnavailableError():  # without its advice: HTTP takes no quorums
             return problem(error.code, error.args[0], error.details)
         case RequestError():
-            return problem(error.code, str(error), error.details)
+            return problem(error.code, without_degrade(str(error)), error.details)
         case NotReachedError():
             return problem("not-reached", str(error))
         case DynafastError():

@@ -14,6 +14,7 @@ from dynafast import (
     BadRequestError,
     Client,
     ConflictError,
+    DecodeError,
     RefusedError,
     SortedMap,
     TooLargeError,
@@ -296,3 +297,38 @@ def test_increment_with_keep_ttl_sets_the_expiry_of_a_new_key_only(client, key):
         wait_until(lambda counters=counters: not counters.get(name), "the counter expires")
         assert counters.increment(name, ttl=7200, keep_ttl=True) == 1
         assert counters.get(name).expires > expires + 3000
+
+
+def test_pop_and_clear_work_as_on_a_dict(items: Map) -> None:
+    items.put_many({"a": "", "b": "2", "c": "3"})
+    assert (items.pop("a", timeout=20), items.pop("a", None), items.pop("a", 7)) == (b"", None, 7)
+    with pytest.raises(KeyError, match="'a'"):
+        items.pop("a")
+    with pytest.raises(TypeError, match="no option 'prefix'"):
+        items.clear(prefix="b")
+    assert (items.clear(), items.clear(), list(items)) == (2, 0, [])
+
+
+@pytest.mark.parametrize(
+    ("kind", "popped", "left"), [("ordinary", "old", ["new"]), ("overwrite", "old", []), ("atomic", "new", [])]
+)
+def test_a_write_in_the_middle_of_a_pop(client: Client, key: bytes, kind: str, popped: str, left: list[str]) -> None:
+    def decode(data: bytes) -> str:
+        if data == b"old":
+            items["job"] = "new"
+        return data.decode()
+
+    view = client.typed(key, (str.encode, decode), overwrite=kind == "overwrite")
+    items = (view.atomic if kind == "atomic" else view).sorted_map("jobs")
+    items["job"] = "old"
+    assert (items.pop("job"), list(items.values())) == (popped, left)
+
+
+def test_pop_leaves_what_it_cannot_return(client: Client, key: bytes) -> None:
+    raw, typed = client.sorted_map(key), client.typed(key).sorted_map("")
+    raw.put_many([("twice", "1"), ("twice", "2"), ("bad", "{"), ("none", "null")])
+    with pytest.raises(ConflictError, match="item 'twice'"):
+        raw.pop("twice")
+    with pytest.raises(DecodeError):
+        typed.pop("bad", None)
+    assert (typed.pop("none", 7), list(typed), typed.clear()) == (None, ["bad", "twice"], 2)

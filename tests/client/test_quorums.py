@@ -4,6 +4,7 @@ import asyncio
 import pickle
 import re
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -102,6 +103,22 @@ def test_the_advice_works(survivor: Cluster, call: Any, options: dict[str, int],
         with pytest.raises(UnavailableError, match=f"reachable 1.*are up, or pass {remedy}: .* (miss|lose)"):
             call(client, **options)
         call(client, **options | {name: int(count) for name, count in re.findall(r"(\w+)=(\d)", remedy)})
+
+
+def test_degrade_is_suggested_where_it_helps(survivor: Cluster) -> None:
+    with survivor.client() as client:
+        items = client.sorted_map("k")
+        for call in (partial(client.get, "k"), partial(client.put, "k", "v", w=1, dw=2), items.count):
+            with pytest.raises(UnavailableError, match="pass degrade=True"):
+                call()
+            call(degrade=True)
+        for call in (items.clear, lambda: list(client.scan())):
+            with pytest.raises(UnavailableError) as raised:
+                call()
+            assert "degrade" not in str(raised.value)
+        with pytest.raises(UnavailableError, match="pass overwrite=True"):
+            items.pop("unseen", None, degrade=True)
+        assert items.pop("unseen", None, degrade=True, overwrite=True) is None
 
 
 def test_atomic_keys_and_restores_are_offered_no_lower_quorum(survivor: Cluster) -> None:

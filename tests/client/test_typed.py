@@ -1,6 +1,7 @@
 """Typed views: text keys under a prefix, decoded values, and errors that name the key."""
 
 import asyncio
+import copy
 import json
 import pickle
 from collections.abc import Iterator
@@ -346,3 +347,34 @@ def test_the_asynchronous_view(cluster: Cluster) -> None:
             assert (await carts.clear(), await carts.atomic.clear()) == (1, 1)
 
     asyncio.run(main())
+
+
+def test_overwrite_is_the_default_of_a_view_and_its_maps(client: Client) -> None:
+    view = client.typed("overwriting/", overwrite=True)
+    for target in (view, copy.copy(view), view.sorted_map("m")):
+        target.put("k", 1)
+        context = target.get("k").context
+        target.put("k", 2)
+        assert target.get("k").value == 2
+        target.put_many({"k": 3})
+        target.put("k", 4, context=context)
+        target.put("k", 5, overwrite=False)
+        assert target.get("k").values == [3, 4, 5]
+    for target in (client.typed("overwriting/"), view.sorted_map("m", overwrite=False)):
+        target.put("other", 1)
+        target.put("other", 2)
+        with pytest.raises(ConflictError, match="overwrite=True"):
+            _ = target.get("other").value
+
+
+def test_many_atomic_keys_are_read_at_once(client: Client) -> None:
+    view = client.typed("many-atomic/", User).atomic
+    view.put("7", ADA, ttl=3600)
+    keys = [str(number) for number in range(40)]
+    found = dict(view.get_many(iter(keys)))
+    assert [(key, one.value) for key, one in found.items()] == [(key, ADA if key == "7" else None) for key in keys]
+    assert found["7"].raw == client.atomic.get("many-atomic/7")
+    (_, refused), (_, read) = client.atomic.get_many(["k" * 5000, "many-atomic/7"])
+    assert (refused.code, read) == ("too-large", found["7"].raw)
+    with pytest.raises(TypeError, match="put the key in a list"):
+        list(client.atomic.get_many("key"))

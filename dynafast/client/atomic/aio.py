@@ -1,6 +1,6 @@
 """The methods of atomic keys. `blocking` is generated from this module."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractContextManager, asynccontextmanager
 from datetime import timedelta
 from functools import partial
@@ -9,6 +9,7 @@ from typing import Protocol, TypeVar
 
 from dynafast._ext.client.arguments import check_value
 from dynafast.client.calls import Call, CallSteps
+from dynafast.client.calls.bulk import key_batches
 from dynafast.client.changes import acquire, change, delete, increment, put, read, release, update
 from dynafast.client.maps.aio import AsyncAtomicSortedMap
 from dynafast.client.paging import async_entries
@@ -53,6 +54,17 @@ class AsyncAtomic:
         of two. It locks nothing, and needs the right to write.
         """
         return await self._run(lambda call: read(call, key, timeout, for_update=for_update))
+
+    async def get_many(
+        self, keys: Iterable[bytes | str], *, timeout: float | timedelta | None = None
+    ) -> AsyncIterator[tuple[bytes, AtomicValue | DynafastError]]:
+        """Read many keys, as `Client.get_many` does; yield each with its result, or with the error of its read.
+
+        Each read is linearizable, but together they are not a snapshot.
+        """
+        for batch, _ in key_batches(keys):
+            for entry in await self._run(partial(Call.get_many_atomic, keys=batch, timeout=timeout)):
+                yield entry
 
     async def put(
         self,

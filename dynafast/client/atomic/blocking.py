@@ -1,7 +1,7 @@
 # Generated from aio.py by `make client`. Do not edit.
 """The blocking counterpart of the module `aio`."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import timedelta
 from functools import partial
@@ -10,6 +10,7 @@ from typing import Protocol, TypeVar
 
 from dynafast._ext.client.arguments import check_value
 from dynafast.client.calls import Call, CallSteps
+from dynafast.client.calls.bulk import key_batches
 from dynafast.client.changes import acquire, change, delete, increment, put, read, release, update
 from dynafast.client.maps.blocking import AtomicSortedMap
 from dynafast.client.paging import entries
@@ -54,6 +55,16 @@ class Atomic:
         of two. It locks nothing, and needs the right to write.
         """
         return self._run(lambda call: read(call, key, timeout, for_update=for_update))
+
+    def get_many(
+        self, keys: Iterable[bytes | str], *, timeout: float | timedelta | None = None
+    ) -> Iterator[tuple[bytes, AtomicValue | DynafastError]]:
+        """Read many keys, as `Client.get_many` does; yield each with its result, or with the error of its read.
+
+        Each read is linearizable, but together they are not a snapshot.
+        """
+        for batch, _ in key_batches(keys):
+            yield from self._run(partial(Call.get_many_atomic, keys=batch, timeout=timeout))
 
     def put(
         self,

@@ -45,6 +45,16 @@ class AtomicCalls(BaseCalls):
         self._limit(timeout)
         return self._changed_to((yield from self.reading_for_update(key)))
 
+    def get_many_atomic(
+        self, keys: Sequence[bytes], timeout: float | timedelta | None
+    ) -> Generator[Step, Any, list[tuple[bytes, AtomicValue | DynafastError]]]:
+        """Read several atomic keys at the same time: each with its result, or with the error of its read."""
+        responses = yield from self._try_atomic(keys, timeout)
+        return [
+            (key, found if isinstance(found, DynafastError) else atomic_value(*found[:3]))
+            for key, found in zip(keys, responses, strict=True)
+        ]
+
     def _read_atomic(
         self, keys: Sequence[bytes], timeout: float | timedelta | None, *, collections: bool = False
     ) -> Generator[Step, Any, list[list[Any] | None]]:

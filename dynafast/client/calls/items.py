@@ -8,6 +8,7 @@ from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast._ext.keys import item_key
+from dynafast.advice import without_degrade
 from dynafast.client.calls.atomic import atomic_value
 from dynafast.client.calls.base import BATCH_COUNT, Step
 from dynafast.client.calls.bulk import BulkCalls, key_batches, note_failures
@@ -15,7 +16,7 @@ from dynafast.client.calls.keys import can_touch
 from dynafast.client.calls.misses import unproven_miss
 from dynafast.client.calls.scan import ScanCalls, listed_results
 from dynafast.client.results import GetResult, Page, PutResult, marked_page
-from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError
+from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError, TooLargeError, UnavailableError
 from dynafast.limits import ITEM_KEY_MAX, RANGE_MAX_COUNT
 from dynafast.protocol import Op, is_uint
 
@@ -210,9 +211,13 @@ class ItemCalls(BulkCalls, ScanCalls):
             reads |= {"sloppy": False, "degrade": False}  # an item that the read misses would pass for deleted
             if overwrite:
                 options["overwrite"] = True
-        found, cursor = yield from self.range_page(
-            items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout, **reads
-        )
+        try:
+            found, cursor = yield from self.range_page(
+                items, cursor, start=start, stop=stop, prefix=prefix, limit=BATCH_COUNT, timeout=timeout, **reads
+            )
+        except UnavailableError as error:
+            error.advice = without_degrade(error.advice)
+            raise
         removals = [(item, None if items.atomic else result.context) for item, result in found]
         _raise_first((yield from self._remove(items, removals, options, timeout)))
         return Page([item for item, _ in found], cursor)

@@ -46,5 +46,5 @@ def unproven_miss(found: GetResult) -> UnavailableError | None:
         f"the item was not found, but only {receipt.primaries} of its replicas responded: nothing was deleted",
         {"needed": max(receipt.needed, receipt.primaries + 1), "reachable": receipt.primaries},
     )
-    error.advice = "Retry when more nodes are up, or pass overwrite, or the context of a read that showed the item"
+    error.advice = "Retry when more nodes are up, or pass overwrite=True, or the context of a read that showed the item"
     return error

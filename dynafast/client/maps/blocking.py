@@ -1,12 +1,12 @@
 # Generated from aio.py by `make client`. Do not edit.
 """The blocking counterpart of the module `aio`."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar, Unpack
+from typing import Any, Generic, TypeVar, Unpack, overload
 
-from dynafast._ext.client.arguments import check_value, ttl_ms
+from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
 from dynafast.client import changes
 from dynafast.client.calls import Call
 from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches
@@ -25,10 +25,12 @@ from dynafast.client.maps.options import (
     UpdateOptions,
     check_names,
 )
+from dynafast.client.maps.pops import NoDefault, pop_atomic, pop_ordinary, popped
 from dynafast.client.paging import Runs, entries
 from dynafast.client.results import AtomicValue, GetResult, Page, PutResult
 from dynafast.errors import BadRequestError, ConflictError, DynafastError
 
+_Default = TypeVar("_Default")
 _Found = TypeVar("_Found", GetResult, AtomicValue)
 
 
@@ -140,6 +142,32 @@ class BaseMap(Operators[bytes, bytes, bytes | str], Generic[_Found]):
         check_names("delete_range()", options, DeleteRangeOptions)
         options.setdefault("overwrite", self._overwrite)
         return length(entries(self._run, lambda call, cursor: call.delete_page(self._items, cursor, **options)))
+
+    def clear(self, **options: Unpack[DeleteOptions]) -> int:
+        """Delete all items, as `delete_range` does without bounds. Return how many were deleted."""
+        check_names("clear()", options, DeleteOptions)
+        return self.delete_range(**options)
+
+    @overload
+    def pop(self, item: bytes | str, **options: Unpack[DeleteOptions]) -> bytes: ...
+    @overload
+    def pop(self, item: bytes | str, default: _Default, **options: Unpack[DeleteOptions]) -> bytes | _Default: ...
+    def pop(self, item: bytes | str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[DeleteOptions]) -> Any:
+        """Delete an item and return its value. If it has none, return *default*, or without one raise `KeyError`.
+
+        Of concurrent calls, only one gets the value of an atomic item, but several may get that of an ordinary one.
+        An item whose siblings cannot be resolved stays. The options are those of `delete_many`.
+        """
+        name = as_bytes(item, "the name of an item")
+        return popped(self._pop(name, partial(self._value, name), options), item, default)
+
+    def _pop(self, item: bytes, value_of: Callable[[_Found], Any], options: Mapping[str, Any]) -> list[Any]:
+        check_names("pop()", options, Timeout if self._atomic else DeleteOptions)
+        key = self._items.wire_key(item)
+        if self._atomic:
+            return self._run(lambda call: pop_atomic(call, key, value_of, **options))
+        options = {"overwrite": self._overwrite, **options}
+        return self._run(lambda call: pop_ordinary(call, key, value_of, **options))
 
     def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed.

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar, Unpack, cast
+from typing import Any, Generic, TypeVar, Unpack, cast, overload
 
 from dynafast._ext.keys import items_prefix
 from dynafast.client.calls import Call
@@ -26,12 +26,14 @@ from dynafast.client.maps.options import (
     UpdateOptions,
     check_names,
 )
+from dynafast.client.maps.pops import NoDefault, popped
 from dynafast.client.paging import async_entries
 from dynafast.client.results import Page, PutResult, Resolver, marked_page
 from dynafast.client.typed.values import Coder, TypedAtomicValue, TypedChange, TypedResult
 from dynafast.errors import BadRequestError, DynafastError
 
 _T = TypeVar("_T")
+_Default = TypeVar("_Default")
 _Found = TypeVar("_Found")
 
 
@@ -93,10 +95,14 @@ class _Keys(_View[_T]):
 class _Bulk(_View[_T]):
     """Bulk writes: of ordinary keys, and of items of either kind."""
 
+    _overwrite = False  # a view's default. That of a map is in the map that it wraps
+
     async def put_many(
         self, pairs: Mapping[str, _T] | Iterable[tuple[str, _T]], **options: Unpack[PutOptions]
     ) -> dict[str, DynafastError]:
         """Write a mapping, or (key, value) pairs. Return the error of each key that failed."""
+        if self._overwrite:
+            options.setdefault("overwrite", True)
         return self._coder.failures(await self._raw.put_many(map(self._coder.encode_pair, each_pair(pairs)), **options))
 
     async def delete_many(self, keys: Iterable[str], **options: Unpack[ChangeOptions]) -> dict[str, DynafastError]:
@@ -116,6 +122,8 @@ class _Ordinary(_Bulk[_T]):
         self, key: str, value: _T, *, context: bytes | None = None, **options: Unpack[PutOptions]
     ) -> PutResult:
         """Write a value. Without *context* or *overwrite*, the key keeps its other values as siblings."""
+        if self._overwrite and context is None:
+            options.setdefault("overwrite", True)
         stored, data = self._coder.stored(key), self._coder.encode(value)
         return cast("PutResult", await self._raw.put(stored, data, context=context, **options))
 
@@ -229,6 +237,23 @@ class _Map(_Bulk[_T], AsyncOperators[str, _T, _T], Generic[_T, _Found]):
         """Delete the items within *start*, *stop* and *prefix*, or else all items. Return how many were deleted."""
         return int(await self._raw.delete_range(**options))
 
+    async def clear(self, **options: Unpack[DeleteOptions]) -> int:
+        """Delete all items. Return how many were deleted."""
+        return int(await self._raw.clear(**options))
+
+    @overload
+    async def pop(self, key: str, **options: Unpack[DeleteOptions]) -> _T: ...
+    @overload
+    async def pop(self, key: str, default: _Default, **options: Unpack[DeleteOptions]) -> _T | _Default: ...
+    async def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[DeleteOptions]) -> Any:
+        """Delete an item and return its value, as `BaseMap.pop` does. An item that does not decode stays."""
+        name = self._coder.stored(key)
+
+        def value_of(found: object) -> object:
+            return cast("Any", self._result(self._coder, name, found)).value
+
+        return popped(await self._raw._pop(name, value_of, options), key, default)
+
     async def renew(self, ttl: float | timedelta | None = None, **options: Unpack[ChangeOptions]) -> int:
         """Let all items expire *ttl* from now; None: after the map's own *ttl*. Return how many were renewed."""
         return int(await self._raw._renew(ttl, options, self._renew_item))
@@ -267,6 +292,14 @@ class AsyncTypedAtomic(_Atomic[_T], _Keys[_T]):
     async def clear(self, prefix: str = "", **options: Unpack[Timeout]) -> int:
         """Delete atomic keys and items as `TypedView.clear` deletes ordinary ones, even locks that are held."""
         return await self._clear(prefix, options)
+
+    async def get_many(
+        self, keys: Iterable[str], **options: Unpack[Timeout]
+    ) -> AsyncIterator[tuple[str, TypedAtomicValue[_T] | DynafastError]]:
+        """Read many keys; yield each with its result, or with the error of its read."""
+        async for key, found in self._raw.get_many(self._coder.all_stored(keys), **options):
+            result = found if isinstance(found, DynafastError) else TypedAtomicValue(self._coder, key, found)
+            yield self._coder.shown(key), result
 
     def items(self, prefix: str = "", **options: Unpack[Timeout]) -> AsyncIterator[tuple[str, TypedAtomicValue[_T]]]:
         """Yield the atomic keys that begin with *prefix*, unsorted, each with what `get` returns for it."""
@@ -347,7 +380,10 @@ class AsyncTypedView(_Ordinary[_T], _Keys[_T]):
     def sorted_map(
         self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = False
     ) -> AsyncTypedMap[_T]:
-        """Return the ordinary items of *key* as a sorted map, with the defaults that `Client.sorted_map` takes."""
+        """Return the ordinary items of *key* as a sorted map, with the defaults that `Client.sorted_map` takes.
+
+        If the view has *overwrite*, that is the default here too.
+        """
         return AsyncTypedMap(*self._items_of(key, ttl=ttl, overwrite=overwrite))
 
     def scan_items(
@@ -355,3 +391,15 @@ class AsyncTypedView(_Ordinary[_T], _Keys[_T]):
     ) -> AsyncIterator[tuple[str, str, TypedResult[_T]]]:
         """Yield the ordinary items of all keys that begin with *prefix*: key, name, and what a `get` would return."""
         return self._scan_items(TypedResult, prefix, options)
+
+
+class AsyncOverwritingView(AsyncTypedView[_T]):
+    """A `TypedView` whose puts and maps have *overwrite* by default."""
+
+    _overwrite = True
+
+    def sorted_map(
+        self, key: str, *, ttl: float | timedelta | None = None, overwrite: bool = True
+    ) -> AsyncTypedMap[_T]:
+        """See `TypedView.sorted_map`."""
+        return super().sorted_map(key, ttl=ttl, overwrite=overwrite)
