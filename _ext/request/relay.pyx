@@ -247,7 +247,7 @@ cdef class Relay(Forward):
 
     cdef int begin(self) except -1:
         """Ask the next replica. If none can be asked, coordinate the request here, or refuse it with sloppy=false."""
-        if self.next() or self.asked:
+        if self.next() or _expects_response(self):
             return 0
         if not self.options.strict:
             return self.take_over()
@@ -273,7 +273,7 @@ cdef class Relay(Forward):
         if op == ERROR and fields == 5 and isinstance(message[2], str):
             if message[2] in _ASK_ANOTHER:
                 self.asked.remove(who)
-                if self.next() or self.asked:
+                if self.next() or _expects_response(self):
                     return 0
                 if not self.options.strict:
                     return self.take_over()
@@ -306,9 +306,7 @@ cdef class Relay(Forward):
         return self.begin()
 
     cdef int suspected(self, Peer who) except -1:
-        if who in self.asked and not self.next():
-            return self.gone(who)
-        return 0
+        return self.begin() if who in self.asked else 0
 
     cdef int expired(self) except -1:
         cdef RequestTable table = self.table
@@ -318,3 +316,12 @@ cdef class Relay(Forward):
             return 0
         return self.fail("timeout", f"needed {self.need} replicas, none responded in time",
                          {"needed": self.need, "answered": 0})
+
+
+cdef bint _expects_response(Relay relay) except -1:
+    """Whether a replica that was asked is worth waiting for. If all are suspected, this node may be cut off."""
+    cdef Peer peer
+    for peer in relay.asked:
+        if not peer.suspected:
+            return True
+    return False
