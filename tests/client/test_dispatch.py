@@ -51,8 +51,13 @@ def test_calls_of_one_turn_leave_in_one_send(backend, monkeypatch):
 
 
 def test_calls_cost_no_task_and_no_timer(monkeypatch):
+    """The clocks stand still, because the shared alarm is set again whenever it has rung."""
+    monkeypatch.setattr("dynafast.client.aio.monotonic_s", lambda: 100.0)
+
     async def main():
         loop, made = asyncio.get_running_loop(), []
+
+        monkeypatch.setattr(loop, "time", lambda: 100.0)
 
         def counted(function, *arguments, **options):
             made.append(function)
@@ -64,7 +69,7 @@ def test_calls_cost_no_task_and_no_timer(monkeypatch):
                 monkeypatch.setattr(loop, name, partial(counted, getattr(loop, name)))
             for _ in range(100):
                 await client.get(b"k")
-            assert len(made) < 5  # the alarm is set again every few seconds
+            assert made == []
 
     with Server() as server:
         asyncio.run(main())

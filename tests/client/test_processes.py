@@ -112,7 +112,9 @@ def test_fork_amid_the_calls_of_other_threads_disturbs_nobody(children: Children
         try:
             for _ in range(20):
                 children.fork(lambda: read_all(client, keys[:3]))
-            children.join()
+                # The fake node is a thread of this process, and a fork holds the GIL. So a series of forks would keep
+                # the node from accepting the earlier children, for seconds if the process is large and the machine busy.
+                children.join()
         finally:
             over.set()
         for call in calls:
