@@ -1,8 +1,11 @@
 """What holds for the whole suite."""
 
+import gc
 import signal
 
 from hypothesis import HealthCheck, settings
+
+from tests import suites
 
 # No limits on wall-clock time: a shared machine can pause at any moment.
 settings.register_profile("suite", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
@@ -12,3 +15,27 @@ settings.load_profile("suite")
 # that; `nohup` does so with SIGHUP. The tests interrupt and hang up processes, wherever the suite itself was started.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
+
+# By default, the collector spends much of a run on walking the modules and tests, which stay until the end anyway.
+gc.set_threshold(20_000)
+
+
+def pytest_collection_finish():
+    gc.collect()
+    gc.freeze()
+
+
+def pytest_addoption(parser):
+    parser.addoption("--suite", choices=["quick", "slow"], help="only the tests of `make test`, or only the others")
+
+
+def pytest_ignore_collect(collection_path, config):
+    """The quick suite does not even import the slow files, which need more packages."""
+    if config.option.suite == "quick" and not suites.has_quick_tests(collection_path):
+        return True
+    return None
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.option.suite is not None:
+        items[:] = [item for item in items if suites.suite_of(item) == config.option.suite]

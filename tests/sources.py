@@ -8,13 +8,17 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 
 
-@cache
 def python_nodes(path: Path) -> list[ast.AST]:
     return list(ast.walk(ast.parse(path.read_text())))
 
 
-def python_imports(path: Path) -> Iterator[str]:
+@cache
+def python_imports(path: Path) -> tuple[str, ...]:
     """Every module that a file imports anywhere, for types too."""
+    return tuple(_imports(path))
+
+
+def _imports(path: Path) -> Iterator[str]:
     for node in python_nodes(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)

@@ -16,6 +16,8 @@ from dynafast import AsyncClient, BadContextError, Client, UnavailableError, lww
 from dynafast.testing import Cluster, dynafast_cluster  # noqa: F401 - the fixture, also where no plugin is installed
 from tests.cluster.load import eventually
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:

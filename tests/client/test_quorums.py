@@ -28,7 +28,6 @@ def sent(server: Server) -> list[dict[str, Any]]:
 
 def test_every_default_is_sent_and_a_call_wins_over_its_view_and_a_view_over_its_client() -> None:
     with Server() as server, Client(server.addresses, **DEFAULTS) as client, pickle.loads(pickle.dumps(client)) as copy:
-        server[0].hello = {"formats": [1, 4]}  # so that it takes items
         for owner in (client, copy, client.typed("v/"), client.sorted_map("m"), copy.typed("v/").sorted_map("m")):
             for delete in (lambda keys: keys.delete("k"), lambda keys: keys.delete_many(["k"])):
                 owner.put("k", "1")

@@ -4,7 +4,6 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dynafast.access import NOBODY, Level, Pass
-from dynafast.core.cluster.formats import Stage
 from dynafast.errors import AccessDeniedError
 from dynafast.protocol import Op, Role
 from tests.core.harness import Cluster, Pipe
@@ -54,7 +53,7 @@ class Caller(NamedTuple):
 
 def connect(caller: Caller) -> Pipe:
     keys = Issued(token=made(caller.level or Level.ADMIN, prefix=caller.prefix))
-    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1, keys=keys, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1, keys=keys)
     pipe = Pipe(cluster.members[0])
     if caller.role is Role.CLIENT:
         pipe.connection.caller = NOBODY
@@ -62,6 +61,6 @@ def connect(caller: Caller) -> Pipe:
     else:
         pipe.connection.caller = made(Level.ADMIN)
         of = cluster.facts.cluster if caller.role is Role.PEER else None
-        assert pipe.hello(role="peer", node=b"stranger", generation=1, cluster=of, formats=3)[0] == Op.HELLO
+        assert pipe.hello(role="peer", node=b"stranger", generation=1, cluster=of)[0] == Op.HELLO
     pipe.connection.level = caller.level
     return pipe

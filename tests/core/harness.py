@@ -1,30 +1,41 @@
 """A few nodes of the core in one process: memory stores, byte pipes for connections, virtual time, seeded randomness.
 
 Drives nodes as a shell does, and only so. Frames are delivered in whatever pieces a test asks for.
+
+A cluster starts in the current format, and already formed. While a test waits, the time in which servers would sleep is
+skipped.
 """
 
 import random
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
+from functools import cache
 from typing import Any
 
 import cbor2
 
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.cluster.formats import Stage, save_stage
+from dynafast.core.cluster import placement
+from dynafast.core.cluster.formats import NEWEST_STAGE, Stage, save_stage
 from dynafast.core.cluster.identity import ClusterFacts, Identity, load_entries, save
 from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.members.access import Keys
+from dynafast.core.members.handover import Tenure
 from dynafast.core.node import Node
 from dynafast.core.redis.service import ScriptRunner
 from dynafast.protocol import Op, Status
+from dynafast.shell.sleeping import IDLE_NS, TICK_NS, Sleep
 from dynafast.storage.interface import ON_DISK, Place
 from dynafast.storage.memory import MemoryStore
 
 MS = 1_000_000
 EPOCH_MS = 1_700_000_000_000
+STEP_NS = 5 * MS  # how long a sync or a read of the disk takes
+
+_place = cache(placement.place)
 
 
 class ColdStore(MemoryStore):
@@ -57,6 +68,8 @@ class Pipe:
         self.received += data
 
     def hello(self, **fields: object) -> list[Any]:
+        if fields.get("role") == "peer":
+            fields.setdefault("formats", NEWEST_STAGE.stored)  # None: as a release that knows only format 2
         self.send([Op.HELLO, 0, {"version": 1, "role": "client", **fields}])
         return self.answers()[0]
 
@@ -106,18 +119,46 @@ class Member:
         self.store = store
         self.group = group
         self.node: Node
+        self.sleep: Sleep
+        self.ticked_ns = 0
         self.up = False
         self.flushing = True  # a test may hold flushes back
         self.reading = True  # and reads of the disk
+        self.blocked: set[Connection] = set()  # their sockets are full, so a shell would not resume them
         self.ends: dict[Connection, Callable[[bytes], None]] = {}
         self.events: list[tuple[str, dict[str, object]]] = []
 
     def trace(self, event: str, /, **fields: object) -> None:
         self.events.append((event, fields))
 
+    def next_tick_ns(self) -> int:
+        """Return when a server in this state would tick next."""
+        return self.ticked_ns + (IDLE_NS if self.sleep.is_asleep and not self.sleep.is_disturbed else TICK_NS)
+
+    def next_turn_ns(self) -> int:
+        """Return when it would next have anything to do, if nothing arrived."""
+        node = self.node
+        uses_disk = (self.flushing and node.flush_wanted) or (self.reading and node.reads_wanted)
+        return self.cluster.now_ns if uses_disk or node.has_work or node.computations.waiting else self.next_tick_ns()
+
+    def tick_if_due(self) -> None:
+        if self.cluster.now_ns >= self.next_tick_ns():
+            self.sleep.before_tick()
+            self.node.tick()
+            self.sleep.after_tick()
+            self.ticked_ns = self.cluster.now_ns
+
 
 class Cluster:
-    """Several members under one virtual clock."""
+    """Several members under one virtual clock.
+
+    Attributes:
+        stage: the format in which new members start. Only `tests.core.formats` changes the default.
+        skips_idle_time: False lets every member tick in every step of 5 ms, even while a test waits.
+    """
+
+    stage = NEWEST_STAGE
+    skips_idle_time = True
 
     def __init__(
         self,
@@ -131,11 +172,12 @@ class Cluster:
         group: bool = True,
         cache_bytes: int = DEFAULT_CACHE_BYTES,
         keys: Keys | None = None,
-        stage: Stage = Stage.OLD,
+        stage: Stage | None = None,
         script_runner: ScriptRunner | None = None,
     ) -> None:
         self.script_runner = script_runner
-        self.stage = stage
+        if stage is not None:
+            self.stage = stage
         self.keys = keys
         self.cache_bytes = cache_bytes
         self.delays: dict[tuple[str, str], int] = {}  # (near, far) -> how long frames take, in ns
@@ -152,9 +194,28 @@ class Cluster:
             read_quorum=r,
             write_quorum=w,
         )
-        for number in range(count):
-            self.add(f"n{number}", group=group)
+        self._form([Member(self, f"n{number}", ColdStore(), group=group) for number in range(count)])
+
+    def _form(self, members: list[Member]) -> None:
+        """Start *members* as if they had joined long ago: each knows the others, has its seats, and is a home."""
+        entries = self._seated([self._new_entry(member) for member in members])
+        for member, own in zip(members, entries, strict=True):
+            self._install(member, own, [entry for entry in entries if entry is not own])
+        self.step()
         self.settle()
+        self.settle_homes()
+
+    def _seated(self, entries: list[Entry]) -> list[Entry]:
+        """Return *entries* with the seats that the placement gives them."""
+        partitions, replicas = self.facts.partitions, self.facts.replicas
+        members = tuple(placement.Member(id=it.id, weight=it.weight, zone=it.zone, host=it.host) for it in entries)
+        placed = _place(members, partitions=partitions, replicas=replicas)
+        seats: dict[bytes, list[Seat]] = {entry.id: [] for entry in entries}
+        for partition in range(partitions):
+            row = placed.ring.at(partition)
+            for seat in range(replicas):
+                seats[placed.members[row[seat % len(row)]].id].append(Seat(partition, seat, 1))
+        return [replace(entry, status=Status.UP, seats=pack(seats[entry.id])) for entry in entries]
 
     def add(
         self,
@@ -166,34 +227,38 @@ class Cluster:
         id: bytes | None = None,
         told: list[Any] | None = None,
     ) -> Member:
-        """Start a new member that every earlier one will hear of; the first founds the cluster.
+        """Start a new member, which then joins the cluster.
 
         *told*: the entries that a seed has answered with; None: those that the first member knows.
         """
         member = Member(self, name, ColdStore(), group=group)
-        every = [Seat(p, s, 1) for p in range(self.facts.partitions) for s in range(self.facts.replicas)]
-        own = Entry(
-            id=id or self.rng.randbytes(8),
-            name=name,
-            address=name,
-            weight=weight,
-            zone="z",
-            host=host or name,
-            status=Status.JOINING if self.members else Status.UP,
-            generation=member.store.boot,
-            version=1,
-            incarnation=self.rng.randbytes(INCARNATION_SIZE),
-            seats=b"" if self.members else pack(every),
-        )
         seed = next((other for other in self.members if other.up), None)
         known = [] if seed is None else list(seed.node.cluster.membership.entries.values())
         if told is not None:
             known = [Entry.from_wire(fields) for fields in told]
-        save(member.store, Identity(node=own.id, facts=self.facts), [*known, own])
+        self._install(member, self._new_entry(member, weight=weight, host=host, id=id), known)
+        return member
+
+    def _new_entry(self, member: Member, *, weight: int = 1, host: str | None = None, id: bytes | None = None) -> Entry:
+        return Entry(
+            id=id or self.rng.randbytes(8),
+            name=member.name,
+            address=member.name,
+            weight=weight,
+            zone="z",
+            host=host or member.name,
+            status=Status.JOINING,
+            generation=member.store.boot,
+            version=1,
+            incarnation=self.rng.randbytes(INCARNATION_SIZE),
+            seats=b"",
+        )
+
+    def _install(self, member: Member, own: Entry, others: list[Entry]) -> None:
+        save(member.store, Identity(node=own.id, facts=self.facts), [*others, own])
         save_stage(member.store, self.stage)
         self._boot(member, own)
         self.members.append(member)
-        return member
 
     def _boot(self, member: Member, own: Entry) -> None:
         member.node = Node(
@@ -204,10 +269,12 @@ class Cluster:
             random64=lambda: self.rng.getrandbits(64),
             trace=member.trace,
             settings={},
+            placing=_place,
             cache_bytes=self.cache_bytes,
             keys=self.keys,
             script_runner=self.script_runner,
         )
+        member.sleep = Sleep(member.node)
         member.store.sync()
         member.up = True
 
@@ -270,7 +337,7 @@ class Cluster:
             end = member.ends.get(connection)
             while True:
                 data = connection.take()
-                if not data and connection.full:
+                if not data and connection.full and connection not in member.blocked:
                     connection.resume()
                     data = connection.take()
                 if not data:
@@ -283,9 +350,12 @@ class Cluster:
                 else:
                     connection.drop()
 
-    def step(self) -> None:
-        """One turn of 5 ms for every member: dial, tick, flush."""
-        self.now_ns += 5 * MS
+    def step(self, after_ns: int = STEP_NS, *, all_tick: bool = True) -> None:
+        """Let some time pass, and give every member one turn: tick, dial, read, sync.
+
+        Without *all_tick*, a member ticks only if a server would.
+        """
+        self.now_ns += after_ns
         arrived = [item for item in self.late if item[0] <= self.now_ns]
         self.late = [item for item in self.late if item[0] > self.now_ns]
         for _, member, connection, data in arrived:
@@ -294,7 +364,10 @@ class Cluster:
             if not member.up:
                 continue
             self.enter(member)
-            member.node.tick()
+            if all_tick:
+                member.node.tick()
+            else:
+                member.tick_if_due()
             work = member.node.computations.take()
             if work is not None:
                 work.done(work.run())
@@ -318,15 +391,36 @@ class Cluster:
                 member.node.flushed(member.store.sync())
                 self.pump(member)
 
+    def advance(self, until_ns: int) -> None:
+        """Take the next step when a member or a delayed frame needs one, or else at *until_ns*."""
+        if not self.skips_idle_time:
+            self.step()
+            return
+        due = [until_ns, *(arrival_ns for arrival_ns, *_ in self.late)]
+        due += [member.next_turn_ns() for member in self.members if member.up]
+        self.step(max(STEP_NS, min(due) - self.now_ns), all_tick=False)
+
     def run_until(self, condition: Callable[[], bool], *, limit_ms: int = 20_000) -> None:
         deadline = self.now_ns + limit_ms * MS
         while not condition():
             assert self.now_ns < deadline, "the condition did not come true in time"
-            self.step()
+            self.advance(deadline)
 
     def settle(self) -> None:
         """Run until every live member is up, linked to all others, and every seat is where it should be."""
         self.run_until(self._settled)
+
+    def settle_homes(self) -> None:
+        """Run an idle cluster until no member is in doubt, and no home needs to read a quorum before it writes."""
+        for _ in range(100):
+            if all(
+                member.node.coordinator.certain_until_ns > self.now_ns
+                and set(member.node.coordinator.homes.tenures) <= {Tenure.NONE, Tenure.SETTLED}
+                for member in self.members
+            ):
+                return
+            self.step(IDLE_NS)
+        raise AssertionError("the homes did not settle")
 
     def _settled(self) -> bool:
         live = [member for member in self.members if member.up]

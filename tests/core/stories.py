@@ -38,6 +38,12 @@ def keys_of(cluster: Cluster, *members: Member) -> list[bytes]:
     return list(itertools.islice(found, 10))
 
 
+def keys_at_home(member: Member, count: int) -> list[bytes]:
+    """Keys whose writes *member* coordinates itself, instead of relaying them."""
+    found = (key for i in itertools.count() if holders(member.cluster, key := b"k%d" % i)[0] is member)
+    return list(itertools.islice(found, count))
+
+
 def put(client: Pipe, key: bytes, value: bytes, **options: Any) -> list[Any]:
     answer = client.ask(Op.PUT, key, value, None, xxh3_64_intdigest(key + value).to_bytes(16, "big"), options)
     assert answer[0] == Op.WRITTEN, answer
@@ -95,7 +101,7 @@ def damage(member: Member, key: bytes) -> None:
 def run_ms(cluster: Cluster, duration_ms: int) -> None:
     until_ns = cluster.now_ns + duration_ms * 1_000_000
     while cluster.now_ns < until_ns:
-        cluster.step()
+        cluster.advance(until_ns)
 
 
 def pause(cluster: Cluster, member: Member) -> None:

@@ -4,7 +4,6 @@ import pytest
 
 from dynafast._ext.keys import item_key
 from dynafast.access import Level
-from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import ITEM_PREFIX, Op
 from tests.core.access import Issued, code, encrypted, made
 from tests.core.harness import Cluster, Pipe
@@ -114,7 +113,7 @@ def test_a_scan_names_no_keys_with_another_prefix() -> None:
 
 def test_a_scan_with_a_token_gets_past_the_items_of_other_keys_without_naming_them() -> None:
     keys = Issued(t=made(Level.READ, prefix=b"user:"), w=made(Level.WRITE))
-    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1, keys=keys, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1, partitions=1, keys=keys)
     writer, reader = encrypted(cluster), encrypted(cluster)
     writer.hello(token="w")
     reader.hello(token="t")

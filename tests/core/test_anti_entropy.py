@@ -42,7 +42,7 @@ def test_replicas_that_differ_anyhow_become_byte_identical(seed: int) -> None:
 
 
 def test_a_tombstone_reaches_replicas_that_have_the_value_at_once_and_the_others_after_a_while() -> None:
-    cluster = Cluster(3, seed=1)  # a seed by which the value does not get to the third before
+    cluster = Cluster(3, seed=2)  # a seed by which the third neither gets the value first, nor fetches the tombstone
     key = b"key"
     first, second, third = holders(cluster, key)
     value = record(1)

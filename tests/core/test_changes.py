@@ -382,8 +382,7 @@ def test_a_leave_and_a_removal_at_once_leave_no_fewer_hosts_than_replicas() -> N
         cluster.run_until(partial(all_answered, [first, second]), limit_ms=5_000)
         outcomes = [first.answers()[0][0], second.answers()[0][0]]
         assert outcomes.count(Op.OK) <= 1, outcomes
-        for _ in range(300):
-            cluster.step()
+        run_ms(cluster, 1_500)
         assert hosts(cluster) >= 3
 
 
@@ -397,8 +396,7 @@ def test_two_leaves_at_once_leave_no_fewer_hosts_than_replicas() -> None:
         pipes[1].send([Op.LEAVE, 1, "n3"])
         cluster.run_until(partial(all_answered, pipes), limit_ms=5_000)
         assert [pipe.answers()[0][0] for pipe in pipes].count(Op.OK) <= 1
-        for _ in range(600):
-            cluster.step()
+        run_ms(cluster, 3_000)
         assert hosts(cluster) >= 3
 
 
@@ -407,8 +405,7 @@ def test_a_permit_lapses_when_its_holder_dies() -> None:
     one, two = cluster.members[0].node, cluster.members[1].node
     one.runner.task(Changes)._grant(two.cluster.own.id, "leave", two.cluster.own.id)  # and then it never happens
     assert ask(cluster, 2, Op.LEAVE, "n2")[2] == "change-in-progress"
-    for _ in range(2_100):
-        cluster.step()
+    run_ms(cluster, 10_500)
     assert ask(cluster, 2, Op.LEAVE, "n2")[0] == Op.OK
 
 

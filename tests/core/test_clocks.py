@@ -6,13 +6,9 @@ from dynafast._ext.clock import from_ms, to_ms
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.protocol import Op
 from tests.core.harness import EPOCH_MS, MS, Cluster, Member, Pipe
+from tests.core.stories import run_ms
 
 DAY_MS = 86_400_000
-
-
-def run(cluster: Cluster, ms: int) -> None:
-    for _ in range(ms // 5):
-        cluster.step()
 
 
 def skew(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, **skews_ms: int) -> None:
@@ -34,12 +30,12 @@ def warnings(cluster: Cluster, name: str) -> list[str]:
 def test_a_wrong_clock_is_logged_once_and_shown_at_every_node(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(3)
     skew(cluster, monkeypatch, n2=3 * DAY_MS)
-    run(cluster, 1500)
+    run_ms(cluster, 1500)
     assert warnings(cluster, "n2") == ["the system clock is 3 days ahead of the cluster's time: correct it"]
     clock = cluster.client(2).ask(Op.STATUS, None)[2]["clock"]
     assert clock == {"offset_ms": pytest.approx(3 * DAY_MS, abs=10), "verified": True, "wrong": True}
     skew(cluster, monkeypatch)
-    run(cluster, 1000)
+    run_ms(cluster, 1000)
     assert warnings(cluster, "n2") == []
     assert [event for event, _ in cluster.members[2].events if "clock" in event] == ["clock.wrong", "clock.ok"]
 
@@ -50,10 +46,10 @@ def test_the_workers_of_a_host_have_one_vote(monkeypatch: pytest.MonkeyPatch) ->
         cluster.add(name, host="n0")
     cluster.settle()
     skew(cluster, monkeypatch, n0=DAY_MS, w1=DAY_MS, w2=DAY_MS)
-    run(cluster, 2000)
+    run_ms(cluster, 2000)
     assert days_ahead(cluster) == {0}
     skew(cluster, monkeypatch, n0=DAY_MS, w1=DAY_MS, w2=DAY_MS, n1=DAY_MS)
-    run(cluster, 2000)
+    run_ms(cluster, 2000)
     assert days_ahead(cluster) == {1}
 
 
@@ -63,7 +59,7 @@ def test_peers_of_an_earlier_release_vote_with_their_time(monkeypatch: pytest.Mo
     for member in old:
         told = lambda **_: {"time": from_ms(EPOCH_MS + DAY_MS + cluster.now_ns // MS)}  # noqa: E731
         monkeypatch.setattr(member.node.runner.task(Timekeeper), "report", told)
-        run(cluster, 2000)
+        run_ms(cluster, 2000)
         assert (new.node.coordinator.time > from_ms(EPOCH_MS + DAY_MS)) == (member is old[-1])
 
 
@@ -73,7 +69,7 @@ def test_a_malformed_report_changes_nothing(clock: object) -> None:
     node = cluster.members[0].node
     peer = node.cluster.linked_peers()[0]
     node.runner.task(Timekeeper).hear(peer, {"time": 2**64 - 1, "clock": clock}, cluster.now_ns)
-    run(cluster, 300)
+    run_ms(cluster, 300)
     assert days_ahead(cluster) == {0}
 
 
@@ -81,7 +77,7 @@ def test_an_epoch_from_the_far_future_is_refused() -> None:
     cluster = Cluster(3)
     state = cluster.members[0].node.cluster
     state.follow_round(from_ms(EPOCH_MS + DAY_MS))
-    run(cluster, 50)
+    run_ms(cluster, 50)
     assert state.replica.round == 0
 
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynafast.core.cluster.formats import Stage
 from dynafast.core.repair.sweep import Sweep
 from dynafast.protocol import Op
 from tests.core.cold import turn_cold
@@ -41,7 +40,7 @@ def put_expiring(cluster, key):
 
 
 def with_garbage(write):
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     for key in KEYS:
         write(cluster, key)
     assert counts(cluster) == [len(KEYS)] * 3

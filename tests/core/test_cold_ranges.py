@@ -4,7 +4,6 @@ from unittest.mock import patch
 
 import pytest
 
-from dynafast.core.cluster.formats import Stage
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
 from dynafast.storage.memory import MemoryStore
@@ -17,7 +16,7 @@ from tests.core.stories import put
 
 
 def with_cart(nodes=1):
-    cluster = Cluster(nodes, stage=Stage.ENABLED)
+    cluster = Cluster(nodes)
     client = cluster.client(0)
     put(client, b"hot", b"1")
     write(client, b"cart", b"milk")

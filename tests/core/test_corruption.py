@@ -12,6 +12,7 @@ from dynafast.core.transfer.scheduler import Scheduler
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, CorruptFile, Family, Until, partition_range
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.stories import damage, held, holders, keys_of, okey, put, record, run_ms
 
@@ -142,6 +143,7 @@ def test_a_record_that_is_damaged_again_is_not_replaced_by_the_first_copy_that_c
     run_ms(cluster, 5_000)
     where[0].node.cluster.replica.restore(okey(b"key"), record(1))
     cluster.run_until(lambda: not any(member.node.cluster.replica.damaged for member in where), limit_ms=10_000)
+    cluster.step()  # the next tick notices the repair
     damage(where[1], b"key")
     with pytest.raises(CorruptRecordError):
         held(where[1], b"key")
@@ -151,11 +153,11 @@ def test_a_record_that_is_damaged_again_is_not_replaced_by_the_first_copy_that_c
 def test_a_put_that_is_sent_again_after_its_record_was_healed_is_not_acknowledged_without_its_version() -> None:
     """The others refuse it as of an old round. Before it goes out again, its record is damaged and healed."""
     cluster = Cluster(3)
-    one, *others = cluster.members
+    one, *others = holders(cluster, b"key")
     for other in others:
         other.node.cluster.follow_round(1)
     cluster.run_until(lambda: all(other.node.cluster.replica.round == 1 for other in others))
-    client = cluster.client(0)
+    client = cluster.client(cluster.members.index(one))
     client.send([Op.PUT, 1, b"key", b"value", None, b"1" * 16, {}])
     one.node.cluster.replica.restore(okey(b"key"), record(2))
     cluster.run_until(lambda: bool(client.received))

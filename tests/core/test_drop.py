@@ -12,7 +12,7 @@ from dynafast.core.transfer.take import Take
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Member, Pipe
 from tests.core.load import Load, at_rest
-from tests.core.stories import okey
+from tests.core.stories import okey, run_ms
 
 
 def record(number: int) -> Record:
@@ -65,8 +65,7 @@ def test_nothing_is_dropped_while_a_seat_cannot_be_asked() -> None:
     seated = [member for member in cluster.members if member.node.cluster.view.own[partition]]
     cluster.kill(seated[0])
     holder.node.cluster.replica.merge(okey(key_in(holder, partition)), record(1))  # what was agreed to before is void
-    for _ in range(1_000):
-        cluster.step()
+    run_ms(cluster, 5_000)
     assert holder.node.cluster.replica.mode(partition) == MODE_GIVEN
     cluster.restart(seated[0])
     cluster.run_until(lambda: holder.node.cluster.replica.mode(partition) == MODE_NONE)
@@ -201,8 +200,7 @@ def test_everything_comes_to_rest_after_a_join_and_nothing_is_asked_any_more() -
             call(peer, op, *rest)
 
         member.node.runner.call = counted  # type: ignore[method-assign]
-    for _ in range(2_000):
-        cluster.step()
+    run_ms(cluster, 10_000)
     assert not {Op.GIVE, Op.CLAIM, Op.READ, Op.MERGE, Op.TREE} & set(calls)
 
 

@@ -13,7 +13,7 @@ from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import MS, Cluster, ColdStore
 from tests.core.redis import RedisPipe
-from tests.core.stories import run_ms
+from tests.core.stories import holders, run_ms
 from tests.oracle import resp
 
 both_ports = pytest.mark.parametrize("all_atomic", [True, False], ids=["redis", "resp"])
@@ -108,9 +108,10 @@ def test_the_write_that_discovers_the_fault_is_relayed_too(all_atomic, idle_ms):
 
 def test_a_write_that_a_later_command_has_overtaken_is_not_relayed():
     cluster = Cluster(3)
-    pipe = RedisPipe(cluster.members[0])
+    home = holders(cluster, b"key")[0]
+    pipe = RedisPipe(home)
     assert pipe.ask(b"SET", b"key", b"old") == "OK"
-    break_store(cluster.members[0])
+    break_store(home)
     pipe.send_raw(resp.command(b"SET", b"key", b"new") + resp.command(b"GET", b"key"))
     refusal, value = pipe.wait(2)
     assert "the disk refuses" in str(refusal)
@@ -312,7 +313,7 @@ def test_a_busy_node_begins_fewer_commands_until_it_has_recovered():
         member.node.runner.admission.busy_ns += 100 * MS
         run_ms(cluster, 100)
     assert begun_at_once(pipe) == begun_at_once(RedisPipe(member, all_atomic=True)) == backpressure.WINDOW_MIN < usual
-    run_ms(cluster, 5_500)
+    run_ms(cluster, 6_500)  # five doublings, each at the first tick of an idle node after a second
     assert pipe.connection.window == WINDOW_MAX
 
 

@@ -11,7 +11,6 @@ from dynafast._ext.keys import item_key, position_of
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece
 from dynafast.core.background.conversation import Conversation, Conversations
-from dynafast.core.cluster.formats import Stage
 from dynafast.core.repair.sync import Passed, catch_up, push
 from dynafast.core.transfer.take import Take
 from dynafast.errors import DynafastError
@@ -48,7 +47,7 @@ class Cost:
 @pytest.fixture(scope="module")
 def large() -> Cluster:
     """Three nodes with one large key. Each test leaves the replicas equal."""
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     for member in cluster.members:
         for number in range(ITEMS):
             replica(member).merge(stored(number), record(1))
@@ -168,7 +167,7 @@ def test_expiry_and_garbage_collection_read_the_items_that_go(large: Cluster) ->
 
 
 def test_a_new_node_streams_a_large_key_in_short_steps_and_cuts_it_into_the_same_pieces() -> None:
-    cluster = Cluster(1, stage=Stage.ENABLED)
+    cluster = Cluster(1)
     count = ITEMS // 3
     for number in range(count):
         replica(cluster.members[0]).merge(stored(number), record(1))
@@ -183,7 +182,7 @@ def test_a_new_node_streams_a_large_key_in_short_steps_and_cuts_it_into_the_same
 
 
 def test_a_scan_lists_items_only_on_request_and_refuses_an_old_export() -> None:
-    client = Cluster(3, stage=Stage.ENABLED).client(0)
+    client = Cluster(3).client(0)
     put(client, b"cart", b"value")
     assert len(scanned(client, atomic=True, values=True)) == 1
     items = [item_key(b"cart", b"%04d" % number) for number in range(600)]

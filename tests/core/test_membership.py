@@ -92,7 +92,10 @@ def owners(cluster: Cluster) -> dict[tuple[int, int], list[str]]:
 
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5, 7])
 def test_after_joins_every_seat_has_one_owner_and_every_target_a_seat(count: int) -> None:
-    cluster = Cluster(count)
+    cluster = Cluster(1)
+    for number in range(1, count):
+        cluster.add(f"n{number}")
+    cluster.settle()
     found = owners(cluster)
     assert sorted(found) == list(itertools.product(range(16), range(3)))
     assert all(len(names) == 1 for names in found.values())

@@ -5,8 +5,9 @@ from collections import defaultdict
 import pytest
 
 from dynafast.protocol import Op
-from tests.core.harness import MS, Cluster
-from tests.core.stories import Answers, alike, held, hints, okey, put, record, run_ms
+from dynafast.shell.sleeping import TICK_NS
+from tests.core.harness import MS, STEP_NS, Cluster
+from tests.core.stories import Answers, alike, held, hints, keys_at_home, okey, put, record, run_ms
 
 RATE = 40_000  # bytes per second
 LARGE = 300_000  # takes longer than any timeout of repair
@@ -27,14 +28,18 @@ class NarrowCluster(Cluster):
         else:
             super().deliver(target, connection, data)
 
-    def step(self):
+    def step(self, after_ns=STEP_NS, **options):
         busy = [(end, queue) for end, queue in self.queues.items() if queue and not end[1].lost]
         for (target, connection), queue in busy:
-            piece = bytes(queue[: RATE // 200 // len(busy)])
+            piece = bytes(queue[: RATE * after_ns // (1000 * MS) // len(busy)])
             del queue[: len(piece)]
             self.carried += len(piece)
             super().deliver(target, connection, piece)
-        super().step()
+        super().step(after_ns, **options)
+
+    def advance(self, until_ns):
+        """Bytes keep arriving while the nodes have nothing else to do."""
+        super().advance(min(until_ns, self.now_ns + TICK_NS))
 
 
 def events(cluster, name):
@@ -113,13 +118,14 @@ def test_a_node_joins_over_a_narrow_link():
 def test_requests_avoid_a_congested_peer_unless_their_quorum_needs_it():
     cluster = NarrowCluster(3)
     near, other, far = cluster.members
+    large, small = keys_at_home(near, 2)
     cluster.narrow.add(far.name)
-    put(cluster.client(0), b"large", bytes(LARGE))
+    put(cluster.client(0), large, bytes(LARGE))
     run_ms(cluster, 2000)
     assert peer_of(near, far).suspected
     cluster.kill(other)
     run_ms(cluster, 200)
-    put(cluster.client(0), b"small", b"waits for the link", timeout=9000)
+    put(cluster.client(0), small, b"waits for the link", timeout=9000)
 
 
 def test_a_link_that_stops_in_the_middle_of_a_record_is_closed_and_another_node_sends_it():

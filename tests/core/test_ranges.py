@@ -24,7 +24,7 @@ both_kinds = pytest.mark.parametrize("atomic", [False, True])
 
 @pytest.fixture(scope="module")
 def shared() -> Cluster:
-    return Cluster(4, stage=Stage.ENABLED)
+    return Cluster(4)
 
 
 def pages(pipe: Pipe, key: bytes, **options: Any) -> Iterator[list[Any]]:
@@ -89,7 +89,7 @@ def test_a_page_ends_with_the_item_that_reaches_its_size(shared: Cluster, *, ato
 
 
 def test_a_client_that_does_not_read_its_pages_holds_bounded_memory() -> None:
-    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1)
     member, pipe = cluster.members[0], cluster.client(0)
     write(pipe, b"k", b"a", bytes(1_000_000))
     pipe.connection.left(16_000_000)  # the socket has not taken earlier responses
@@ -102,7 +102,7 @@ def test_a_client_that_does_not_read_its_pages_holds_bounded_memory() -> None:
 
 
 def test_tombstones_are_skipped_in_bounded_steps() -> None:
-    pipe = Cluster(1, replicas=1, r=1, w=1, group=False, stage=Stage.ENABLED).client(0)
+    pipe = Cluster(1, replicas=1, r=1, w=1, group=False).client(0)
     for number in range(1100):
         context = write(pipe, b"queue", b"%04d" % number)[4]
         if number < 1090:
@@ -112,7 +112,7 @@ def test_tombstones_are_skipped_in_bounded_steps() -> None:
 
 @both_kinds
 def test_a_replica_that_has_missed_writes_shows_them(*, atomic: bool) -> None:
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     stale, pipe = cluster.members[0], cluster.client(1)
     for other in cluster.members[1:]:
         cluster.hold(other, stale)
@@ -128,7 +128,7 @@ def test_a_replica_that_has_missed_writes_shows_them(*, atomic: bool) -> None:
 
 @pytest.mark.parametrize("number", [1, 2])
 def test_a_majority_that_differs_is_enough_once_the_third_replica_is_suspected(number: int) -> None:
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     stale, silent, other = (cluster.members[n] for n in (0, number, 3 - number))
     cluster.hold(other, stale)
     write(cluster.client(3 - number), b"k", b"a", atomic=True)
@@ -145,7 +145,7 @@ def test_a_majority_that_differs_is_enough_once_the_third_replica_is_suspected(n
 
 
 def test_a_corrupt_record_is_no_answer_and_too_few_replicas_are_an_error() -> None:
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     first, pipe = cluster.members[0], cluster.client(0)
     write(pipe, b"k", b"a", w=3)
     first.store._stored[Family.OBJECTS][stored(b"k", b"a")] += b"x"
@@ -212,7 +212,7 @@ def test_bad_items_are_refused(shared: Cluster, *, atomic: bool) -> None:
 def test_a_token_covers_the_key_or_under_the_empty_key_the_name() -> None:
     keys = Issued()
     keys.tokens = {"all": made(Level.WRITE), "some": made(Level.WRITE, prefix=b"a\0")}
-    cluster = Cluster(1, replicas=1, r=1, w=1, keys=keys, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1, keys=keys)
     every, some = encrypted(cluster), encrypted(cluster)
     every.hello(token="all")
     some.hello(token="some")

@@ -3,16 +3,17 @@
 import pytest
 
 from dynafast._ext.codec import FrameReader, frame
-from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
+from tests.core.requests import pipe
+from tests.core.stories import holders
 
 
 def put_with_stated_seats(restate):
     """Return the response to a put with w=3. *restate* turns the seats of the two peers into those that they state."""
-    cluster = Cluster(3, stage=Stage.ENABLED_4)  # so that any replica coordinates
-    coordinator, *peers = cluster.members
-    client = cluster.client(0)
+    cluster = Cluster(3)
+    coordinator, *peers = holders(cluster, b"k")
+    client = pipe(coordinator)
     for peer in peers:
         cluster.hold(peer, coordinator)
     client.send([Op.PUT, 1, b"k", b"v", None, b"1" * 16, {"w": 3}])

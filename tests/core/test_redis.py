@@ -7,9 +7,10 @@ import pytest
 from dynafast.core.redis.execution import ALTERNATIVE
 from dynafast.core.redis.table import COMMANDS, LWW, rows
 from dynafast.protocol import Op
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster, Member, Pipe
 from tests.core.redis import RedisPipe
-from tests.core.stories import run_ms
+from tests.core.stories import holders, keys_at_home, run_ms
 from tests.oracle import resp
 
 MIB = 1024 * 1024
@@ -320,8 +321,7 @@ def test_a_write_is_answered_after_the_flush_in_group_and_at_once_in_interval() 
     cluster.members[0].flushing = False
     pipe = RedisPipe(cluster.members[0])
     pipe.send_raw(data)
-    for _ in range(100):
-        cluster.step()
+    run_ms(cluster, 500)
     assert pipe.answers() == []
     cluster.members[0].flushing = True
     assert pipe.wait(5) == answers
@@ -364,7 +364,7 @@ def test_more_than_the_window_waits_and_nothing_is_refused() -> None:
     cluster = Cluster(3)
     cluster.members[0].flushing = False
     pipe = RedisPipe(cluster.members[0])
-    pipe.send_raw(b"".join(resp.command(b"SET", b"k%d" % number, b"v") for number in range(2_000)))
+    pipe.send_raw(b"".join(resp.command(b"SET", key, b"v") for key in keys_at_home(pipe.member, 2_000)))
     assert pipe.connection.full
     assert pipe.connection.outstanding == 512
     cluster.members[0].flushing = True
@@ -459,7 +459,7 @@ def test_without_a_quorum_a_command_fails_with_its_numbers() -> None:
 def test_a_write_that_is_not_confirmed_says_that_its_outcome_is_unknown() -> None:
     """A read does not: it has no outcome. What comes behind is answered in its turn."""
     cluster = Cluster(3)
-    near, *far = cluster.members
+    near, *far = holders(cluster, b"k")
     for member in far:
         cluster.hold(near, member)
         cluster.hold(member, near)

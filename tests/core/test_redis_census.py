@@ -5,7 +5,6 @@ import re
 import pytest
 
 from dynafast._ext.keys import item_key
-from dynafast.core.cluster.formats import Stage
 from dynafast.core.redis import census
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
@@ -19,7 +18,7 @@ def keyspace(pipe: RedisPipe) -> dict[int, tuple[int, ...]]:
 
 
 def test_each_port_counts_the_live_keys_of_its_own_databases() -> None:
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     atomic, resp = RedisPipe(cluster.members[0], all_atomic=True), RedisPipe(cluster.members[0])
     assert keyspace(atomic) == keyspace(resp) == {}
     for line in (b"SET a 1", b"SELECT 3", b"MSET a 1 b 2 c 3", b"SET a 2 EX 100", b"DEL b", b"SELECT 4", b"DEL x"):

@@ -26,7 +26,7 @@ def scanned(client: Pipe, prefix: bytes, **options: object) -> list[bytes]:
 @pytest.fixture
 def four() -> Cluster:
     """Four nodes, so that each passes on the commands about some keys."""
-    return Cluster(4, stage=Stage.ENABLED, script_runner=InlineScripts())
+    return Cluster(4, script_runner=InlineScripts())
 
 
 def test_the_databases_are_atomic_and_separate(four: Cluster) -> None:
@@ -96,7 +96,7 @@ def test_the_native_protocol_does_not_take_a_collection_for_a_string(four: Clust
     [("HSET k {0} v", "HLEN"), ("SADD k {0}", "SCARD"), ("ZADD k 1 {0}", "ZCARD"), ("LPUSH k {0}", "LLEN")],
 )
 def test_beyond_the_size_limit_nothing_changes(add: str, count: str) -> None:
-    pipe = connect(Cluster(1, stage=Stage.ENABLED, replicas=1, r=1, w=1))
+    pipe = connect(Cluster(1, replicas=1, r=1, w=1))
     start, member = add[: add.index("k") + 1], add[add.index("k") + 1 :]
 
     def adding(*names: object) -> str:
@@ -112,7 +112,7 @@ def test_beyond_the_size_limit_nothing_changes(add: str, count: str) -> None:
 
 
 def test_random_commands_reach_every_member_and_pop_each_once() -> None:
-    pipe = connect(Cluster(1, stage=Stage.ENABLED, replicas=1, r=1, w=1))
+    pipe = connect(Cluster(1, replicas=1, r=1, w=1))
     members = {b"a", b"b", b"c", b"d"}
     for line in ("SADD s a b c d", "HSET h a 1 b 1 c 1 d 1", "ZADD z 1 a 1 b 1 c 1 d"):
         ask(pipe, line)
@@ -152,7 +152,7 @@ def test_a_pipelined_watch_belongs_to_the_transaction_after_it(four: Cluster) ->
 
 @pytest.mark.parametrize("words", [(b"SET", b"b", bytes(9 << 20)), (b"SET", b"", b"v"), (b"DEL", *[b"b"] * 100_000)])
 def test_a_command_beyond_a_limit_discards_its_transaction(words: tuple[bytes, ...]) -> None:
-    pipe = connect(Cluster(1, stage=Stage.ENABLED, replicas=1, r=1, w=1))
+    pipe = connect(Cluster(1, replicas=1, r=1, w=1))
     assert (ask(pipe, "MULTI"), ask(pipe, "SET a 1"), pipe.ask(*words)[:3]) == ("OK", "QUEUED", "ERR")
     assert (ask(pipe, "EXEC")[:9], ask(pipe, "GET a")) == ("EXECABORT", None)
 
@@ -198,7 +198,10 @@ def test_the_switch_needs_every_member_from_the_reservation_on() -> None:
     assert native.ask(Op.PUT, RESERVED_PREFIX, b"v", None, WRITE_ID, None)[0] == Op.WRITTEN
 
 
-@pytest.mark.parametrize(("stage", "known"), [(Stage.ENABLED, {}), (Stage.ENABLED_4, {"formats": 3})])
+@pytest.mark.parametrize(
+    ("stage", "known"),
+    [(Stage.ENABLED, {"formats": None}), (Stage.ENABLED_4, {"formats": 3}), (Stage.ENABLED_5, {"formats": 4})],
+)
 def test_after_the_switch_old_peers_are_refused_and_late_ones_follow(stage: Stage, known: dict[str, int]) -> None:
     cluster = Cluster(2, stage=stage)
     refusal = Pipe(cluster.members[0]).hello(role="peer", node=b"12345678", name="old", generation=1, **known)
@@ -231,7 +234,7 @@ def test_a_change_is_relayed_if_the_node_loses_its_seat_meanwhile(four: Cluster,
 
 
 def test_a_lone_node_shows_a_value_only_after_its_fsync() -> None:
-    cluster = Cluster(1, stage=Stage.ENABLED)
+    cluster = Cluster(1)
     writer, reader = connect(cluster), connect(cluster)
     assert ask(writer, "SET k old") == "OK"
     reader.send(b"GET", b"k")

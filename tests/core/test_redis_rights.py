@@ -11,7 +11,6 @@ from hashlib import sha1
 import pytest
 
 from dynafast.access import NOBODY, Level
-from dynafast.core.cluster.formats import Stage
 from dynafast.core.redis.table import NO_AUTH, WRITE, Command, rows
 from tests.core.access import Issued, made
 from tests.core.harness import Cluster
@@ -45,7 +44,7 @@ OWN, OTHER = b"shop:1", b"hidden"
 def node() -> Cluster:
     keys = Issued(**TOKENS)
     keys.gone.add("revoked")
-    return Cluster(1, partitions=1, replicas=1, r=1, w=1, group=False, keys=keys, stage=Stage.ENABLED)
+    return Cluster(1, partitions=1, replicas=1, r=1, w=1, group=False, keys=keys)
 
 
 shared_node = cache(node)

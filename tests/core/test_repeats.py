@@ -5,8 +5,10 @@ from typing import Any
 import pytest
 
 from dynafast._ext.data.record import Record, name_of
+from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import CODE, CONTEXT, PUT_CONTEXT, PUT_RECEIPT, W1, W2, pipe, stored, values
 from tests.core.stories import holders, okey
@@ -76,7 +78,11 @@ def test_the_first_copy_that_comes_after_its_repeat_was_replaced_does_nothing() 
     options = sent(first, w=3)
     assert pipe(second).ask(Op.PUT, b"k", b"old", None, W1, repeated(options))[DOT][:2] == [name_of(W1), 1]
     pipe(second).ask(Op.PUT, b"k", b"new", None, W2, sent(second, w=3, overwrite=True))
-    assert pipe(first).ask(Op.PUT, b"k", b"old", None, W1, {**options, "overwrite": True})[0] == Op.WRITTEN
+    response = pipe(first).ask(Op.PUT, b"k", b"old", None, W1, {**options, "overwrite": True})
+    if cluster.stage >= Stage.ENABLED_5:  # its stamp is below that of the overwrite, and its sender waits no more
+        assert response[CODE] == "late"
+    else:
+        assert response[0] == Op.WRITTEN
     assert found(third) == [b"new"]
 
 
@@ -136,7 +142,9 @@ def test_a_repeated_overwrite_from_a_clock_far_ahead_is_not_taken_for_one_that_w
 def test_a_version_has_the_names_of_the_last_four_writes_that_it_replaced() -> None:
     cluster = Cluster(1)
     (member,) = cluster.members
-    overwritten(cluster, member, 6)
+    context = None
+    for number in range(6):
+        context = pipe(member).ask(Op.PUT, b"k", b"v", context, b"%016d" % number, sent(member))[PUT_CONTEXT]
     record = stored(member, b"k")
     assert record is not None
     assert record.replaced == (tuple(name_of(b"%016d" % number) for number in (4, 3, 2, 1)),)
@@ -210,7 +218,7 @@ def test_a_context_that_has_seen_the_repeat_replaces_the_first_copy_too() -> Non
 def test_a_version_names_what_its_writer_was_shown_before_what_its_coordinator_had() -> None:
     """With many siblings not all names have room. The newest sibling, which the coordinator lacks, must be named."""
     cluster = Cluster(3)
-    first, second, third = cluster.members
+    first, second, third = holders(cluster, b"k")
     for number in range(6):
         pipe(first).ask(Op.PUT, b"k", b"%d" % number, None, bytes([100 + number]) * 16, sent(first, w=3))
     cluster.hold(second, first)

@@ -9,9 +9,12 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import distinct_seats
+from dynafast.client.calls.keys import CAN_TOUCH
+from dynafast.core.cluster.formats import Stage
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster, Member, Pipe, framed
 from tests.core.requests import (
     CODE,
@@ -32,7 +35,7 @@ from tests.core.requests import (
     stored,
     values,
 )
-from tests.core.stories import holders, run_ms
+from tests.core.stories import holders, okey, run_ms
 
 
 def key_for(cluster: Cluster, member: Member, *, prefix: bytes = b"k") -> bytes:
@@ -248,14 +251,14 @@ def test_silent_replicas_time_out_before_the_deadline(op: Op, fields: tuple[Any,
 @pytest.mark.parametrize(
     ("op", "fields", "code"), [(Op.GET, (b"k",), "unavailable"), (Op.PUT, (b"k", b"v", None, W1), "uncertain")]
 )
-@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize(("count", "nodes"), [(3, holders), (5, holders), (5, outsiders)])
 def test_a_node_that_is_cut_off_soon_sends_its_clients_away(
-    op: Op, fields: tuple[Any, ...], code: str, count: int
+    op: Op, fields: tuple[Any, ...], code: str, count: int, nodes: Any
 ) -> None:
     """Also one that passes requests on. The others may be well, and serve the client."""
     cluster = Cluster(count)
-    near = cluster.members[0]
-    for far in cluster.members[1:]:
+    near = nodes(cluster, b"k")[0]
+    for far in [member for member in cluster.members if member is not near]:
         cluster.hold(near, far)
         cluster.hold(far, near)
     before = cluster.now_ns
@@ -297,8 +300,8 @@ def test_a_node_outside_forwards_and_says_so() -> None:
     client = pipe(outsiders(cluster, b"k")[0])
     answer = client.ask(Op.PUT, b"k", b"v", None, W1, {})
     assert answer[PUT_RECEIPT][5] == 2
-    assert client.ask(Op.GET, b"k", {})[RECEIPT][5] == 2
-    assert pipe(holders(cluster, b"k")[0]).ask(Op.GET, b"k", {})[RECEIPT][5] == 0
+    assert client.ask(Op.GET, b"k", {})[RECEIPT][5] & ~CAN_TOUCH == 2
+    assert pipe(holders(cluster, b"k")[0]).ask(Op.GET, b"k", {})[RECEIPT][5] & ~CAN_TOUCH == 0
 
 
 def test_a_forwarded_request_is_never_forwarded_again() -> None:
@@ -312,19 +315,23 @@ def test_a_forwarded_request_is_never_forwarded_again() -> None:
     assert peer.ask(Op.PUT, b"k", b"v", None, W1, {})[CODE] == "not-replica"
 
 
-def test_a_get_goes_on_to_the_next_replica_and_a_put_does_not() -> None:
+@pytest.mark.parametrize("stamped", [False, True])
+def test_a_get_goes_on_to_the_next_replica_and_a_put_only_if_its_client_cannot_retry(stamped: bool) -> None:
     cluster = Cluster(5)
     first = holders(cluster, b"k")[0]
     outside = outsiders(cluster, b"k")[0]
     client = pipe(outside)
     cluster.hold(outside, first)
     client.send([Op.GET, 8, b"k", {}])
-    client.send([Op.PUT, 9, b"k", b"v", None, W1, {}])
+    client.send([Op.PUT, 9, b"k", b"v", None, W1, {"time": outside.node.coordinator.time} if stamped else {}])
     cluster.kill(first)
     cluster.run_until(lambda: not outside.node.busy)
     answers = {answer[1]: answer for answer in client.answers()}
     assert answers[8][0] == Op.FOUND
-    assert answers[9][CODE] == "uncertain"
+    if stamped or cluster.stage < Stage.ENABLED_5:
+        assert answers[9][CODE] == "uncertain"
+    else:
+        assert answers[9][0] == Op.WRITTEN
 
 
 # ---- durability and order
@@ -515,9 +522,9 @@ def test_overwrite_needs_no_context_and_leaves_one_version() -> None:
     assert values(client.ask(Op.GET, b"k", {})) == [b"c"]
 
 
-def test_overwrite_is_not_beaten_by_a_newer_version_that_its_coordinator_had_not_seen() -> None:
+def test_in_format_2_an_overwrite_is_not_beaten_by_a_newer_version_that_its_coordinator_had_not_seen() -> None:
     """Another replica has a version with a later time: the overwrite covers it and writes again."""
-    cluster = Cluster(3)
+    cluster = Cluster(3, stage=Stage.OLD)
     first, second, third = holders(cluster, b"k")
     record = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
     for member in (second, third):
@@ -526,6 +533,17 @@ def test_overwrite_is_not_beaten_by_a_newer_version_that_its_coordinator_had_not
     assert answer[0] == Op.WRITTEN
     assert answer[2][2] > 1_700_000_020_000 << 16
     assert values(pipe(first).ask(Op.GET, b"k", {"r": 3})) == [b"mine"]
+
+
+def test_an_overwrite_is_uncertain_if_replicas_have_a_later_write_that_bypassed_its_home():
+    """It is stored by then, and a write that may have been visible never gets another rank."""
+    cluster = Cluster(3, stage=Stage.ENABLED_5)
+    home, *others = holders(cluster, b"k")
+    record = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
+    for member in others:
+        member.node.cluster.replica.merge(okey(b"k"), record)
+    assert pipe(home).ask(Op.PUT, b"k", b"mine", None, W2, {"overwrite": True})[CODE] == "uncertain"
+    assert b"newer" in values(pipe(home).ask(Op.GET, b"k", {"r": 3}))
 
 
 def test_overwrite_at_a_coordinator_that_missed_a_write_leaves_no_sibling() -> None:

@@ -11,7 +11,7 @@ from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, Family
 from tests.core.harness import Cluster, Member, Pipe, framed
 from tests.core.redis import RedisPipe
-from tests.core.stories import holders, okey
+from tests.core.stories import holders, keys_at_home, okey, run_ms
 from tests.oracle import resp
 
 MIB = 1024 * 1024
@@ -44,11 +44,15 @@ class Unread:
 
 def fill(cluster: Cluster, count: int = COUNT) -> list[bytes]:
     keys = [b"key %d" % number for number in range(count)]
+    store(cluster, keys)
+    return keys
+
+
+def store(cluster: Cluster, keys: list[bytes]) -> None:
     client = cluster.client(0)
     for number, key in enumerate(keys):
         assert client.ask(Op.PUT, key, VALUE, None, number.to_bytes(16, "big"), None)[0] == Op.WRITTEN
     settle(cluster)
-    return keys
 
 
 def settle(cluster: Cluster) -> None:
@@ -189,12 +193,16 @@ def test_a_large_state_is_exact_whoever_changes_it() -> None:
         assert clients[number % 3].ask(Op.CHANGE, b"k", "get", None, None, {})[2][:2] == [value, version]
 
 
-def test_puts_that_ask_for_the_values_take_bounded_memory() -> None:
+@pytest.mark.parametrize("relayed", [False, True])
+def test_puts_that_ask_for_the_values_take_bounded_memory(relayed: bool) -> None:
     """Of a client that reads nothing; they write next to nothing, beside large values."""
     cluster = Cluster(3)
-    keys = fill(cluster)
+    keys = keys_at_home(cluster.members[1 if relayed else 0], COUNT)
+    store(cluster, keys)
     pipe = cluster.client(0)
     end = Unread(pipe)
+    if relayed:  # a relay cannot know the size of its response, so only the full socket holds the next request back
+        pipe.member.blocked.add(pipe.connection)
     send(
         pipe,
         [
@@ -247,8 +255,7 @@ def test_what_waits_for_room_is_answered_at_its_deadline() -> None:
     end = Unread(pipe)
     send(pipe, [[Op.GET, 100 + number, key, {"timeout": 1000}] for number, key in enumerate(keys)])
     most_held(cluster)
-    for _ in range(200):
-        cluster.step()
+    run_ms(cluster, 1_000)
     answers = read_all(pipe, end, len(keys))
     refused = [answer for answer in answers if answer[0] == Op.ERROR]
     assert refused

@@ -13,7 +13,7 @@ from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster
 from tests.core.listing import CURSOR, KEYS, scanned
-from tests.core.stories import damage, put
+from tests.core.stories import damage, put, run_ms
 
 PUT_CONTEXT = 4
 
@@ -158,8 +158,7 @@ def test_a_scan_goes_on_while_nodes_die_and_join() -> None:
         if pages == 1:
             cluster.kill(cluster.members[4])
             cluster.add("new")
-            for _ in range(400):
-                cluster.step()
+            run_ms(cluster, 2_000)
     assert sorted(found) == sorted(keys)
 
 

@@ -7,6 +7,8 @@ from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe, ask
+from tests.core.requests import pipe
+from tests.core.stories import holders, run_ms
 
 KEYS = [f"session/{number}" for number in range(8)]
 TOUCH = {"only": True, "touch": True, "ttl": 7_200_000}
@@ -19,8 +21,7 @@ def run_only(cluster, half):
     for member in half:
         if not member.up:
             cluster.restart(member)
-    for _ in range(1000):
-        cluster.step()
+    run_ms(cluster, 5_000)
     return RedisPipe(half[0])
 
 
@@ -46,28 +47,31 @@ def test_commands_on_both_sides_of_a_failure_have_one_outcome(first, second, exp
         assert [row[4] for row in cluster.client(1).ask(Op.GET, key.encode(), {"r": 3})[2]] == expected
 
 
-def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable():
-    cluster = Cluster(3, stage=Stage.ENABLED_4)
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+def test_a_delete_that_finds_nothing_writes_only_while_a_member_is_unreachable(stage):
+    cluster = Cluster(3, stage=stage)
     assert ask(RedisPipe(cluster.members[0]), "DEL missing") == 0
     assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is None
     assert ask(run_only(cluster, cluster.members[:2]), "DEL missing") == 0
     assert cluster.client(0).ask(Op.GET, b"missing", None)[3] is not None
 
 
-def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch():
-    cluster = Cluster(3, stage=Stage.ENABLED_4)
-    one, _, three = cluster.members
-    cluster.client(0).ask(Op.PUT, b"k", b"same", None, b"1" * 16, {"w": 3})
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+def test_a_coordinator_that_lacks_the_value_reads_it_before_a_touch(stage):
+    cluster = Cluster(3, stage=stage)
+    one, two, three = holders(cluster, b"k")
+    pipe(one).ask(Op.PUT, b"k", b"same", None, b"1" * 16, {"w": 3})
     cluster.hold(one, three)
-    _, _, dot, _, context, *_ = cluster.client(0).ask(Op.PUT, b"k", b"same", None, b"2" * 16, {"overwrite": True})
-    assert cluster.client(2).ask(Op.PUT, b"k", b"same", context, b"3" * 16, TOUCH)[2] == dot
-    ((*found, expiry),) = cluster.client(1).ask(Op.GET, b"k", None)[2]
+    _, _, dot, _, context, *_ = pipe(one).ask(Op.PUT, b"k", b"same", None, b"2" * 16, {"overwrite": True})
+    assert pipe(three).ask(Op.PUT, b"k", b"same", context, b"3" * 16, TOUCH)[2] == dot
+    ((*found, expiry),) = pipe(two).ask(Op.GET, b"k", None)[2]
     assert found[:3] == dot
     assert expiry > dot[2]
 
 
-def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done():
-    client = Cluster(3, stage=Stage.ENABLED_4).client(0)
+@pytest.mark.parametrize("stage", [Stage.ENABLED_4, Stage.ENABLED_5])
+def test_a_touch_of_a_replaced_value_conflicts_but_its_retry_is_done(stage):
+    client = Cluster(3, stage=stage).client(0)
     _, _, dot, _, context, *_ = client.ask(Op.PUT, b"k", b"old", None, b"1" * 16, None)
     client.ask(Op.PUT, b"k", b"new", context, b"2" * 16, None)
     assert client.ask(Op.PUT, b"k", b"old", context, b"3" * 16, TOUCH)[2] == "conflict"
@@ -106,7 +110,7 @@ def test_a_touch_replaces_siblings_only_while_earlier_releases_may_be_members(st
 
 @pytest.mark.parametrize("options", [{}, {"newest": True}, {"newest": True, "r": 1}])
 def test_a_get_allows_a_touch_only_if_its_value_has_no_live_sibling(options):
-    cluster = Cluster(3, stage=Stage.ENABLED_5)
+    cluster = Cluster(3)
     client = cluster.client(0)
 
     def allows_touch():

@@ -10,6 +10,7 @@ import pytest
 
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import CODE, DETAILS, pipe
 
@@ -71,7 +72,12 @@ def assert_lacking(refused: list[Any]) -> None:
     message, details = refused
     (have,) = (number for name, number in details.items() if name != "needed")
     assert details["needed"] > have, refused
-    if message != LOST:
+    if message.startswith(f"{LOST} ("):  # a relay has retried the write, and quotes why that failed
+        if match := MESSAGE.search(message):
+            assert int(match[1]) > int(match[2] or match[3].replace("none", "0")), refused
+        else:
+            assert "not a replica" in message
+    elif message != LOST:
         match = MESSAGE.fullmatch(message)
         assert match is not None, refused
         assert (match[1], match[2] or match[3].replace("none", "0")) == (str(details["needed"]), str(have))

@@ -42,6 +42,7 @@ class Sleeper:
 
 def asleep(count: int = 3) -> tuple[Cluster, list[Sleeper]]:
     cluster = Cluster(count)
+    cluster.skips_idle_time = False
     sleepers = [Sleeper(member) for member in cluster.members]
     run_ms(cluster, 5_000)
     assert all(sleeper.sleep.is_asleep for sleeper in sleepers)
@@ -105,6 +106,7 @@ def test_expired_values_are_deleted_as_soon_as_on_a_busy_node() -> None:
         return time_until(cluster, lambda: gc.expired == 1)
 
     awake = Cluster(1)
+    awake.skips_idle_time = False
     run_ms(awake, 5_000)
     assert deleted_after_ns(asleep(1)[0]) <= deleted_after_ns(awake) + IDLE_NS
 

@@ -6,9 +6,11 @@ from typing import Any
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
+from dynafast.core.cluster.formats import Stage
 from dynafast.errors import HintsFullError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, object_key
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import (
     CODE,
@@ -179,8 +181,8 @@ def test_a_put_overtaken_while_it_is_sent_again_tells_no_context_of_what_it_did_
     assert answer[PUT_CONTEXT] is None
 
 
-def test_an_overwrite_that_goes_round_again_counts_no_vote_twice() -> None:
-    cluster = Cluster(3)
+def test_in_format_2_an_overwrite_that_goes_round_again_counts_no_vote_twice() -> None:
+    cluster = Cluster(3, stage=Stage.OLD)
     first, second, third = holders(cluster, b"k")
     late = Record().put(actor=7, counter=1, time=(1_700_000_020_000 << 16), write_id=W1, value=b"newer")
     for member in (second, third):

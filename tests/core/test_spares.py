@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from dynafast.client.calls.keys import CAN_TOUCH
 from dynafast.protocol import Op
 from tests.core.harness import MS, Cluster
 from tests.core.requests import RECEIPT, values
@@ -86,4 +87,4 @@ def test_a_local_get_is_not_disturbed_by_the_next_one():
     put(client, b"other", b"w" * 300)
     first, second, third = (client.ask(Op.GET, key, {"r": 1}) for key in (KEY, b"other", KEY))
     assert (values(first), values(second)) == ([b"v"], [b"w" * 300])
-    assert first[2:5] == third[2:5] == [*client.ask(Op.GET, KEY, {"r": 3})[2:4], [1, 1, 1, 0, 0, 0]]
+    assert first[2:5] == third[2:5] == [*client.ask(Op.GET, KEY, {"r": 3})[2:4], [1, 1, 1, 0, 0, CAN_TOUCH]]

@@ -4,7 +4,6 @@ import pytest
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of
-from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import Op
 from dynafast.sim.machines.disk import stored_as
 from tests.core.harness import Cluster
@@ -14,7 +13,7 @@ YEAR = from_ms(365 * 24 * 3_600_000)
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED_5)
+    cluster = Cluster(1, replicas=1, r=1, w=1)
     cluster.step()
     return cluster
 

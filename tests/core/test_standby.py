@@ -3,7 +3,6 @@
 import pytest
 
 from dynafast.access import Level
-from dynafast.core.cluster.formats import Stage
 from dynafast.limits import APPLY_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, Role
 from dynafast.standby import ClusterRole, Phase
@@ -49,7 +48,7 @@ def test_only_an_admin_may_write_as_a_mirror_or_give_a_version_from_the_future()
 
 
 def test_a_cluster_with_a_member_of_an_earlier_release_does_not_become_a_standby():
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     state = cluster.members[0].node.cluster
     state.peer_ops[cluster.members[1].node.cluster.own.id] -= {Op.STANDBY, Op.APPLY, Op.FENCE, Op.LOAD}
     client = cluster.client(0)
@@ -60,15 +59,15 @@ def test_a_cluster_with_a_member_of_an_earlier_release_does_not_become_a_standby
 
 
 def test_a_standby_refuses_a_peer_of_an_earlier_release():
-    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1)
     assert cluster.client(0).ask(Op.STANDBY, "all", STANDBY)[2]["accepted"]
-    hello = {"role": "peer", "node": b"stranger", "generation": 1, "cluster": cluster.facts.cluster, "formats": 3}
+    hello = {"role": "peer", "node": b"stranger", "generation": 1, "cluster": cluster.facts.cluster}
     assert Pipe(cluster.members[0]).hello(**hello)[2] == "version-mismatch"
     assert Pipe(cluster.members[0]).hello(**hello, ops=[int(Op.STANDBY)])[0] == Op.HELLO
 
 
 def test_a_single_node_responds_to_an_apply_whose_agreement_times_out():
-    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1)
     client = cluster.client(0)
     time = client.ask(Op.APPLY, WRITER, [])[2]["time"]
     cluster.members[0].flushing = False
@@ -77,7 +76,7 @@ def test_a_single_node_responds_to_an_apply_whose_agreement_times_out():
 
 
 def test_a_cluster_is_pristine_until_it_has_a_record():
-    cluster = Cluster(1, replicas=1, r=1, w=1, stage=Stage.ENABLED)
+    cluster = Cluster(1, replicas=1, r=1, w=1)
     client = cluster.client(0)
     probe = client.ask(Op.APPLY, WRITER, [])[2]
     assert probe["pristine"]

@@ -11,6 +11,8 @@ from dynafast.protocol import Op, Status
 from tests.core.harness import Cluster, Member, Pipe
 from tests.core.load import Load, at_rest, check_nothing_left_over, check_nothing_lost, check_one_owner, present
 
+pytestmark = pytest.mark.slow
+
 
 class Storm:
     def __init__(self, seed: int) -> None:

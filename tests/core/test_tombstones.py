@@ -20,6 +20,7 @@ from dynafast.protocol import Op
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Batch
 from dynafast.storage.memory import MemoryStore
+from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import MS, Cluster, Link, Member
 from tests.core.requests import CODE, CONTEXT, PUT_CONTEXT, W1, W2, W3, outsiders, pipe, stored, values
 from tests.core.stories import holders, run_ms
@@ -511,8 +512,8 @@ def test_an_agreement_leaves_only_after_the_flush() -> None:
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
     second.flushing = False
+    cluster.run_until(lambda: second.node.cluster.replica.round > 0)
     run_ms(cluster, 2000)
-    assert second.node.cluster.replica.round > 0
     assert stored(first, b"k") is not None
     second.flushing = True
     cluster.run_until(lambda: nowhere(cluster))

@@ -6,14 +6,13 @@ from dynafast._ext.keys import item_key
 from dynafast._ext.request.activity import SLOW_LOG_SIZE
 from dynafast.access import NOBODY, Level
 from dynafast.client.top import merge
-from dynafast.core.cluster.formats import Stage
 from dynafast.errors import StoreBusyError
 from dynafast.protocol import Op
 from tests.core.access import Issued, encrypted, made
 from tests.core.harness import MS, Cluster
 from tests.core.redis import RedisPipe
 from tests.core.requests import refuse_commits
-from tests.core.stories import holders, put
+from tests.core.stories import holders, put, run_ms
 
 REQUESTS = {
     "get": [Op.GET, 1, b"k", None],
@@ -28,9 +27,9 @@ def report(cluster):
     return merge({member.name: cluster.client(i).ask(Op.TOP, b"")[2] for i, member in enumerate(cluster.members)}, 999)
 
 
-def run_for(cluster, ms):
-    until_ns = cluster.now_ns + ms * MS
-    cluster.run_until(lambda: cluster.now_ns >= until_ns)
+def at_home(cluster):
+    """Connect to the node that coordinates `REQUESTS` itself. A relay would log a slow request too."""
+    return cluster.client(cluster.members.index(holders(cluster, b"k")[0]))
 
 
 def longest_wait(entry):
@@ -39,7 +38,7 @@ def longest_wait(entry):
 
 
 def only_entry(cluster):
-    run_for(cluster, 200)
+    run_ms(cluster, 200)
     (entry,) = report(cluster)["slow"]
     return entry
 
@@ -59,7 +58,7 @@ def test_a_key_with_a_twentieth_of_the_traffic_is_the_hottest():
     assert found["requests_per_s"] == pytest.approx(1200, rel=0.1)
     assert [row["host"] for row in found["clients"]] == ["192.0.2.2", "192.0.2.1"]
     assert found["slow"] == []
-    run_for(cluster, 10_100)
+    run_ms(cluster, 10_100)
     assert report(cluster)["keys"] == []
 
 
@@ -69,8 +68,8 @@ def test_a_slow_fsync_is_named(op, nodes):
     cluster = Cluster(nodes)
     for member in cluster.members:
         member.flushing = False
-    cluster.client(0).send(REQUESTS[op])
-    run_for(cluster, 80)
+    at_home(cluster).send(REQUESTS[op])
+    run_ms(cluster, 80)
     for member in cluster.members:
         member.flushing = True
     entry = only_entry(cluster)
@@ -79,7 +78,7 @@ def test_a_slow_fsync_is_named(op, nodes):
 
 @pytest.mark.parametrize("op", REQUESTS)
 def test_a_slow_replica_is_named(op):
-    cluster = Cluster(3, stage=Stage.ENABLED)
+    cluster = Cluster(3)
     cluster.delays["n2", "n0"] = 60 * MS
     cluster.kill(cluster.members[1])
     del cluster.members[1]
@@ -92,10 +91,11 @@ def test_a_slow_replica_is_named(op):
 @pytest.mark.parametrize(("timeout", "error"), [(1000, None), (40, "timeout")])
 def test_the_fast_replica_is_not_blamed(timeout, error):
     cluster = Cluster(3)
-    cluster.delays["n1", "n0"] = 60 * MS
-    cluster.client(0).send([*REQUESTS["put"][:-1], {"w": 3, "timeout": timeout}])
+    home, slow, _ = holders(cluster, b"k")
+    cluster.delays[slow.name, home.name] = 60 * MS
+    at_home(cluster).send([*REQUESTS["put"][:-1], {"w": 3, "timeout": timeout}])
     entry = only_entry(cluster)
-    assert (entry["error"], longest_wait(entry)) == (error, ("replica", "n1"))
+    assert (entry["error"], longest_wait(entry)) == (error, ("replica", slow.name))
 
 
 def test_a_hedged_get_blames_the_replica_that_stayed_silent():
@@ -121,10 +121,13 @@ def test_a_relay_names_the_coordinator_whose_entry_has_the_cause():
 @pytest.mark.parametrize("op", ["get", "put", "atomic-get", "atomic-change"])
 def test_a_slow_disk_is_named(op):
     cluster = Cluster(3)
-    member = cluster.members[0]
+    member, _, spare = holders(cluster, b"k")
+    client = at_home(cluster)
+    cluster.kill(spare)  # or a read could do without the slow disk
+    cluster.members.remove(spare)
     member.store.cold, member.reading = None, False
-    cluster.client(0).send(REQUESTS[op])
-    run_for(cluster, 30)
+    client.send(REQUESTS[op])
+    run_ms(cluster, 30)
     member.reading = True
     assert longest_wait(only_entry(cluster)) == ("disk",)
 
@@ -134,7 +137,7 @@ def test_a_contended_key_is_named():
     pipe = cluster.client(0)
     for number in range(1, 900):
         pipe.send([Op.CHANGE, number, b"stock", "add", 1, number.to_bytes(16, "big"), {}])
-    run_for(cluster, 200)
+    run_ms(cluster, 200)
     slowest = max(report(cluster)["slow"], key=lambda entry: entry["ms"])
     assert (slowest["key"], slowest["kind"], longest_wait(slowest)) == ("stock", "atomic", ("contention",))
 
@@ -145,7 +148,7 @@ def test_a_write_stall_is_named_as_backpressure(monkeypatch):
     with monkeypatch.context() as patch:
         refuse_commits(patch, cluster.members[0], StoreBusyError("stall"))
         pipe.send(REQUESTS["put"])
-        run_for(cluster, 50)
+        run_ms(cluster, 50)
     assert longest_wait(only_entry(cluster)) == ("backpressure",)
 
 
@@ -164,7 +167,7 @@ def test_the_log_and_the_sample_have_a_fixed_size():
 
 def test_a_token_sees_only_names_within_its_prefix():
     keys = Issued(admin=made(Level.ADMIN, id="0"), shop=made(Level.WRITE, prefix=b"shop:"))
-    cluster = Cluster(1, partitions=1, keys=keys, stage=Stage.ENABLED)
+    cluster = Cluster(1, partitions=1, keys=keys)
     admin, shop = encrypted(cluster), encrypted(cluster)
     admin.hello(token="admin")
     shop.hello(token="shop")

@@ -10,7 +10,6 @@ from xxhash import xxh3_64_digest
 from dynafast import limits
 from dynafast._ext.codec import FrameReader, frame, loads
 from dynafast._ext.data.record import Record, open_context, seal_context
-from dynafast.core.cluster.formats import Stage
 from dynafast.protocol import ERRORS, Op, Role, Scope
 from tests.core.harness import Cluster, Pipe
 from tests.docs import document
@@ -42,7 +41,7 @@ CODE = re.compile(r"[a-z]+(-[a-z]+)*")
 
 def two_nodes() -> Cluster:
     """Start what the examples show: two nodes, two partitions, two replicas."""
-    return Cluster(2, partitions=2, replicas=2, stage=Stage.ENABLED)
+    return Cluster(2, partitions=2, replicas=2)
 
 
 def translated(item: Any, changes: dict[bytes, bytes]) -> Any:

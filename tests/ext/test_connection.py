@@ -11,15 +11,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynafast._ext.codec import FrameReader
+from dynafast.core.cluster.formats import NEWEST_STAGE
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.seats import pack as pack_seats
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Pipe, framed
+from tests.core.stories import run_ms
 
 KEY_MAX, VALUE_MAX, FRAME_MAX = 4096, 8 << 20, 16 << 20
 W1 = b"1" * 16
 HELLO = [0, 0, {"version": 1, "role": "client"}]
+PEER = {"version": 1, "role": "peer", "node": b"n" * 8, "generation": 1, "formats": NEWEST_STAGE.stored}
 
 
 @pytest.fixture(scope="module")
@@ -37,8 +40,7 @@ def talk(cluster: Cluster, data: bytes, *, cut: int | None = None) -> tuple[list
     pieces = [data] if cut is None else [data[i : i + cut] for i in range(0, len(data), cut)]
     for piece in pieces:
         pipe.send_raw(piece)
-    for _ in range(20):
-        cluster.step()
+    run_ms(cluster, 100)
     closed = pipe.connection.lost
     answers = pipe.answers()
     pipe.connection.drop()
@@ -346,7 +348,7 @@ PEER_MESSAGES = [
 @pytest.mark.parametrize("message", PEER_MESSAGES, ids=str)
 def test_malformed_peer_messages_are_answered_and_the_node_lives(message: Any) -> None:
     cluster = Cluster(1, partitions=1)
-    hello = {"version": 1, "role": "peer", "node": b"n" * 8, "generation": 1, "cluster": cluster.facts.cluster}
+    hello = {**PEER, "cluster": cluster.facts.cluster}
     answers, closed = talk(cluster, pack([0, 0, hello]) + pack(message) + pack([1, 77]))
     assert [Op.OK, 77] in [answer[:2] for answer in answers]
     assert not closed
@@ -357,9 +359,10 @@ def test_malformed_entries_are_not_kept() -> None:
     """What was refused does not come back at the next tick or the next start."""
     cluster = Cluster(1, partitions=1)
     member = cluster.members[0]
-    hello = {"version": 1, "role": "peer", "node": b"n" * 8, "generation": 1, "cluster": cluster.facts.cluster}
+    hello = {**PEER, "cluster": cluster.facts.cluster}
     for fields in ({"seats": b"123"}, {"weight": 0}, {"id": b"x"}):
-        talk(cluster, pack([0, 0, hello]) + pack([18, 1, {"entries": [ENTRY | fields]}]))
+        answers, _ = talk(cluster, pack([0, 0, hello]) + pack([18, 1, {"entries": [ENTRY | fields]}]))
+        assert [answer[0] for answer in answers] == [Op.HELLO, Op.ERROR]
     assert [entry.name for entry in member.node.cluster.membership.members()] == ["n0"]
     cluster.kill(member)
     cluster.restart(member)
@@ -428,7 +431,7 @@ def test_malformed_answers_of_peers_break_neither_the_node_nor_its_requests(op: 
     "message", [[16, 1, b"k", None], [17, 1, b"k", False, [[], []]], [18, 1, {}], [20, 1, []], [21, 1]]
 )
 def test_a_node_that_is_not_of_the_cluster_may_only_ask_to_join(cluster: Cluster, message: Any) -> None:
-    hello = {"version": 1, "role": "peer", "node": b"n" * 8, "generation": 1, "cluster": None}
+    hello = {**PEER, "cluster": None}
     answers, _ = talk(cluster, pack([0, 0, hello]) + pack(message) + pack([19, 2, {}]))
     assert [answer[2] for answer in answers[1:]] == ["unknown-op", "bad-request"]
 

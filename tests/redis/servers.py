@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from dynafast._ext.codec import dumps, loads
-from dynafast.core.cluster.formats import Stage
 from dynafast.core.redis.steps import Run
 from dynafast.scripts.lua import run_script
 from tests.core.harness import EPOCH_MS, MS, Cluster
@@ -79,9 +78,7 @@ class InlineScripts:
 
 def lone_node() -> Cluster:
     """Return a cluster of one node, whose wall clock shows the real time."""
-    cluster = Cluster(
-        1, partitions=1, replicas=1, r=1, w=1, group=False, stage=Stage.ENABLED, script_runner=InlineScripts()
-    )
+    cluster = Cluster(1, partitions=1, replicas=1, r=1, w=1, group=False, script_runner=InlineScripts())
     cluster.now_ns = time.time_ns() - EPOCH_MS * MS
     return cluster
 

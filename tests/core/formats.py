@@ -1,0 +1,16 @@
+"""Runs the tests of a module in earlier formats too, which a cluster keeps until its operator upgrades it.
+
+A module opts in by importing `each_format`. Formats 2 and 3 write alike, so format 2 stands for both.
+"""
+
+import pytest
+
+from dynafast.core.cluster.formats import NEWEST_STAGE, Stage
+from tests.core.harness import Cluster
+
+EARLIER = [pytest.param(stage, marks=pytest.mark.slow) for stage in (Stage.OLD, Stage.ENABLED_4)]
+
+
+@pytest.fixture(autouse=True, params=[NEWEST_STAGE, *EARLIER], ids=lambda stage: f"format-{stage.enabled}")
+def each_format(request, monkeypatch):
+    monkeypatch.setattr(Cluster, "stage", request.param)

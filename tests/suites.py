@@ -1,0 +1,22 @@
+"""Which tests `make test` runs. `make test-slow` runs all others, so no test can be left out of both."""
+
+from functools import cache
+from pathlib import Path
+
+TESTS = Path(__file__).parent
+
+# These need no system packages. Their tests are quick unless they are marked `slow`.
+QUICK = [
+    *("client", "copies", "core", "ext", "scripts", "shell"),
+    *("test_address.py", "test_backoff.py"),
+]
+
+
+@cache
+def has_quick_tests(path):
+    """Whether a file or a directory is in `QUICK`, lies in such a directory, or contains an entry of it."""
+    return any(path.is_relative_to(TESTS / name) or (TESTS / name).is_relative_to(path) for name in QUICK)
+
+
+def suite_of(item):
+    return "quick" if has_quick_tests(item.path) and item.get_closest_marker("slow") is None else "slow"
