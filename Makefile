@@ -55,12 +55,9 @@ demo: $(VENV)/built
 # A file's tests stay together, since they may share a cluster.
 PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
 
-# The suites that start many processes, simulate, compile, measure, or need system packages. `make test` runs all others.
-SLOW := $(addprefix tests/,bench cli cluster docs dynamodb fuzz libraries net packaging redis sim storage upgrade web)
-SLOW += tests/client/test_cluster.py tests/core/test_storm.py
-
+# tests/suites.py says which tests are quick.
 test: $(VENV)/built $(VENV)/test
-	@$(PYTEST) -m 'not alone' tests $(addprefix --ignore ,$(SLOW))
+	@$(PYTEST) --suite quick
 
 # A peer of the DynamoDB gateway in tests and benchmarks. Needs Node.js and npm.
 $(VENV)/dynalite/installed: $(VENV)/installed
@@ -70,7 +67,7 @@ $(VENV)/dynalite/installed: $(VENV)/installed
 # Tests that measure latency run first, with the machine to themselves.
 test-slow: build $(VENV)/libraries $(VENV)/dynalite/installed
 	@$(BIN)/python -m pytest --quiet -m alone
-	@$(PYTEST) -m 'not alone' $(SLOW)
+	@$(PYTEST) --suite slow -m 'not alone'
 
 test-all: test
 	@$(MAKE) --no-print-directory test-slow

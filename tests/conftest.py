@@ -3,6 +3,7 @@
 import gc
 import signal
 
+import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import suites
@@ -17,7 +18,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 # By default, the collector spends much of a run on walking the modules and tests, which stay until the end anyway.
-gc.set_threshold(20_000)
+gc.set_threshold(5_000)
 
 
 def pytest_collection_finish():
@@ -36,6 +37,7 @@ def pytest_ignore_collect(collection_path, config):
     return None
 
 
+@pytest.hookimpl(trylast=True)  # after Hypothesis has set its marks
 def pytest_collection_modifyitems(config, items):
     if config.option.suite is not None:
         items[:] = [item for item in items if suites.suite_of(item) == config.option.suite]

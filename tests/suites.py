@@ -5,11 +5,12 @@ from pathlib import Path
 
 TESTS = Path(__file__).parent
 
-# These need no system packages. Their tests are quick unless they are marked `slow`.
+# These need no system packages. Their tests are quick unless they have one of `SLOW_MARKS`.
 QUICK = [
     *("client", "copies", "core", "ext", "scripts", "shell"),
     *("test_address.py", "test_backoff.py"),
 ]
+SLOW_MARKS = {"slow", "alone", "hypothesis"}  # Hypothesis marks its property tests itself
 
 
 @cache
@@ -19,4 +20,5 @@ def has_quick_tests(path):
 
 
 def suite_of(item):
-    return "quick" if has_quick_tests(item.path) and item.get_closest_marker("slow") is None else "slow"
+    marks = {mark.name for mark in item.iter_markers()}
+    return "quick" if has_quick_tests(item.path) and marks.isdisjoint(SLOW_MARKS) else "slow"

@@ -159,6 +159,7 @@ def test_no_request_fails_when_a_node_is_killed_under_load(backend: str) -> None
 
 
 @all_loops
+@pytest.mark.alone
 def test_call_raises_when_its_time_is_over(backend: str) -> None:
     async def main() -> None:
         async with AsyncClient(server.addresses, timeout=0.3) as client:
@@ -173,6 +174,7 @@ def test_call_raises_when_its_time_is_over(backend: str) -> None:
 
 
 @both_backends
+@pytest.mark.alone
 def test_crowd_of_calls_is_let_in_bit_by_bit_and_loses_no_time(backend: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node answers so late that the time of one call would not do for all."""
 
@@ -194,6 +196,7 @@ def test_crowd_of_calls_is_let_in_bit_by_bit_and_loses_no_time(backend: str, mon
 
 
 @both_backends
+@pytest.mark.alone
 def test_crowd_of_calls_fails_within_two_timeouts_when_nobody_answers(backend: str) -> None:
     """Each full set of calls that begins takes one timeout. The others fail in the queue."""
     begun = []
@@ -215,6 +218,7 @@ def test_crowd_of_calls_fails_within_two_timeouts_when_nobody_answers(backend: s
 
 
 @both_backends
+@pytest.mark.alone
 def test_unreachable_cluster_is_an_error_before_the_timeout(backend: str) -> None:
     async def main() -> None:
         async with AsyncClient(addresses, timeout=5.0) as client:

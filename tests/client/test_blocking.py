@@ -88,6 +88,7 @@ def test_leader_with_the_first_answer_hands_the_watch_over() -> None:
         assert [found.result().value for found in slow] == [expected(key) for key in keys[1:]]
 
 
+@pytest.mark.alone
 def test_waiting_thread_times_out_while_another_one_watches() -> None:
     with Server() as server, Client(server.addresses, timeout=0.3) as client, ThreadPoolExecutor(3) as pool:
         server[0].rule = always(GET, Twist.MUTE)
@@ -192,6 +193,7 @@ def test_functions_of_updates_do_not_wait_for_each_other(monkeypatch: pytest.Mon
         assert [call.result().live for call in calls] == [1] * 8
 
 
+@pytest.mark.alone
 def test_crowd_of_threads_is_let_in_bit_by_bit_and_loses_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """The node answers so late that the time of one call would not do for all."""
     monkeypatch.setattr(limiter, "CALLS_MAX_COUNT", 10)

@@ -120,6 +120,7 @@ def test_a_callback_may_start_and_cancel_calls_and_its_error_harms_no_other(back
 
 
 @both_backends
+@pytest.mark.alone
 def test_a_short_timeout_is_not_held_up_by_the_alarm_of_a_long_one(backend):
     async def main():
         told = Outcomes()

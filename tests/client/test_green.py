@@ -9,6 +9,8 @@ import pytest
 from tests.client.fake import GET, Twist
 from tests.client.server import Server
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("library", ["gevent", "eventlet"])
 @pytest.mark.parametrize("when", ["early", "late", "threadless"])

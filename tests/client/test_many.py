@@ -43,6 +43,7 @@ def test_scan_yields_each_key_once_and_items_what_a_get_returns(cluster: Cluster
 
 
 @pytest.mark.parametrize("partitions", [1, 4, 1024])
+@pytest.mark.slow
 def test_a_scan_in_segments_yields_each_key_once(partitions: int) -> None:
     """Keys of 4 kB end a page early, so that segments take several pages, which end inside partitions."""
     keys = [b"%04000d" % number for number in range(1500)]
@@ -184,6 +185,7 @@ def test_many_writes_go_on_when_a_node_dies(cluster: Cluster) -> None:
         cluster.wait_until_up()
 
 
+@pytest.mark.slow
 def test_bulk_deletes_work_with_one_replica_if_r_allows_it(cluster: Cluster) -> None:
     names = ["a", "b"]
     with Client(cluster.addresses[0]) as client:

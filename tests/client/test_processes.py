@@ -113,7 +113,7 @@ def test_fork_amid_the_calls_of_other_threads_disturbs_nobody(children: Children
             for _ in range(20):
                 children.fork(lambda: read_all(client, keys[:3]))
                 # The fake node is a thread of this process, and a fork holds the GIL. So a series of forks would keep
-                # the node from accepting the earlier children, for seconds if the process is large and the machine busy.
+                # the node from accepting the earlier children, for seconds on a busy machine.
                 children.join()
         finally:
             over.set()

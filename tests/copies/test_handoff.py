@@ -12,6 +12,8 @@ from dynafast.sim.scenarios.stage import shaped
 from dynafast.sim.scenarios.standby import Pair
 from dynafast.sim.workloads.programs import JobProcess
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("is_stuck", [False, True])
 def test_an_export_has_a_hinted_delete_or_warns(tmp_path, is_stuck):

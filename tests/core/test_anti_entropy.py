@@ -34,6 +34,7 @@ def converge(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
+@pytest.mark.slow
 def test_replicas_that_differ_anyhow_become_byte_identical(seed: int) -> None:
     cluster = Cluster(5, partitions=16, seed=seed)
     scatter(cluster, random.Random(seed), 300)
@@ -54,6 +55,7 @@ def test_a_tombstone_reaches_replicas_that_have_the_value_at_once_and_the_others
     cluster.run_until(lambda: held(third, key) == dead.digest(), limit_ms=15_000)
 
 
+@pytest.mark.slow
 def test_nothing_is_sent_once_all_is_found_equal_and_nothing_changes() -> None:
     cluster = Cluster(5)
     scatter(cluster, random.Random(1), 100)

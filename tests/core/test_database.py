@@ -141,6 +141,7 @@ def test_patterns_match_as_defined(pattern: str, text: str) -> None:
     assert bool(glob(pattern.encode()).fullmatch(text.encode())) == fits(pattern, text)
 
 
+@pytest.mark.alone
 def test_no_pattern_takes_long() -> None:
     begun = time.process_time()
     assert not glob(b"a*" * 127 + b"b").fullmatch(b"a" * 4000)
@@ -270,6 +271,7 @@ def test_a_watch_counts_for_every_transaction_and_outlives_select(pipe: RedisPip
         assert (pipe.ask(b"EXEC") is None) == changed
 
 
+@pytest.mark.slow
 def test_no_reply_has_more_than_64_mib_of_values(pipe: RedisPipe) -> None:
     keys = [b"%d" % number for number in range(9)]
     for key in keys:
@@ -300,6 +302,7 @@ def test_a_transaction_keeps_a_bounded_queue(pipe: RedisPipe) -> None:
     assert "EXECABORT" in str(pipe.ask(b"EXEC"))
 
 
+@pytest.mark.alone
 def test_long_commands_take_time_that_grows_with_their_length() -> None:
     """And not with its square: three times the words would take nine times as long."""
     pipe = RedisPipe(ALONE.members[0])

@@ -45,6 +45,7 @@ def await_empty_disks(stage):
     stage.until(lambda: not any(host.disk.usage()[0] for host in stage.hosts), "all garbage is gone")
 
 
+@pytest.mark.slow
 def test_the_backlog_is_exact_beyond_the_queue_and_across_a_restart(monkeypatch):
     monkeypatch.setattr(collection, "QUEUE_BYTES", 20_000)
     stage = started()
@@ -179,6 +180,7 @@ def test_a_trickle_of_tombstones_shares_pages_and_is_never_overdue(monkeypatch):
     assert len(sizes) <= 7  # the sweep finds them in ten or eleven spans of four seconds
 
 
+@pytest.mark.slow
 def test_a_page_mixes_partitions_and_gives_each_replica_only_its_own_keys(monkeypatch):
     pages, verify = [], collection.reaping.verify
     monkeypatch.setattr(collection.reaping, "verify", lambda *args: pages.append(args[:2]) or verify(*args))

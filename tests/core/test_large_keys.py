@@ -20,6 +20,8 @@ from tests.core.harness import EPOCH_MS, MS, Cluster, Link, Member
 from tests.core.listing import scanned
 from tests.core.stories import put, record, run_ms
 
+pytestmark = pytest.mark.slow
+
 ITEMS = 30_000
 KEY = b"large"
 POSITION = position_of(item_key(KEY, b""))

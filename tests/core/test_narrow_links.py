@@ -79,6 +79,7 @@ def await_repair(cluster):
 @pytest.mark.parametrize(  # the seed decides which side of a pair pushes or pulls
     ("seed", "size", "count"), [(1, LARGE, 2), (2, 10_000, 30), (3, 500, 600)]
 )
+@pytest.mark.slow
 def test_a_returning_node_is_sent_at_most_twice_what_it_lacks(seed, hinted, size, count):
     cluster = return_on_a_narrow_link(seed, size, count, hinted=hinted)
     await_repair(cluster)

@@ -64,6 +64,7 @@ def test_bad_plans_are_refused(change: object, code: str) -> None:
     assert Cluster(2).client(0).ask(Op.PLAN, change)[2] == code
 
 
+@pytest.mark.slow
 def test_of_eight_nodes_one_of_weight_two_serves_twice_as_much() -> None:
     """First places by share, give or take one; replicas within 8 %; everybody has what it should."""
     cluster = Cluster(7, partitions=1024)

@@ -90,6 +90,7 @@ def attempt(port: str, token: str | None, row: Command, key: bytes) -> tuple[str
     return reply.split()[0] if isinstance(reply, Error) else "", repr(reply), changed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("port", PORTS)
 @pytest.mark.parametrize("row", rows(), ids=lambda row: row.name.decode())
 def test_every_command_against_every_token(row: Command, port: str) -> None:

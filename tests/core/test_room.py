@@ -14,6 +14,8 @@ from tests.core.redis import RedisPipe
 from tests.core.stories import holders, keys_at_home, okey, run_ms
 from tests.oracle import resp
 
+pytestmark = pytest.mark.slow
+
 MIB = 1024 * 1024
 SIZE = MIB
 CONNECTION_MAX = 16 * MIB  # of values under way and of unsent output

@@ -14,6 +14,8 @@ from tests.core.formats import each_format  # noqa: F401 - a fixture
 from tests.core.harness import Cluster, Member
 from tests.core.requests import CODE, DETAILS, pipe
 
+pytestmark = pytest.mark.slow
+
 KEY = b"written"
 MESSAGE = re.compile(
     r"(?:write not confirmed(?: in time)?: )?needed (\d+) (?:replicas|primaries|synced replicas|distinct hosts), "

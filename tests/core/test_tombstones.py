@@ -512,7 +512,14 @@ def test_an_agreement_leaves_only_after_the_flush() -> None:
     put_and_delete(cluster)
     first, second, _ = holders(cluster, b"k")
     second.flushing = False
-    cluster.run_until(lambda: second.node.cluster.replica.round > 0)
+
+    def has_agreed() -> bool:
+        if second.node.cluster.replica.round > 0:
+            return True
+        second.node.flushed(second.store.sync())  # GC would not begin beside a node whose disk has stalled
+        return False
+
+    cluster.run_until(has_agreed)
     run_ms(cluster, 2000)
     assert stored(first, b"k") is not None
     second.flushing = True

@@ -6,6 +6,9 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.core.harness import Cluster
+from tests.core.stories import run_ms
+
 OPERATIONS = 1_000_000
 WARM_UP = 60_000
 GROWTH_MAX_BYTES = 3 * 1024 * 1024  # the smallest leak, 16 bytes in a quarter of the operations, is more
@@ -44,3 +47,10 @@ def assert_no_leak(turn: Callable[[int], object], *, per_turn: int, settle: Call
     assert sys.getallocatedblocks() - blocks < GROWTH_MAX_BLOCKS, sys.getallocatedblocks() - blocks
     if blocks:
         assert resident_bytes() - resident < GROWTH_MAX_BYTES
+
+
+def settle_cluster(cluster: Cluster, duration_ms: int) -> None:
+    """Let the nodes finish their work, and empty their slow logs, which are bounded but take long to fill."""
+    run_ms(cluster, duration_ms)
+    for member in cluster.members:
+        member.node.coordinator.slow_log.entries.clear()

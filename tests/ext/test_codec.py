@@ -355,6 +355,7 @@ def test_reader_of_any_bytes_gives_messages_or_peerprotocolerror(data: bytes, rn
 # ---- memory
 
 
+@pytest.mark.slow
 def test_codec_operations_leak_nothing() -> None:
     good = [9, 7, [[1, 2, 3, bytes(16), b"value" * 20]], None, {"text": [True, -1, 1.5]}]
     encoded = dumps(good)

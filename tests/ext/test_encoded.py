@@ -145,6 +145,7 @@ def test_commands_on_the_two_forms_see_each_others_changes():
     assert run(value, b"SMEMBERS") == list(filled(SET, 49))
 
 
+@pytest.mark.slow
 def test_changes_do_not_leak():
     data = stored(ZSET, filled(ZSET, 4))
 

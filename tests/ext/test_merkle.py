@@ -221,6 +221,7 @@ def test_tree_of_known_contents_has_the_documented_root(leaves: int, empty: int,
     assert tree.root() == filled
 
 
+@pytest.mark.slow
 def test_tree_operations_leak_nothing() -> None:
     tree = MerkleTree(256)
     state = {"hash": 0}

@@ -174,6 +174,7 @@ def test_other_functions_with_arguments_that_do_not_fit_are_refused() -> None:
         arrange(bytes(3), bytes(4), ranks=ranks, shares=[1.0, 1.0], hosts=[0, 1], zones=[0, 0])
 
 
+@pytest.mark.slow
 def test_spreading_leaks_nothing() -> None:
     """Counted by cells: 4096 of them in one turn."""
 

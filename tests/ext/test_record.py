@@ -528,6 +528,7 @@ def test_seal_of_entries_that_are_no_context_is_refused() -> None:
 # ---- memory
 
 
+@pytest.mark.slow
 def test_record_operations_leak_nothing() -> None:
     a = Record([(1, 9, 5), (2, 3, 6)], [(1, 9, 5, bytes(16), b"v" * 700), (2, 1, 4, bytes(16), None)])
     b = Record([(1, 8, 5), (3, 1, 6)], [(1, 8, 5, bytes(16), b"w" * 700), (3, 1, 6, bytes(16), b"x" * 700)])

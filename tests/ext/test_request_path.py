@@ -1,10 +1,12 @@
 """Memory of the request path: connection and coordinator among three nodes, requests of every kind and outcome."""
 
 import cbor2
+import pytest
 
 from dynafast._ext.wire.connection import Connection
-from tests.core.harness import MS, Cluster, framed
-from tests.ext.leaks import assert_no_leak
+from dynafast.core.cluster.formats import NEWEST_STAGE, Stage
+from tests.core.harness import Cluster, framed
+from tests.ext.leaks import assert_no_leak, settle_cluster
 
 W1 = b"1" * 16
 HELLO = [0, 0, {"version": 1, "role": "client"}]
@@ -32,9 +34,11 @@ def requests(key: bytes) -> bytes:
     return b"".join(map(pack, served)) * 3 + b"".join(map(pack, refused)) + odd
 
 
-def test_requests_of_every_kind_leak_nothing() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("stage", [NEWEST_STAGE, Stage.OLD], ids=lambda stage: f"format-{stage.enabled}")
+def test_requests_of_every_kind_leak_nothing(stage: Stage) -> None:
     """Counted by frames: a client's request makes about three more between the nodes. Clients come and go."""
-    cluster = Cluster(3, partitions=8)
+    cluster = Cluster(3, partitions=8, stage=stage)
     frames = [requests(key) for key in KEYS]
     hello = pack(HELLO)
     answered = 0
@@ -59,10 +63,5 @@ def test_requests_of_every_kind_leak_nothing() -> None:
             for _ in range(30):
                 cluster.step()  # what has a deadline reaches it
 
-    def let_samples_expire() -> None:
-        for _ in range(120):
-            cluster.now_ns += 95 * MS
-            cluster.step()
-
-    assert_no_leak(turn, per_turn=80, settle=let_samples_expire)
+    assert_no_leak(turn, per_turn=80, settle=lambda: settle_cluster(cluster, 12_000))  # until samples expire
     assert answered > 10_000

@@ -15,8 +15,7 @@ from dynafast.core.repair.trees import Checkpoints
 from dynafast.errors import OverloadedError, RefusedError
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
-from tests.core.stories import run_ms
-from tests.ext.leaks import assert_no_leak
+from tests.ext.leaks import assert_no_leak, settle_cluster
 from tests.oracle import resp
 
 MIB = 1024 * 1024
@@ -179,6 +178,7 @@ def test_a_command_beyond_the_limits_is_read_past_and_refused(piece: int) -> Non
     assert not connection.closing
 
 
+@pytest.mark.slow
 def test_a_long_command_in_small_pieces_costs_no_more_than_its_bytes() -> None:
     """Each look goes on where the last one stopped: else this would take minutes."""
     data = resp.command(b"x", *[b"y"] * 90_000)
@@ -218,6 +218,7 @@ def test_answers_of_the_node_are_written_for_either_version(answer: Any, two: by
         assert connection.take() == expected
 
 
+@pytest.mark.slow
 def test_conversations_of_every_kind_leak_nothing() -> None:
     """Among three nodes: commands coordinated here and elsewhere, cut anywhere, refused, and given up half way."""
     cluster = Cluster(3, partitions=8)
@@ -257,5 +258,5 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
 
     for i in range(600):  # until each node has met every case once
         turn(i)
-    assert_no_leak(turn, per_turn=300, settle=lambda: run_ms(cluster, 150_000))  # GC, and a checkpoint
+    assert_no_leak(turn, per_turn=300, settle=lambda: settle_cluster(cluster, 150_000))  # GC, and a checkpoint
     assert answered > 100_000

@@ -194,11 +194,13 @@ def test_ring_does_not_change_with_the_lists_it_was_made_of() -> None:
     assert (ring.find(11), ring.preference(10), ring.count) == (1, (0, 1), 2)
 
 
+@pytest.mark.slow
 def test_lookups_leak_nothing() -> None:
     ring = Ring(equal_tokens(64), [(0, 1, 2)] * 64)
     assert_no_leak(lambda i: ring.preference(i * 0x9E3779B97F4A7C15 % 2**64), per_turn=1)
 
 
+@pytest.mark.slow
 def test_making_rings_leaks_nothing() -> None:
     """Counted by places in lists; refused ones, half made, too."""
     tokens, owners = equal_tokens(64), [i % 5 for i in range(64)]

@@ -57,6 +57,7 @@ def respond(*scripts: Run) -> tuple[list[Any], int]:
     return found, max(peaks)
 
 
+@pytest.mark.slow
 def test_greedy_scripts_are_refused_within_the_bound_and_the_next_one_runs() -> None:
     found, peak = respond(*(Run(source.encode(), [b"k"], []) for source in (*REFUSED, "return 1")))
     assert found.pop() == [None, 1]
@@ -67,6 +68,7 @@ def test_greedy_scripts_are_refused_within_the_bound_and_the_next_one_runs() -> 
     assert peak < BOUND_MIB
 
 
+@pytest.mark.slow
 def test_the_largest_legal_scripts_work_one_after_the_other() -> None:
     value = bytes(8 * MIB)
     many = Run((S + "return {unpack(t, 1, 31)}").encode(), [], [])

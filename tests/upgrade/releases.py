@@ -1,7 +1,7 @@
 """The releases of dynafast, and how a test gets one of them to run.
 
 A release is built from the history of the repository into ``build/releases``, and stays there until ``make clean``. It
-uses the packages of the present environment.
+uses the packages of the present environment. Run this module to build all releases ahead of the tests.
 """
 
 import fcntl
@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -65,7 +66,10 @@ def _extract(name: str, commit: str, folder: Path) -> None:
 
 def _compile(folder: Path) -> None:
     setup = folder / "setup.py"
-    setup.write_text(setup.read_text().replace('["-O0", "-g"]', '["-O0", "-g0"]'))  # debug symbols only cost time
+    # Of the debug build, only the lack of optimisation is wanted. Its symbols and its checks cost time.
+    setup.write_text(
+        setup.read_text().replace('["-O0", "-g"]', '["-O0", "-g0"]').replace('check": DEBUG', 'check": False')
+    )
     done = subprocess.run(
         [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"],
         cwd=folder,
@@ -77,3 +81,9 @@ def _compile(folder: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout[-5000:]
+
+
+if __name__ == "__main__":
+    for release in [*RELEASES, *DEVELOPMENT_BUILDS]:
+        with suppress(pytest.skip.Exception):  # the tests will report it
+            build(release)
