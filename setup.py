@@ -6,13 +6,13 @@ alone: they are in no wheel, since nobody who runs nodes needs them.
 
 Switches, read from the environment at build time:
 
-* ``DYNAFAST_DEBUG=1``: bounds, overflow and None checks on, no optimisation.
-* ``DYNAFAST_SANITIZE=1``: debug, and compiled for the address and undefined-behaviour sanitizers.
+* ``DYNAFAST_DEBUG=1``: all checks on, even where the release build opts out, and no optimisation.
+* ``DYNAFAST_SANITIZE=1``: debug, for the address and undefined-behaviour sanitizers, and without freelists.
 * ``DYNAFAST_ANNOTATE=1``: writes ``_ext/NAME.html``, which shows where C calls into Python.
 * ``DYNAFAST_BENCH=0``: leaves the load generator out, as ``make demo`` and ``make test`` do.
 * ``DYNAFAST_PREBUILT=1``: leaves the compiled modules out: ``make build`` compiles them meanwhile, with ``build_ext``.
 
-Safety directives live here alone: a header in a ``.pyx`` would override the debug build.
+Checks are switched off here alone: a header or a decorator in a ``.pyx`` would override the debug build.
 """
 
 import gc
@@ -33,7 +33,7 @@ DEBUG = SANITIZE or os.environ.get("DYNAFAST_DEBUG") == "1"
 JOBS = os.cpu_count() or 1
 IN_PLACE = bool({"--inplace", "editable_wheel"} & set(sys.argv))  # a checkout, not a wheel to be taken elsewhere
 PREBUILT = os.environ.get("DYNAFAST_PREBUILT") == "1"
-# The load generator runs without the interpreter's lock, where the debug build's checks cannot raise.
+# The load generator runs without the interpreter's lock, where Cython's checks cannot raise.
 BENCH = IN_PLACE and not DEBUG and sys.platform == "linux" and os.environ.get("DYNAFAST_BENCH") != "0"
 SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
 
@@ -42,24 +42,72 @@ SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
 LEVELS = {
     "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
     "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "values"}  # loops over bytes
-    | {"homes", "put", "replication", "routing"},  # the coordinator's side of a write
+    | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
+    | {"counting", "get", "records", "table"},  # and of a read
     "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
 LINUX_ONLY = {"flusher", "pacer", "reactor"}
+LINUX_FLAGS = [
+    "-fno-plt",  # saves a jump in each call into Python or libc
+    '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))',  # a module's initialisation is long, and runs once
+]
+
+DIRECTIVES = {
+    "language_level": 3,
+    "boundscheck": True,
+    "initializedcheck": True,
+    "nonecheck": True,
+    "allow_none_for_extension_args": False,  # Python may pass None for a typed parameter only if that says so
+    "wraparound": False,
+    "overflowcheck": False,
+    "cdivision": True,
+    # Function objects and pickling add a third to the C code of a small module. Signatures stay readable.
+    "binding": False,
+    "auto_pickle": False,
+    "embedsignature": True,
+    "embedsignature.format": "clinic",
+    "emit_code_comments": DEBUG,
+    "freethreading_compatible": False,
+}
+# These do not test for None before each use of an attribute. They still check indexes, and arguments from Python.
+# Add a module only if `python -m bench instructions` shows a need, and if the node itself makes all of its objects.
+WITHOUT_NONECHECK = {
+    "clock",
+    "data.cache",
+    "data.record",
+    "request.get",
+    "request.messages",
+    "request.quorum",
+    "request.replication",
+    "request.responder",
+    "request.routing",
+    "request.table",
+    "request.view",
+}
+
+
+def skipped_checks(extension: Extension) -> tuple[str, ...]:
+    """Return the directives that are off for a module."""
+    if DEBUG:
+        return ()
+    if extension.name.startswith("bench."):  # see BENCH
+        return ("boundscheck", "initializedcheck", "nonecheck")
+    return ("nonecheck",) if extension.name.removeprefix("dynafast._ext.") in WITHOUT_NONECHECK else ()
 
 
 def compile_args(source: Path) -> list[str]:
     """Return the C compiler's flags for a module."""
     if SANITIZE:
-        return ["-O0", "-g1", *SANITIZERS]  # optimising the instrumented code takes several times as long
+        # Optimising the instrumented code takes several times as long. An object on a freelist is never freed, so its
+        # use would go unnoticed. Without NDEBUG, macros such as PyBytes_AS_STRING assert the type of their argument.
+        return ["-O0", "-g1", "-DCYTHON_USE_FREELISTS=0", "-UNDEBUG", *SANITIZERS]
     if DEBUG:
         return ["-O0", "-g"]
     level = next((level for level, names in LEVELS.items() if source.stem in names), "-O1")
     if source.parts[0] == "bench":  # the load generator must not be what limits a benchmark
         level = "-O2"
-    # Without a PLT, each call into Python or libc saves a jump.
-    return [level, "-g0", "-fvisibility=hidden", *(["-fno-plt"] if sys.platform == "linux" else [])]
+    return [level, "-g0", "-fvisibility=hidden", *(LINUX_FLAGS if sys.platform == "linux" else [])]
 
 
 class ParallelBuild(build_ext):
@@ -109,27 +157,15 @@ if __name__ == "__main__":  # Cython's worker processes import this file on macO
             generated.unlink()
 
     # Cython follows cimports and includes, so a changed header rebuilds exactly the modules that depend on it.
-    setup(
-        ext_modules=cythonize(
-            extensions,
+    modules = []
+    for skipped in sorted(set(map(skipped_checks, extensions))):
+        modules += cythonize(
+            [extension for extension in extensions if skipped_checks(extension) == skipped],
             include_path=["."],
             nthreads=JOBS,
             annotate=os.environ.get("DYNAFAST_ANNOTATE") == "1",
-            compiler_directives={
-                "language_level": 3,
-                "boundscheck": DEBUG,
-                "wraparound": False,
-                "initializedcheck": DEBUG,
-                "nonecheck": DEBUG,
-                "overflowcheck": False,
-                "cdivision": True,
-                # Function objects and pickling add a third to the C code of a small module. Signatures stay readable.
-                "binding": False,
-                "auto_pickle": False,
-                "embedsignature": True,
-                "embedsignature.format": "clinic",
-                "freethreading_compatible": False,
-            },
-        ),
-        cmdclass={"build_ext": ParallelBuild},
-    )
+            compiler_directives=DIRECTIVES | dict.fromkeys(skipped, False),
+        )
+    order = [extension.name for extension in extensions]
+    modules.sort(key=lambda module: order.index(module.name))
+    setup(ext_modules=modules, cmdclass={"build_ext": ParallelBuild})

@@ -28,7 +28,7 @@ def seal(bytes key not None, bytes value not None):
     return stored
 
 
-def take_sealed(iterator not None, bytes down_to, Py_ssize_t limit, Py_ssize_t size_max):
+def take_sealed(iterator not None, bytes down_to or None, Py_ssize_t limit, Py_ssize_t size_max):
     """Return the next entries of a RocksDB iterator as ``(key, value)``, with the error as the value if it is damaged.
 
     Return at most *limit* entries; unless *down_to* is None, go backwards as far as that key. Stop once the values have
@@ -43,7 +43,7 @@ def take_sealed(iterator not None, bytes down_to, Py_ssize_t limit, Py_ssize_t s
         if key is None or (down_to is not None and key < down_to):
             break
         stored = value_of()
-        size += PyBytes_GET_SIZE(stored)
+        size += len(stored)
         found.append((key, _value_or_error(key, stored)))
         go_on()
     return found

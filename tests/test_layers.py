@@ -50,6 +50,7 @@ NATIVE_ROOMS = {
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
+NATIVE_HEADERS = ["recursion"]  # declarations from Python.h, without a module
 NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor", "wire/reading"]
 NATIVE_CLIENT = ["client/boottime", "client/dispatcher", "client/driver"]  # a clock, an event loop, threads, sockets
@@ -67,7 +68,7 @@ ALLOWED = frozenset(
 ALLOWED_C = frozenset(
     """
     cpython.array cpython.buffer cpython.bytearray cpython.bytes cpython.dict cpython.float cpython.list cpython.mem
-    cpython.number cpython.object cpython.ref cpython.unicode cython libc.stdint libc.string
+    cpython.number cpython.object cpython.ref cpython.type cpython.unicode cython libc.stdint libc.string
     """.split()  # noqa: SIM905
 )
 ALLOWED_HEADERS = frozenset({"Python.h"})
@@ -322,7 +323,7 @@ def test_native_modules_import_only_base_and_each_other_downwards(name: str) -> 
     rooms = list(NATIVE_ROOMS)
     own = rooms.index(name.rpartition("/")[0])
     below = dotted([module for module in NATIVE_CORE if rooms.index(module.rpartition("/")[0]) <= own])
-    assert {used for used in names.cimports if used.startswith("dynafast")} <= below
+    assert {used for used in names.cimports if used.startswith("dynafast")} <= below | dotted(NATIVE_HEADERS)
 
 
 def test_public_import_and_blocking_client_stay_light() -> None:

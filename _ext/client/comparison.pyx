@@ -6,7 +6,12 @@ Python it would cost several times as much as encoding and decoding. It never it
 
 cimport cython
 
+from dynafast._ext.recursion cimport Py_EnterRecursiveCall, Py_LeaveRecursiveCall
+
 cdef int CYCLE_DEPTH = 32  # few values are deeper, so the walk begins to watch for cycles only here
+# The walk goes no deeper, or it would overflow the C stack. Such a path comes from links that a class adds after
+# decoding, for example from each element of a long list to the next. The walk also reaches those elements by the list.
+cdef int DEPTH_MAX = 4000
 cdef object MISSING = object()
 
 __all__ = ["Comparison", "Rule", "has_mixed_keys"]
@@ -60,7 +65,7 @@ cdef class Comparison:
     cdef tuple compare(self, put, read, int depth, dict known):
         """*known* has the results of pairs that may be met again. It keeps these alive, so that their ids stay."""
         cdef tuple loss
-        if put is read or _is_kept_scalar(put, read):
+        if put is read or _is_kept_scalar(put, read) or depth > DEPTH_MAX:
             return None
         if known and (id(put), id(read)) in known:
             return known[id(put), id(read)][0]
@@ -127,14 +132,24 @@ cdef inline object _field(owner, name):
 
 
 cpdef bint has_mixed_keys(value) except -1:
-    """Whether any dict in a value has keys of several classes, such as 1 and "1". The value must have no cycle."""
+    """Whether any dict in a value has keys of several classes, such as 1 and "1". Raises RecursionError."""
+    if not isinstance(value, (dict, list, tuple)):
+        return False
+    Py_EnterRecursiveCall(" while checking the keys of a value")
+    try:
+        return _container_has_mixed_keys(value)
+    finally:
+        Py_LeaveRecursiveCall()
+
+
+cdef bint _container_has_mixed_keys(value) except -1:
     if isinstance(value, dict):
         previous = None
         for key, part in value.items():
             if (previous is not None and type(key) is not previous) or has_mixed_keys(part):
                 return True
             previous = type(key)
-    elif isinstance(value, (list, tuple)):
+    else:
         for part in value:
             if has_mixed_keys(part):
                 return True

@@ -349,7 +349,7 @@ cdef class Core:
                 return address
         return None
 
-    cpdef str choose(self, bytes key, tried, bint poor):
+    cpdef str choose(self, key: bytes | None, tried, bint poor):
         """Return the address of the node to ask next: one that serves *key* and is up, else any node that is up.
 
         Args:

@@ -261,6 +261,8 @@ cdef class Driver:
         return self.scheduler.current()
 
     cdef int acquire(self, me) except -1:
+        if self.lock == NULL:
+            raise RuntimeError("the client is not initialised: a subclass must call its __init__")
         while not PyThread_acquire_lock(self.lock, NOWAIT_LOCK):
             if not self.green:
                 with nogil:

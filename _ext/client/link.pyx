@@ -105,7 +105,7 @@ cdef class Link:
         progress: set by the shell, or None; returns the bytes that the node's machine has acknowledged, and those left.
     """
 
-    def __init__(self, str address not None, *, bytes cluster, double now, str token=None):
+    def __init__(self, str address not None, *, bytes cluster or None, double now, str token=None):
         self.address = address
         self.token = token
         self.cluster = cluster

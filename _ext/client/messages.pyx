@@ -12,6 +12,7 @@ from dynafast.protocol import Op, error_for
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.object cimport PyObject, PyTypeObject
+from cpython.type cimport PyType_IsSubtype
 from libc.string cimport memcpy
 
 from dynafast._ext.codec cimport (
@@ -175,7 +176,7 @@ cdef class Found(Receipted):
         count: how many versions there are.
     """
 
-    def _fill(self, versions, bytes context, receipt, resolver=None):
+    def _fill(self, versions, bytes context or None, receipt, resolver=None):
         self.rows = tuple(map(tuple, versions))
         self._count = len(self.rows)
         self._sole = self.rows[0][4] if self._count == 1 else None
@@ -208,7 +209,7 @@ cdef class Written(Receipted):
         receipt: a tuple as `_receipt` returns it.
     """
 
-    def _fill(self, tuple dot, uint64_t time, uint64_t live, bytes context, receipt):
+    def _fill(self, tuple dot, uint64_t time, uint64_t live, bytes context or None, receipt):
         self.dot_and_time = [dot[0], dot[1], time]
         self.live = live
         self.context = context
@@ -227,7 +228,7 @@ cdef class Written(Receipted):
 
 # ---- hello
 
-cpdef list hello(bytes cluster, str token):
+cpdef list hello(cluster: bytes | None, token: str | None):
     """Return the first message of a client.
 
     *cluster* is the id of the cluster that it means, if it knows one, and *token* the one that it has, if any.
@@ -309,6 +310,8 @@ cdef object read_decoded(list item, Request request):
 
 cdef inline object _new(type base, type kind):
     """Make an instance of *kind*, a subclass of *base*, without calling its `__new__` or `__init__`."""
+    if kind is None or not PyType_IsSubtype(kind, base):
+        raise TypeError(f"the class of this result must derive from {base.__name__}, got {kind!r}")
     return (<PyTypeObject *>base).tp_new(kind, <PyObject *>_NOTHING, NULL)
 
 

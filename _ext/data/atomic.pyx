@@ -116,6 +116,8 @@ cdef class Register:
         self.fence = fence
         self.forgotten = forgotten
         self.listed = b"".join([number.to_bytes(8, "big") for change in changes for number in change])
+        if len(self.listed) % CHANGE_SIZE:
+            raise ValueError("each change has three numbers")
 
     @property
     def end_ms(self):
@@ -125,7 +127,7 @@ cdef class Register:
     @property
     def changes(self):
         """The last changes, as ``(name, time, result)``."""
-        cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(self.listed)
+        cdef const uint8_t *at = self.listed
         cdef Py_ssize_t i
         return tuple([
             (load_be(at + i, 8), load_be(at + i + 8, 8), <int64_t>load_be(at + i + 16, 8))
@@ -156,7 +158,7 @@ cdef class Register:
 
     cdef Register noted(self, Change change, uint64_t time, int64_t result):
         """Add a change to the list of a new state, and drop the oldest ones."""
-        cdef const uint8_t *first = <const uint8_t *>PyBytes_AS_STRING(self.listed)
+        cdef const uint8_t *first = self.listed
         cdef Py_ssize_t size = PyBytes_GET_SIZE(self.listed)
         cdef uint64_t oldest, kept = ms_to_time(KEPT_MS)
         cdef bytes listed
@@ -279,7 +281,7 @@ cdef class Register:
 
     cpdef bytes encode(self):
         """Return the bytes for the version of a record."""
-        cdef Py_ssize_t listed = PyBytes_GET_SIZE(self.listed), size = 0 if self.value is None else PyBytes_GET_SIZE(self.value)
+        cdef Py_ssize_t listed = len(self.listed), size = 0 if self.value is None else PyBytes_GET_SIZE(self.value)
         cdef bytes data = PyBytes_FromStringAndSize(NULL, HEAD_SIZE + listed + size)
         cdef uint8_t *to = <uint8_t *>PyBytes_AS_STRING(data)
         to[0] = FORMAT

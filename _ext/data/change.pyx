@@ -69,6 +69,8 @@ cdef class Change:
         self.action = action
         self.argument = argument
         if write_id is not None:
+            if len(write_id) != 16:
+                raise ValueError(f"a write id has 16 bytes, got {len(write_id)}")
             self._take_id(<const uint8_t *>PyBytes_AS_STRING(write_id))
         self.sent = sent
         self.ttl_ms = ttl_ms

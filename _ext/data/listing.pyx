@@ -12,7 +12,6 @@ from libc.stdint cimport uint8_t, uint64_t
 cimport cython
 
 from dynafast._ext.checksum cimport SEAL_BYTES
-from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.atomic cimport Register, is_atomic, is_decided, register_of
 from dynafast._ext.data.record cimport Local, Record, Version, borrow_stored, load_stored
 from dynafast._ext.keys cimport item_start
@@ -69,7 +68,6 @@ def live_keys(list page not None, bytes prefix not None, uint64_t now, *, bint h
     cdef list keys = []
     cdef Py_ssize_t size = 0
     cdef Record record = Record()
-    cdef Cursor cursor
     cdef Local local
     cdef bytes key
     for key, stored in page:
@@ -80,15 +78,13 @@ def live_keys(list page not None, bytes prefix not None, uint64_t now, *, bint h
             continue
         if prefix and not key.startswith(prefix, POSITION_SIZE):
             continue
-        cursor.at = <const uint8_t *>PyBytes_AS_STRING(stored)
-        cursor.end = cursor.at + len(<bytes>stored)
-        borrow_stored(record, cursor, &local)
+        borrow_stored(record, <bytes>stored, len(<bytes>stored), &local)
         if record.expiry() > now:
             keys.append(PyBytes_FromStringAndSize(PyBytes_AS_STRING(key) + POSITION_SIZE, len(key) - POSITION_SIZE))
     return keys, size
 
 
-def compare_rows(list tables not None, bytes last, bint atomic, bint values):
+def compare_rows(list tables not None, bytes last or None, bint atomic, bint values):
     """Return ``(found, unsure)`` from the rows of one or more replicas: two lists of object keys, in key order.
 
     *found* are the keys that have a value, as all replicas agree. *unsure* are those whose records must be read: the
@@ -146,7 +142,7 @@ cdef class Listing:
     cdef readonly uint64_t digest
     cdef readonly bytes last
 
-    def __init__(self, tuple prefixes not None, tuple items, uint64_t now):
+    def __init__(self, tuple prefixes not None, tuple items or None, uint64_t now):
         self.prefixes, self.items, self.now = prefixes, items, now
         self.records, self.unsure, self.last = {}, [], b""
 

@@ -233,8 +233,9 @@ cdef class _Filling:
 
     cdef _Scores scores
     cdef Py_ssize_t rows, columns, width
-    cdef const uint8_t *demand      # [row]: how many columns it wants; borrowed from the caller
-    cdef const uint8_t *allowed     # [row][column]: 0 where the row may not have it; NULL: it may; borrowed too
+    cdef tuple owners               # the bytes that `demand` and `allowed` point into
+    cdef const uint8_t *demand      # [row]: how many columns it wants
+    cdef const uint8_t *allowed     # [row][column]: 0 where the row may not have it; NULL: it may
     cdef uint8_t *chosen            # [row][column]: 1 where the row has it
     cdef uint8_t *have              # [row]: number of columns it has
     cdef uint16_t *held             # [row][width]: the columns it has, in no order
@@ -487,6 +488,7 @@ def spread(bytes demand not None, *, ranks, shares, least, most, bytes allowed=N
     cdef Py_ssize_t i, short
     if len(demand) != scores.rows or not scores.columns == len(least) == len(most):
         raise ValueError("demand: need one byte per row; ranks, shares, least and most: one of each per column")
+    filling.owners = demand, allowed
     if allowed is not None:
         if PyBytes_GET_SIZE(allowed) != scores.rows * scores.columns:
             raise ValueError(f"allowed has {len(allowed)} bytes: must be {scores.rows} * {scores.columns}")

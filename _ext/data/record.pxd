@@ -33,7 +33,7 @@ cdef struct Version:
     uint8_t id[16]                  # write id, chosen by the client
     const uint8_t *value            # inside `owner`
     Py_ssize_t size                 # -1: tombstone
-    PyObject *owner                 # the bytes object, by a reference that the record owns; NULL: tombstone, or borrowed
+    PyObject *owner                 # the bytes object, by a reference that the record owns; NULL: tombstone
     bint ranked_once                # it was written in format 5, so all copies of its write have this rank and floor
     int replaced_count
     uint64_t[REPLACED_MAX] replaced     # names of the writes that this one replaced, the newest first; not hashed
@@ -154,7 +154,7 @@ cdef Record decode_record(bytes data)
 cdef int put_stored(Buffer out, Record record, const Local *local) except -1
 cdef bytes stored_bytes(Record record, const Local *local)
 cdef Record load_stored(bytes data, Local *local)
-cdef int borrow_stored(Record record, Cursor stored, Local *local) except -1
+cdef int borrow_stored(Record record, bytes owner, Py_ssize_t size, Local *local) except -1
 
 # record_context.pxi
 cdef uint64_t context_seal(bytes cluster) except? 0

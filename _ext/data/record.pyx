@@ -106,10 +106,7 @@ cdef class Record:
         _check(self)
 
     def __dealloc__(self):
-        cdef Py_ssize_t i
-        for i in range(self.dot_count):
-            Py_XDECREF(self.dots[i].owner)
-        _free_arrays(self)
+        _release(self)
 
     cdef int allocate_entries(self, Py_ssize_t count) except -1:
         """Allocate *count* entries; call it once. `entry_count` stays 0, so a half-filled record can be freed."""
@@ -389,7 +386,11 @@ cdef class Record:
         ]
 
 
-cdef inline void _free_arrays(Record record) noexcept:
+cdef inline void _release(Record record) noexcept:
+    """Release the values of a record, and free its arrays."""
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        Py_XDECREF(record.dots[i].owner)
     if record.entries != record.usual_entries:
         PyMem_Free(record.entries)
     if record.dots != record.usual_dots:

@@ -222,6 +222,6 @@ cdef bint _read_into(Record record, Cursor *c, bytes owner) except -1:
         memset(&version, 0, sizeof(Version))
         if not _read_version(c, &version):
             return False
-        version.owner = NULL if version.size < 0 or owner is None else <PyObject *>owner
+        version.owner = NULL if version.size < 0 else <PyObject *>owner
         record.keep(&version)
     return True

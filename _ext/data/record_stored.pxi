@@ -47,19 +47,18 @@ cdef Record load_stored(bytes data, Local *local):
     return record
 
 
-cdef int borrow_stored(Record record, Cursor stored, Local *local) except -1:
-    """Do as `load_stored`, but allocate nothing: overwrite *record*, whose values then point into *stored*.
+cdef int borrow_stored(Record record, bytes owner, Py_ssize_t size, Local *local) except -1:
+    """Do as `load_stored` for the first *size* bytes of *owner*, but overwrite *record* and allocate no new one.
 
-    *record* must be one that is used for nothing else. It is valid as long as those bytes are.
+    *record* must be one that is used for nothing else.
     """
-    if record.dot_count and record.dots[0].owner != NULL:
-        raise InvariantViolation("tried to overwrite a record that owns its values")
-    _free_arrays(record)
+    cdef const uint8_t *start = <const uint8_t *>PyBytes_AS_STRING(owner)
+    _release(record)
     record.entries, record.dots = NULL, NULL
     record.entry_count = record.dot_count = 0
     record.hashed = 0
     record.sealed = record.leaf_key = None
-    return _read_stored(record, stored, None, local)
+    return _read_stored(record, Cursor(start, start + size), owner, local)
 
 
 cdef int _read_stored(Record record, Cursor c, bytes owner, Local *local) except -1:

@@ -29,6 +29,7 @@ cdef class Records:
     cdef Buffer scratch
     cdef readonly HotRecords hot    # cached records of the store; out of date if the partition's epoch has changed
     cdef Record lent                # what `peek` returns to those who borrow
+    cdef bytes lent_bytes           # what `lent` points into: a copy, since the cache may evict the original
     cdef Record nothing             # the empty record
     cdef uint32_t *epochs           # per partition how often it was cleared; owned, freed in __dealloc__
     cdef readonly int partitions
@@ -40,6 +41,7 @@ cdef class Records:
     cdef public bint shared         # other nodes have replicas of these records, and ask for them by digest
     cdef readonly uint64_t boot     # id of this start, as in `Local`
     cdef Py_ssize_t partition_of(self, bytes object_key) noexcept
+    cdef int check_partition(self, Py_ssize_t partition) except -1
     cdef uint8_t mode_at(self, Py_ssize_t partition) noexcept
     cdef Record load(self, bytes object_key, Local *local)
     cdef Record peek(self, bytes object_key, Local *local, bint borrow)

@@ -14,7 +14,7 @@ from cpython.bytearray cimport PyByteArray_AS_STRING
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport UINT64_MAX
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
@@ -22,7 +22,7 @@ from dynafast._ext.codec cimport load_be, store_be
 from dynafast._ext.data.record cimport borrow_stored, gc_due, gone_at, last_of, load_stored, put_stored, write_name
 
 cdef enum:
-    LENT_MAX = 16 * 1024            # a larger record is copied: the request may have to wait for memory for it
+    LENT_MAX = 16 * 1024            # a larger record is not lent: the request may have to wait for memory for it
     DAMAGED_MAX = 100_000           # records remembered as unreadable; others are found again when they are read
 
 cdef object _OBJECTS = Family.OBJECTS
@@ -86,11 +86,14 @@ cdef class Records:
     """
 
     def __init__(self, store, int partitions, HotRecords hot not None):
+        if partitions < 1:
+            raise ValueError(f"there must be at least one partition, got {partitions}")
         self.disk = store
         self.staged = store.staged
         self.scratch = Buffer()
         self.hot = hot
         self.lent = Record()
+        self.lent_bytes = bytes(LENT_MAX)
         self.nothing = Record()
         self.epochs = <uint32_t *>PyMem_Calloc(partitions, sizeof(uint32_t))
         if self.epochs == NULL:
@@ -109,7 +112,13 @@ cdef class Records:
     cdef Py_ssize_t partition_of(self, bytes object_key) noexcept:
         if self.bits == 0:
             return 0
-        return <Py_ssize_t>(load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE) >> (64 - self.bits))
+        return <Py_ssize_t>(_position(object_key) >> (64 - self.bits))
+
+    cdef int check_partition(self, Py_ssize_t partition) except -1:
+        """Raise IndexError unless there is such a partition. Call it before an argument indexes a C array."""
+        if not 0 <= partition < self.partitions:
+            raise IndexError(f"partition {partition} is not in 0..{self.partitions - 1}")
+        return 0
 
     cdef uint8_t mode_at(self, Py_ssize_t partition) noexcept:
         return (<const uint8_t *>PyByteArray_AS_STRING(self.modes))[partition]
@@ -147,7 +156,8 @@ cdef class Records:
             return None
         if stored.at != stored.end:
             if borrow and stored.end - stored.at < LENT_MAX:
-                borrow_stored(record, stored, local)
+                memcpy(PyBytes_AS_STRING(self.lent_bytes), stored.at, stored.end - stored.at)
+                borrow_stored(record, self.lent_bytes, stored.end - stored.at, local)
             else:
                 record = load_stored(PyBytes_FromStringAndSize(<const char *>stored.at, stored.end - stored.at), local)
             if local.hint_count or self.mode_at(partition) != NONE:
@@ -333,3 +343,14 @@ cdef class Records:
                 self.damage(key)
             found.append((key, value))
         return found
+
+
+cdef inline uint64_t _position(bytes object_key) noexcept:
+    """Return the position with which an object key begins. A shorter one counts as padded with zeros."""
+    if object_key is None:
+        return 0
+    cdef const uint8_t *start = <const uint8_t *>PyBytes_AS_STRING(object_key)
+    cdef Py_ssize_t size = PyBytes_GET_SIZE(object_key)
+    if size >= POSITION_SIZE:
+        return load_be(start, POSITION_SIZE)
+    return load_be(start, size) << (8 * (POSITION_SIZE - size)) if size else 0

@@ -287,6 +287,7 @@ cdef class Replica(Records):
 
         Write *batch* in the same turn: it contains the records with hints as they are now.
         """
+        self.check_partition(partition)
         self.epochs[partition] += 1         # cached records of the partition are out of date
         self._forget_digests(partition)
         self.journal.invalidate(partition)

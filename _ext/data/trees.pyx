@@ -15,7 +15,7 @@ from dynafast.errors import CorruptRecordError
 from dynafast.storage.interface import Batch, Family, partition_range
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport UINT64_MAX, uint8_t
 
 from dynafast._ext.bugs cimport injected
@@ -57,6 +57,8 @@ cdef class Trees:
     """
 
     def __init__(self, Records records not None, Journal journal not None):
+        if len(journal.trees) != records.partitions:
+            raise ValueError("the records and the journal must have the same number of partitions")
         self.records = records
         self.journal = journal
         self.disk = records.disk
@@ -108,10 +110,14 @@ cdef class Trees:
         return 0
 
     cdef bint _is_ready(self, Py_ssize_t partition) noexcept:
+        if not 0 <= partition < len(self.trees):
+            return False
         return self.trees[partition] is not None and self.cursors[partition] is None
 
     cdef uint32_t _leaf_of(self, bytes object_key) noexcept:
         """Return the leaf of a key in its partition's tree."""
+        if PyBytes_GET_SIZE(object_key) < POSITION_SIZE:
+            return 0
         return (load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE) << self.records.bits) >> 56
 
     def _leaf_range(self, Py_ssize_t partition, int leaf):
@@ -274,7 +280,7 @@ cdef class Trees:
         """Return the leaves of a partition that have pieces."""
         return sorted([number % LEAVES for number in (<Pieces>self.journal.pieces).leaves[partition] or ()])
 
-    def pieces(self, Py_ssize_t partition, Py_ssize_t leaf, bytes after not None, bytes last):
+    def pieces(self, Py_ssize_t partition, Py_ssize_t leaf, bytes after not None, bytes last or None):
         """Return ``(borders, sums)`` of a leaf's pieces above the border *after*, up to the border *last*.
 
         b"" and None stand for the ends of the leaf. The borders are those between the pieces, so there is one more sum.
@@ -421,6 +427,7 @@ cdef class Trees:
 
     def rebuild(self, Py_ssize_t partition):
         """Build the tree of a partition again, from its beginning."""
+        self.records.check_partition(partition)
         if self.trees[partition] is not None:
             self._begin(partition)
 
@@ -439,6 +446,7 @@ cdef class Trees:
         cdef list saved = []
         batch = Batch()
         while partition < self.records.partitions and len(saved) < limit and size < CHECKPOINT_BYTES_MAX:
+            self.records.check_partition(partition)
             if self.journal.dirty[partition]:
                 complete = self._is_ready(partition)
                 if injected("checkpoint-half-built"): complete = self.trees[partition] is not None

@@ -107,7 +107,7 @@ cdef class Value:
     ``values.pxd`` describes the attributes. The *kind* of a collection is a `dynafast.core.redis.value.Type`.
     """
 
-    def __init__(self, bytes data, int64_t end, int64_t now, bint collection=False):
+    def __init__(self, bytes data or None, int64_t end, int64_t now, bint collection=False):
         self.data, self.end, self.now, self.collection = data, end, now, collection
 
     cpdef bytes string(self):
@@ -123,7 +123,7 @@ cdef class Value:
         self.data, self.collection, self.decoded, self.written = data, False, None, True
         self.work += len(data)
 
-    def replace(self, bytes data, bint collection, int64_t end):
+    def replace(self, bytes data or None, bint collection, int64_t end):
         """Take over what a script has made of a copy of this value."""
         self.data, self.collection, self.end, self.decoded, self.written = data, collection, end, None, True
 

@@ -55,8 +55,15 @@ cpdef int64_t added(int64_t number, int64_t more) except? -1:
     return number + more
 
 
+cdef int _check_unit(int64_t unit) except -1:
+    if unit < 1:                    # C divides by it
+        raise ValueError(f"a unit has at least one millisecond, got {unit}")
+    return 0
+
+
 cdef int64_t _time_after(int64_t base, int64_t number, int64_t unit, str name) except? -1:
     """Return the time that is *number* units after *base*, all in milliseconds. Raises CommandError on overflow."""
+    _check_unit(unit)
     if number > (INT64_MAX - base) // unit or (unit > 1 and number < -(INT64_MAX // unit)):
         raise _invalid_expiry(name)
     return number * unit + base
@@ -203,6 +210,7 @@ def expire(Value value not None, list args not None, int64_t unit, bint absolute
 
 def time_left(Value value not None, list args, int64_t unit, bint absolute):
     """Return when a key expires, or the time until then."""
+    _check_unit(unit)
     if value.data is None:
         return -2
     if not value.end:

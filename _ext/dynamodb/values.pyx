@@ -10,6 +10,8 @@ from hashlib import blake2b
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 
+from dynafast._ext.recursion cimport Py_EnterRecursiveCall, Py_LeaveRecursiveCall
+
 cdef extern from "Python.h":
     bint PyUnicode_IS_ASCII(object)
 
@@ -104,7 +106,7 @@ cpdef bint is_normal(value, int depth) except -1:
 
     It is False for all sets of numbers and of binaries, for binaries, and for very long numbers and names.
     """
-    if type(value) is not dict or len(<dict>value) != 1 or depth > DEPTH_MAX:
+    if type(value) is not dict or len(<dict>value) != 1 or not 0 <= depth <= DEPTH_MAX:
         return False
     for kind, content in (<dict>value).items():
         if type(content) is str:
@@ -173,16 +175,26 @@ cpdef Py_ssize_t value_size(dict value) except -1:
             for member in content:
                 size += _scalar_size(kind[0], member)
             return size
-        if kind == "L":
-            for element in content:
-                size += 1 + value_size(element)
-            return 3 + size
-        if kind == "M":
-            return 3 + len(content) + item_size(content)
+        if kind == "L" or kind == "M":
+            return 3 + len(content) + _nested_size(kind, content)
     return 1
 
 
-cpdef Py_ssize_t item_size(dict item) except -1:
+cdef Py_ssize_t _nested_size(str kind, content) except -1:
+    """Return the bytes of all that a list or a map contains."""
+    cdef Py_ssize_t size = 0
+    Py_EnterRecursiveCall(" while computing the size of a value")
+    try:
+        if kind == "M":
+            return item_size(content)
+        for element in content:
+            size += value_size(element)
+        return size
+    finally:
+        Py_LeaveRecursiveCall()
+
+
+cpdef Py_ssize_t item_size(item: dict | None) except -1:
     """Return the bytes that Amazon counts for an item: its names and values. An absent item has none."""
     cdef Py_ssize_t size = 0
     if item is not None:
@@ -200,7 +212,7 @@ cpdef bytes key_bytes(dict value):
     return _number_key(value["N"]) if "N" in value else b64decode(value["B"])
 
 
-def name_of(dict partition not None, dict sort):
+def name_of(dict partition not None, dict sort or None):
     """Return the name of an item, as `keys.compound_name` would. No name in a table is a prefix of another."""
     cdef bytes start = blake2b(key_bytes(partition), digest_size=16).digest()
     return start if sort is None else start + key_bytes(sort).replace(b"\x00", b"\x00\xff") + b"\x00\x01"

@@ -92,7 +92,7 @@ cdef class DotIssuer:
     cdef Record settled(self, Version *version, Record known, const Options *options):
         """Return the record that shows that a write took effect before, and fill in its dot; None if it shows none.
 
-        *version* keeps its own value. It does not own what it points to, and it may outlive *known*.
+        *version* keeps pointing to its own value, which its put holds, because it may outlive *known*.
         """
         cdef const Version *earlier = known.find_write(version.id)
         cdef Version own

@@ -92,7 +92,7 @@ cdef class Put(Replication):
         self.writer = writer
         self.write = write
         self.memory = writer.table.memory
-        _fill_version(&self.version, write)
+        _fill_version(self, write)
         try:
             is_put_off = self.admit()
         except RequestError as error:
@@ -301,11 +301,13 @@ cdef bint _counts_a_fallback(Put put) noexcept:
     return False
 
 
-cdef inline void _fill_version(Version *to, Write write) noexcept:
-    """Give a version its write id and its value, into which it points."""
+cdef inline void _fill_version(Put put, Write write) noexcept:
+    """Give the version of a put its write id and its value. The put holds the value, since the version points to it."""
+    cdef Version *to = &put.version
+    put.value = write.value
     to.size = -1
-    if write.value is not None:
-        to.size = PyBytes_GET_SIZE(write.value)
-        to.value = <uint8_t *>PyBytes_AS_STRING(write.value)
-        to.owner = <PyObject *>write.value
+    if put.value is not None:
+        to.size = PyBytes_GET_SIZE(put.value)
+        to.value = <uint8_t *>PyBytes_AS_STRING(put.value)
+        to.owner = <PyObject *>put.value
     memcpy(to.id, write.write_id, ID_SIZE)

@@ -150,12 +150,12 @@ cdef class Quorum(Request):
         self.others = None
         self.count = self.hosts = 0
         for i in range(len(holders)):
+            self.enter(holders[i], masks[i], target=-1, extra=False)
             for j in range(i):
-                if (<Peer>holders[j]).host == (<Peer>holders[i]).host:
+                if self.slots[j].host == self.slots[i].host:
                     break
             else:
                 self.hosts += 1
-            self.enter(holders[i], masks[i], target=-1, extra=False)
         return 0
 
     cdef int stand_in(self, int place) except -2:

@@ -12,6 +12,7 @@ from dynafast._ext.request.write cimport Write
 cdef class Replication(Quorum):
     cdef Write write
     cdef Version version            # of the write
+    cdef bytes value                # the owner of what `version` points to; None: a delete
     cdef Record record              # that this node has stored, and sends
     cdef uint64_t epoch             # the GC epoch when the record was read
     cdef uint64_t replaced          # the digest of the record that a staged write has replaced here; 0: none

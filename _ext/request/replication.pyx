@@ -9,6 +9,8 @@ from dynafast.errors import StoreError
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+cimport cython
+
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.codec cimport Buffer, Cursor, decode_item, put_uint, read_null, read_uint
 from dynafast._ext.data.record cimport Local, Record, decode_record
@@ -289,6 +291,7 @@ cdef class Replication(Quorum):
     cdef bint hopeless(self) noexcept:
         return Quorum.hopeless(self) or not self.synced_enough(pending=True)
 
+    @cython.nonecheck(True)         # Python can call it before there is a write
     def lacking(self, bint pending):
         """See `Quorum`; if nothing else is lacking, it is nodes that have fsynced the write."""
         cdef int wanted = self.write.options.durable

@@ -39,7 +39,8 @@ cdef class Span:
     """
 
     def __init__(
-        self, bytes key not None, bytes start not None, bytes stop, bint reverse, Py_ssize_t limit, Py_ssize_t size
+        self, bytes key not None, bytes start not None, bytes stop or None, bint reverse, Py_ssize_t limit,
+        Py_ssize_t size,
     ):
         self.key, self.start, self.stop = key, start, stop
         self.reverse, self.limit, self.size = reverse, limit, size

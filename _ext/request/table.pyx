@@ -2,6 +2,8 @@
 
 from dynafast.errors import CorruptRecordError, HintsFullError, StoreBusyError
 
+cimport cython
+
 from dynafast._ext.request.activity cimport EVENT_LOOP, waited
 
 include "table_operation.pxi"       # the base of everything that waits
@@ -31,6 +33,7 @@ cdef class Request(Operation):
         return self.table.slow_log.add(_KINDS[kind], key, client, error, arrived_ns, self.table.now_ns, waits)
 
 
+@cython.nonecheck(True)             # Python can call the methods of one that is not set up
 cdef class RequestTable(Handler):
     """The part of a coordinator that does not know what each request is for."""
 

@@ -13,6 +13,7 @@ cdef enum:
     READ_SIZE_FIRST = 1024 * 1024   # assumed size of a record before any was read
 
 
+@cython.nonecheck(True)             # Python can call the methods of one that is not set up
 cdef class Backlog:
     """Operations that wait for the store of *commits*. Those still pending continue in `Operation.arrived`."""
 

@@ -80,7 +80,7 @@ cdef class View:
 
     def set_peers(self, peers, int most):
         """Set `peers` and `most`."""
-        self.peers = tuple(peers)
+        self.peers = _peers(peers)
         self.most = most
 
     def set_row(self, Py_ssize_t partition, holders, extras, order):
@@ -105,8 +105,8 @@ cdef class View:
         self.masks[first:first + SEATS_MAX] = masks
         self.own[partition] = mine
         self.holders[partition] = tuple([peer for peer, _ in holders])
-        self.extras[partition] = tuple(extras)
-        self.orders[partition] = tuple(order)
+        self.extras[partition] = _peers(extras)
+        self.orders[partition] = _peers(order)
 
     def seats(self, Py_ssize_t partition):
         """Return ``(peer, seats as bits)`` for each peer that serves *partition*, in preference order."""
@@ -121,3 +121,12 @@ cdef class View:
 
     cdef const uint8_t *row(self, Py_ssize_t partition) noexcept:
         return <const uint8_t *>PyByteArray_AS_STRING(self.masks) + SEATS_MAX * partition
+
+
+cdef tuple _peers(peers):
+    """Return peers as a tuple, or raise TypeError. The request path casts them without a check."""
+    cdef tuple result = tuple(peers)
+    for peer in result:
+        if not isinstance(peer, Peer):
+            raise TypeError(f"expected a Peer, got {type(peer).__name__}")
+    return result

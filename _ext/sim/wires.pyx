@@ -130,7 +130,7 @@ cdef class Wires:
         cdef int64_t distance = 0 if self.distance_ns is None else self.distance_ns(place, far)
         return distance + <int64_t>self.lag_ns.get(place, 0) + <int64_t>self.lag_ns.get(far, 0)
 
-    cpdef carry(self, End end, bytes data):
+    cpdef carry(self, End end, data: bytes | None):
         """Send bytes, or the end of the stream (None), from *end* on their way, even if a fault holds up others."""
         cdef int64_t due = self.world.now + self.latency() + end.extra_ns
         cdef int64_t rate = 0

@@ -158,6 +158,8 @@ cdef class Held:
     """Charges a request's large values to its connection and its node, for as long as it exists."""
 
     def __dealloc__(self):
+        if self.account is None:
+            return
         self.account.held -= self.size
         self.budget.count(-self.size)
         if self.account.full and self.account.handler is not None:      # a deferred request may fit now

@@ -7,6 +7,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t
 
 from dynafast._ext.codec cimport reserve
+from dynafast._ext.recursion cimport Py_EnterRecursiveCall, Py_LeaveRecursiveCall
 
 # What the methods of the node raise for a command that they refuse, or whose arguments make no sense.
 cdef tuple _REFUSALS = (RequestError, StoreError, ValueError, LookupError, ArithmeticError)
@@ -89,8 +90,12 @@ cdef int _put_list(Buffer out, int protocol, uint8_t mark, items) except -1:
     if protocol == 2:
         mark = c"*"
     _put_number(out, mark, len(items) // 2 if mark == c"%" else len(items))
-    for item in items:
-        _put_reply(out, protocol, item)
+    Py_EnterRecursiveCall(" while encoding a reply")
+    try:
+        for item in items:
+            _put_reply(out, protocol, item)
+    finally:
+        Py_LeaveRecursiveCall()
     return 0
 
 

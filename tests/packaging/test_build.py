@@ -1,4 +1,4 @@
-"""setup.py, on a few tiny modules: it rebuilds what depends on a changed file, and nothing else."""
+"""setup.py, on a few tiny modules: which of them it rebuilds, and which checks it compiles in."""
 
 import os
 import re
@@ -17,28 +17,70 @@ SOURCES = {
     "user.pyx": 'include "part.pxi"\nnumber = NUMBER\n',
     "other.pyx": "",
 }
+CARELESS = """
+cdef class Box:
+    cdef int number
+
+def typed(Box box): pass
+def indexed(list items, int index): return items[index]
+def attribute(Box box or None): return box.number
+"""
+RAISED = """
+from dynafast._ext.cold import *
+for call in (lambda: typed(None), lambda: indexed([], 0), lambda: attribute(None)):
+    try: call()
+    except Exception as error: print(type(error).__name__)
+"""
+
+
+def make_project(directory: Path, sources: dict[str, str]) -> None:
+    (directory / "_ext").mkdir()
+    (directory / "dynafast").mkdir()
+    (directory / "dynafast/_ext").symlink_to("../_ext")
+    for name in ("setup.py", "dynafast/_python.py"):
+        shutil.copy(ROOT / name, directory / name)
+    (directory / "dynafast/__init__.py").touch()
+    (directory / "setup.cfg").write_text("[options]\npackages = dynafast\n")
+    for name, text in {"__init__.py": "", **sources}.items():
+        (directory / "_ext" / name).write_text(text)
+
+
+def python(directory: Path, *words: str, debug: bool = True) -> str:
+    environment = os.environ | {"DYNAFAST_DEBUG": str(int(debug))}
+    return subprocess.check_output([sys.executable, *words], cwd=directory, env=environment, text=True)
+
+
+def build(directory: Path, *, debug: bool = True) -> set[str]:
+    output = python(directory, "setup.py", "--quiet", "build_ext", "--inplace", debug=debug)
+    return set(re.findall(r"Compiled dynafast._ext.(\w+)", output))
 
 
 @pytest.mark.packaging
 def test_a_changed_header_rebuilds_only_the_modules_that_reach_it(tmp_path: Path) -> None:
-    (tmp_path / "_ext").mkdir()
-    (tmp_path / "dynafast").mkdir()
-    (tmp_path / "dynafast/_ext").symlink_to("../_ext")
-    for name in ("setup.py", "dynafast/_python.py"):
-        shutil.copy(ROOT / name, tmp_path / name)
-    (tmp_path / "dynafast/__init__.py").touch()
-    (tmp_path / "setup.cfg").write_text("[options]\npackages = dynafast\n")
-    for name, text in {"__init__.py": "", **SOURCES}.items():
-        (tmp_path / "_ext" / name).write_text(text)
-
-    def python(*words: str) -> str:
-        environment = os.environ | {"DYNAFAST_DEBUG": "1"}
-        return subprocess.check_output([sys.executable, *words], cwd=tmp_path, env=environment, text=True)
-
-    def build() -> set[str]:
-        return set(re.findall(r"Compiled dynafast._ext.(\w+)", python("setup.py", "--quiet", "build_ext", "--inplace")))
-
-    assert build() == {"user", "other"}
+    make_project(tmp_path, SOURCES)
+    assert build(tmp_path) == {"user", "other"}
     (tmp_path / "_ext/base.pxd").write_text(SOURCES["base.pxd"].replace("1", "2"))
-    assert build() == {"user"}
-    assert python("-c", "from dynafast._ext.user import number; print(number)") == "2\n"
+    assert build(tmp_path) == {"user"}
+    assert python(tmp_path, "-c", "from dynafast._ext.user import number; print(number)") == "2\n"
+
+
+@pytest.mark.packaging
+def test_a_new_module_is_checked_in_the_release_build(tmp_path: Path) -> None:
+    make_project(tmp_path, {"cold.pyx": CARELESS})
+    build(tmp_path, debug=False)
+    assert python(tmp_path, "-c", RAISED).split() == ["TypeError", "IndexError", "AttributeError"]
+
+
+@pytest.mark.packaging
+@pytest.mark.parametrize("debug", [False, True])
+def test_a_hot_module_has_none_checks_only_in_the_debug_build(tmp_path: Path, *, debug: bool) -> None:
+    make_project(tmp_path, {"clock.pyx": CARELESS})
+    python(tmp_path, "setup.py", "--version", debug=debug)  # generates the C file
+    assert bool(re.search("NoneType.*has no attribute.*number", (tmp_path / "_ext/clock.c").read_text())) == debug
+
+
+def test_no_source_switches_a_check_off() -> None:
+    switch = re.compile(r"(bounds|none|initialized)check\W+False")
+    sources = list((ROOT / "_ext").rglob("*.p[xy][dix]"))
+    assert sources
+    assert [path for path in sources if switch.search(path.read_text())] == []
