@@ -95,18 +95,20 @@ site: $(VENV)/site
 	@$(BIN)/python -m sphinx --quiet --fresh-env --write-all --fail-on-warning --conf-dir docs . build/site
 	@echo build/site/index.html
 
-# The tests of compiled modules and the simulator, on a copy that is built for the address and undefined-behaviour
-# sanitizers. Without them, a use of freed memory seldom shows.
+# The tests of compiled modules, the Redis commands and the simulator, on a copy that is built for the address and
+# undefined-behaviour sanitizers. Without them, a use of freed memory seldom shows. Needs redis-server.
 # Python itself is not built for them, so their library must be loaded first, and Python's allocator must stand aside.
 # pytest must not capture the descriptors: the report of a sanitizer that ends the process would be lost.
 SANITIZED_PYTHON = cd $(SANITIZED) && LD_PRELOAD="$$(gcc -print-file-name=libasan.so)" PYTHONMALLOC=malloc \
-    ASAN_OPTIONS=detect_leaks=0 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 $(CURDIR)/$(BIN)/python
+    ASAN_OPTIONS=detect_leaks=0:allocator_may_return_null=1 UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1 \
+    PYTHONPATH="$$PWD" $(CURDIR)/$(BIN)/python
 sanitize: build
 	@rm -rf $(SANITIZED) && mkdir -p $(SANITIZED)
 	@tar -cf - --exclude='*.so' --exclude='*.c' --exclude=__pycache__ \
 	    LICENSE README.md pyproject.toml setup.py _ext dynafast tests | tar -xf - -C $(SANITIZED)
 	cd $(SANITIZED) && DYNAFAST_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py --quiet build_ext --inplace
 	$(SANITIZED_PYTHON) -m pytest --capture=sys tests/ext tests/client/test_link.py tests/client/test_results.py
+	$(SANITIZED_PYTHON) -m pytest --capture=sys tests/core/test_redis*.py tests/redis/test_differential.py tests/redis/test_replies.py
 	$(SANITIZED_PYTHON) -m dynafast sim --scenario all
 	$(SANITIZED_PYTHON) -m dynafast sim --count 20 --ops 1000
 	$(SANITIZED_PYTHON) -m dynafast sim --explore --count 4000
