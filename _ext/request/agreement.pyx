@@ -553,6 +553,7 @@ cdef class Agreement(Ballot):
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
         """See `Ballot`. The error of a peer that stops also reaches an agreement that pauses."""
+        if injected("vote-while-pausing"): return Ballot.received(self, who, op, body, rest)
         return Ballot.received(self, who, op, body, rest) if self.awaits_votes() else 0
 
     cdef int gone(self, Peer who) except -1:

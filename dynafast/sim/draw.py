@@ -18,13 +18,14 @@ from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
-from dynafast.limits import REPLICAS_MAX_COUNT
+from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.flushing import INTERVAL_BYTES
 from dynafast.sim.faults import clock_faults, failures, operators, sickness
 from dynafast.sim.faults.registry import FAULTS, GROUPS
 from dynafast.sim.machines.world import World
-from dynafast.sim.options import Habits, Options
+from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
 from dynafast.sim.registry import HAS_GATEWAY
+from dynafast.storage.interface import NEW_FORMAT
 
 TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with their weights
 SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
@@ -32,6 +33,9 @@ SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
 ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many", *GROUPS["sickness"]})
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
+SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
+EARLIER_FORMATS = (2, 2, 3, 4, 4)
+GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
 # A kind of run: its faults with their weights, its options, and the habits of its clients; the rest is drawn.
 Kind = tuple[dict[str, int], dict[str, Any], dict[str, Any]]
 BUSY = {"replicas": 3, "r": 2, "w": 2, "clients": 10, "fault_ms": 300}  # what most kinds have in common
@@ -269,7 +273,20 @@ def draw(
         if options.feed is not None and "standby" in options.workloads:  # the log must outlast a full copy
             feed, copy_ms = options.feed, FULL_COPY_TRIPS * options.distance_ms
             options.feed = FeedLimits(feed.retention_ms + copy_ms, feed.size + IDLE_LOG_RATE * copy_ms // 1000)
+    if faults is None:
+        options.format = _draw_format(world.random("format"), options)
+        if not world.random("gc wait").randrange(GC_WAITS_ONE_IN):
+            options.gc_wait_ms = TIMEOUT_MAX_MS
     return options
+
+
+def _draw_format(rng: Random, options: Options) -> int:
+    """Return the format with which the cluster is created."""
+    if rng.randrange(SWITCH_ONE_IN):
+        return NEW_FORMAT
+    # Gateways, probes and batch jobs use items or Redis databases from the start, which format 2 refuses.
+    needs_items = "dynamodb" in options.workloads or options.weights.keys() & {"sick", "overload"}
+    return max(rng.choice(EARLIER_FORMATS), ITEMS_FORMAT if needs_items else 0)
 
 
 def draw_quorums(rng: Random, nodes: int) -> dict[str, Any]:

@@ -3,6 +3,10 @@
 from dataclasses import asdict, dataclass, field
 
 from dynafast.core.cluster.feed_log import FeedLimits
+from dynafast.storage.interface import NEW_FORMAT
+
+ITEMS_FORMAT = 3  # the first data format with items, collections and Redis databases
+RANKS_FORMAT = 4  # the first in which the last write wins across a partition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +63,8 @@ class Options:
     skew_ms: int = 10_000_000  # how far the fault `skew` may put a clock ahead or behind
     tour: int  # on a tour: how many keys clients use at a time before they move on; 0: no tour
     distance_ms: int = 0  # about how long bytes take between two of three regions; 0: there is one region
+    format: int = NEW_FORMAT  # with which the cluster is created; a seeded run then switches to the current one
+    gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`
     workloads: tuple[str, ...] = ()  # that run beside the clients
     feed: FeedLimits | None = None  # None: the change feed is off
     weights: dict[str, int] = field(default_factory=dict)  # fault -> how often it strikes, relative to the others

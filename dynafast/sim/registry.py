@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.bugs import inject
 from dynafast._ext.invariants import enforce
+from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs import wrong
 from dynafast.sim.bugs.patches import ACTIVE, Bug, applied
 from dynafast.sim.checks.history import ViolationError
@@ -77,7 +78,7 @@ def injected(names: Iterable[str]) -> Iterator[None]:
             for one in bugs()[name].patches:
                 stack.enter_context(applied(one))
         inject(frozenset(ACTIVE), wrong)
-        stack.callback(enforce, enforce(not ACTIVE))
+        stack.callback(enforce, enforce(all(bugs()[name].stops_node for name in ACTIVE)))
         yield
 
 
@@ -89,6 +90,8 @@ def play(name: str, *, bugs: Iterable[str] = (), film: Film | None = None) -> tu
             return None, stage.play(function, film)
     except ViolationError as violation:
         return violation, ""
+    except InvariantViolation as error:
+        return ViolationError("core-raises-nothing", str(error)), ""
 
 
 def catch(name: str) -> ViolationError | None:

@@ -14,8 +14,10 @@ from importlib import import_module
 from random import Random
 from typing import IO
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
+from dynafast.core.repair.garbage.collection import PageCollection
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import nothing
@@ -36,10 +38,14 @@ from dynafast.sim.options import Options
 from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.programs import Task
+from dynafast.sim.workloads.upgrade import FormatSwitch
+from dynafast.storage.interface import NEW_FORMAT
 
 SETUP_NS = 60 * SECOND  # how long each join may take at the beginning, and then all nodes to come to rest
 SAFETY_NS = 60 * SECOND  # the phase ends then, even if clients have not done all their operations
 QUIET_NS = 3 * SECOND  # at rest, nodes send nothing for repair or transfer for so long
+SWEEP_NS = 10 * SECOND  # how long nodes may take to find a tombstone that is old enough
+POLL_NS = 20 * MS
 COLLECTED_COUNT = 50_000  # the garbage collector runs after so many new objects that were not freed
 REPAIRS = frozenset({Op.FETCH, Op.STORE, Op.REPLACE, Op.KEYS, Op.READ, Op.MERGE, Op.TREE, Op.CLAIM, Op.GIVE})
 
@@ -69,6 +75,7 @@ class Simulation(SimulatedCluster):
         super().__init__(options, world, name)
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
+        self._switch: FormatSwitch | None = None
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -125,19 +132,45 @@ class Simulation(SimulatedCluster):
             invariants.check_views(self)
         except ViolationError as error:
             return str(error)
-        return None
+        return None if self._switch is None else self._switch.unrest()
 
     def safety(self) -> None:
         """Let clients work while faults strike."""
         for number in range(self.options.clients):
             self._clients.append(Client(self, f"c{number}", self.histories, self.options.habits).start())
         self.begin_faults()
-        self.world.run(self.world.now + SAFETY_NS)
+        if self.format < NEW_FORMAT:
+            self._switch = FormatSwitch(self)
+        until_ns = self.world.now + SAFETY_NS
+        if self.options.gc_wait_ms and not self.options.workloads:  # those would not pause
+            self._run_until(lambda: self.ops >= self.options.ops // 2, SAFETY_NS // 2)
+            until_ns += self._lull()
+        if self.may_go_on():
+            self.world.run(until_ns)
         self._over = True
         for unrest in self.lasting:
             self.wait(unrest)
         if not self.options.weights:
             self.check_no_errors()
+
+    def _lull(self) -> int:
+        """Pause clients and faults until GC finds a tombstone that is old enough, and return how long that took.
+
+        Clients rewrite their keys within seconds. Without a pause, GC with a server's waiting time would never meet
+        a request or a fault.
+        """
+        began_ns, self.is_lull = self.world.now, True
+        self._run_until(self._is_collecting, self.options.gc_wait_ms * MS + SWEEP_NS)
+        self.is_lull = False
+        return self.world.now - began_ns
+
+    def _is_collecting(self) -> bool:
+        return any(host.node.runner.task(PageCollection).queue.size for host in self.running)
+
+    def _run_until(self, condition: Callable[[], bool], limit_ns: int) -> None:
+        until_ns = self.world.now + limit_ns
+        while self.world.now < until_ns and not condition():
+            self.world.run(self.world.now + POLL_NS)
 
     def check_no_errors(self) -> None:
         """Check that no node has sent an error that clients did not cause: the library hides most by retrying."""
@@ -162,7 +195,7 @@ class Simulation(SimulatedCluster):
             return
         weights = self.options.weights
         name = rng.choices(list(weights), list(weights.values()))[0]
-        if len(self._wounds) < self.options.most_faults:
+        if len(self._wounds) < self.options.most_faults and not self.is_lull:
             with suppress(CannotStrike):
                 self.world.trace(f"fault {name} {FAULTS[name](self, rng)}")
                 self.faults[name] += 1
@@ -218,6 +251,10 @@ class Simulation(SimulatedCluster):
         self.wait(self.unrest)
         self.read_damaged()
         self.converge()
+        if self.options.gc_wait_ms:
+            ripe = self.time - from_ms(self.options.gc_wait_ms)
+            self.wait(lambda: invariants.uncollected(self, ripe), invariant="garbage-goes", every_ns=SECOND)
+            self.converge()
         self.wait(self._traffic, invariant="traffic-ends")
         self.check_derived()
         invariants.check_histories(self)

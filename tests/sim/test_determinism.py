@@ -1,54 +1,31 @@
-"""One seed, one run: the same to the last event, whatever the process hashes by."""
+"""One seed, one run: the same to the last event, in any process."""
 
 import json
 import os
 import subprocess
 import sys
 
-import pytest
-
+from dynafast.sim.draw import named_faults
+from dynafast.sim.registry import play
 from dynafast.sim.run import simulate
 
-
-def digest(seed: int, hash_seed: str, faults: str | None) -> str:
-    drawn = [] if faults is None else ["--faults", faults]
-    found = subprocess.run(
-        [sys.executable, "-m", "dynafast", "sim", "--seed", str(seed), "--ops", "400", *drawn, "--json"],
-        env={**os.environ, "PYTHONHASHSEED": hash_seed},
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    return str(json.loads(found.stdout)["digest"])
+FAULTS = ("all", "all", "network,disks", "operators", "operators,kill", "stop")
 
 
-@pytest.mark.parametrize(
-    ("seed", "faults"),
-    [
-        (1, None),
-        (4, None),
-        (11, None),
-        (6, "operators"),  # seats moved in the order of a set: the content of a message
-        (17, "operators"),  # the same: even another number of events
-        (18, "operators,kill"),
-    ],
-)
-def test_a_seed_has_one_digest_under_any_hash_seed(seed: int, faults: str | None) -> None:
-    assert digest(seed, "1", faults) == digest(seed, "2", faults)
+def digests():
+    runs = [simulate(seed, ops=200, faults=named_faults(faults)) for seed, faults in enumerate(FAULTS, 1)]
+    assert [run.violation for run in runs] == [None] * len(runs)
+    return [run.digest for run in runs] + [play("join-and-leave-at-once")[1]]
 
 
-@pytest.mark.parametrize(
-    ("seed", "faults"),
-    [
-        (5, None),
-        (3, frozenset({"stop"})),  # a node that stopped told its callers so in the order of their addresses in memory
-    ],
-)
-def test_a_run_in_a_used_process_is_that_of_a_fresh_one(seed: int, faults: frozenset[str] | None) -> None:
-    first, _, again = (simulate(number, ops=300, faults=faults) for number in (seed, seed + 1, seed))
-    assert (first.digest, first.events) == (again.digest, again.events)
-    assert first.violation is None
+def test_runs_in_a_used_process_are_those_of_a_fresh_one_with_another_hash_seed():
+    hash_seed = "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"
+    fresh = subprocess.check_output([sys.executable, __file__], env={**os.environ, "PYTHONHASHSEED": hash_seed})
+    simulate(0, nodes=3, ops=20)
+    here = digests()
+    assert here == json.loads(fresh)
+    assert len(set(here)) == len(here)
 
 
-def test_seeds_differ() -> None:
-    assert simulate(1, ops=100).digest != simulate(2, ops=100).digest
+if __name__ == "__main__":
+    json.dump(digests(), sys.stdout)

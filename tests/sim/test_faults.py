@@ -1,5 +1,6 @@
 """Faults do what they say they do."""
 
+from itertools import islice
 from random import Random
 
 import pytest
@@ -12,6 +13,7 @@ from dynafast.sim.faults.registry import FAULTS
 from dynafast.sim.machines.world import World
 from dynafast.sim.run import simulate
 from dynafast.sim.scenarios.stage import Stage
+from tests.sim.seeds import seeds_that_draw
 
 KEY = b"key"
 
@@ -111,11 +113,16 @@ def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
     assert all(weights == kind[0] for weights in kind)
 
 
-@pytest.mark.parametrize(("name", "seed"), [("stop_reading", 15), ("drop_answers", 32), ("full_most", 17)])
-def test_run_of_its_kind_holds(name: str, seed: int) -> None:
-    result = simulate(seed, ops=1000)
-    assert result.violation is None, f"dynafast sim --seed {seed} --ops 1000: {result.violation}"
-    assert result.faults[name] >= 3
+@pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
+def test_run_of_its_kind_holds(name: str) -> None:
+    strikes = 0
+    for seed in islice(seeds_that_draw(lambda options: options.weights == APART[name][0]), 10):
+        result = simulate(seed, ops=500)
+        assert result.violation is None, f"simulate({seed}, ops=500): {result.violation}"
+        strikes += result.faults.get(name, 0)
+        if strikes >= 3:
+            break
+    assert strikes >= 3
 
 
 def test_machine_whose_disk_is_full_does_not_start() -> None:

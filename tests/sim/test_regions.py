@@ -26,16 +26,15 @@ NUMBERS = count(1)
 class Regions:
     """A cluster whose round trips between any two regions take *trip_ms*. Clients are in the first region."""
 
-    def __init__(self, trip_ms: int) -> None:
+    def __init__(self, trip_ms: int, gc_wait_ms: int = TIMEOUT_MAX_MS) -> None:
         self.world, self.trip_ms = World(1), trip_ms
         options = draw(self.world, nodes=3, ops=1, faults=())
         quick = {"latency_us": 100, "jitter_us": 50, "flush_us": 100, "cold": 0.0, "pieces": 0.0}
         habits = replace(options.habits, timeout_ms=5000)
         options = replace(options, replicas=3, r=2, w=2, keys=0, distance_ms=1, habits=habits, **quick)
+        options.gc_wait_ms = gc_wait_ms  # by default, GC leaves young tombstones alone as on a server
         self.sim = Simulation(options, self.world)
         self.sim.set_up()
-        for host in self.sim.hosts:
-            host.node.runner.rest_ms = TIMEOUT_MAX_MS  # as on a server: GC leaves young tombstones alone
         region = self.sim.network.region
         self.sim.network.distance_ns = lambda one, other: trip_ms * MS // 2 * (region(one) != region(other))
         self.near = self.gateway(REGIONS[0])
@@ -197,10 +196,8 @@ def test_coordinators_in_three_regions_do_not_keep_preempting_each_other(regions
 
 
 def test_collections_are_many_round_trips_apart() -> None:
-    regions = Regions(200)
+    regions = Regions(200, gc_wait_ms=0)
     [host, *_], epochs = regions.sim.hosts, set()
-    for one in regions.sim.hosts:
-        one.node.runner.rest_ms = 0
     for number, name in enumerate(names(200)):
         for action, value in (("set", b"value"), ("delete", None)):
             fields = [name.encode(), action, value, next(NUMBERS).to_bytes(16), {}]

@@ -25,22 +25,18 @@ def test_injected_bug_is_caught_by_its_scenario(name):
 
 def test_every_bug_names_a_scenario_and_none_is_lost():
     assert {bug.scenario for bug in bugs().values()} <= scenarios().keys()
-    assert len(bugs()) >= 238
-
-
-def test_a_scenario_is_the_same_every_time():
-    assert play("away-for-long")[1] == play("away-for-long")[1]
+    assert len(bugs()) >= 424
 
 
 @pytest.mark.parametrize("name", ["ack-before-w", "counter-from-context", "lww-merge", "new-version-only"])
 def test_random_runs_catch_a_bug_without_its_scenario(name):
-    runs = (simulate(seed, bugs=[name]) for seed in range(1, 30))
+    runs = (simulate(seed, ops=400, bugs=[name]) for seed in range(1, 30))
     caught = next(run for run in runs if run.violation is not None and bugs()[name].explains(run.violation))
-    assert simulate(caught.seed).violation is None
+    assert simulate(caught.seed, ops=400).violation is None
 
 
 def test_a_failed_run_is_handed_to_another_process_with_its_history():
-    violation = simulate(1, bugs=["lww-merge"]).violation
+    violation = catch("lww-merge")
     there = pickle.loads(pickle.dumps(violation))
     assert there.history.lines == violation.history.lines != []
 

@@ -36,9 +36,3 @@ def test_workloads_draw_every_legal_quorum():
     assert drawn == {(), *((n, r, w) for n in sizes for r in sizes[:n] for w in sizes[:n])}
     options = [draw(World(seed), nodes=5, ops=1, faults=None, workloads=["feed"]) for seed in range(30)]
     assert any(one.replicas // 2 + 1 < one.w < one.replicas for one in options)
-
-
-def test_a_backup_without_the_feed_causes_no_error_on_a_healthy_cluster():
-    options = draw(World(75000654), nodes=5, ops=300, faults=None, workloads=["backup"])
-    assert (options.feed, bool(options.weights)) == (None, False)
-    assert simulate(75000654, ops=300, workloads=["backup"]).violation is None

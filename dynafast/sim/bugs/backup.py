@@ -37,6 +37,11 @@ def _all_are_deletions(divide: Function, page: object) -> object:
     return deletions + fences, []
 
 
+def _assume_feed(begin: Function, call: object, prefix: bytes) -> Generator[Any, Any, object]:
+    summary, status = yield from begin(call, prefix)
+    return summary, {"feed": {}} | status
+
+
 bug = showing("restored-state", "standby-equals-source")
 harm = showing("restored-state", "standby-equals-source", "story")
 BUGS = {
@@ -52,6 +57,8 @@ BUGS = {
     "increment-on-known-corruption": showing("backups-work")(
         "backup-after-corruption", instead(Backups, "_mark", nothing)
     ),
+    # This one raises the error counts of a healthy cluster.
+    "backup-assumes-feed": showing("healthy-serves")("backups-without-a-feed", around(saving, "_begin", _assume_feed)),
     # The next bugs let a restore or an import lose or change what the user has not asked it to.
     "restore-oldest-state": harm(
         "increments-with-deletions", around(sorting, "merge_runs", lambda merge, runs, *size: merge(runs[::-1], *size))

@@ -245,6 +245,11 @@ BUGS = {
     "give-while-cut-off": Bug(
         "seat-from-a-removed-node", LOST, during(Give, "_give", instead(Changes, "is_surely_member", lambda _: True))
     ),
+    "repair-awaits-own-seat": Bug(
+        "record-corrupted-while-its-seat-moves",
+        ("story: the record is repaired",),
+        instead(corruption.CorruptionRepair, "_seats_coming", lambda *_: 0),
+    ),
     # The next bugs concern corrupt SST files.
     "discard-early": Bug(
         "corrupt-file-over-a-deleted-value",
@@ -278,6 +283,7 @@ BUGS = {
     "near-leaders-race": Bug("one-key-through-three-nodes", ("story: is served",)),
     "pause-outlasts-rival": Bug("one-key-through-three-nodes", ("story: is served",)),
     "unsent-change-is-tried": Bug("proposal-that-never-left", ("story: nothing was done",)),
+    "vote-while-pausing": Bug("voter-stops-while-the-leader-pauses", ("core-raises-nothing: from phase",)),
     "retract-sent-change": Bug("proposal-that-one-node-has-stored", ("story: the outcome is unknown",)),
     # The next bugs concern reads for update, ranges, and changes that arrive twice.
     "forget-before-timeout": Bug("change-retried-just-in-time", ("story: the retry gets its sum",)),

@@ -35,6 +35,11 @@ class Bug:
     def __init__(self, scenario: str, signs: tuple[str, ...], *patches: Patch) -> None:
         self.scenario, self.signs, self.patches = scenario, signs, patches
 
+    @property
+    def stops_node(self) -> bool:
+        """Whether a node's own invariants catch it. They are off for other bugs, to test the simulator's checks."""
+        return any(sign.startswith("core-raises-nothing") for sign in self.signs)
+
     def explains(self, violation: ViolationError) -> bool:
         """Whether *violation* can follow from the missing safeguard."""
         signs = (sign.partition(": ") for sign in self.signs)

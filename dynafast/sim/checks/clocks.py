@@ -45,6 +45,7 @@ class ClockWatch:
         self.world = world
         self._running: dict[Timed, tuple[_Span, int]] = {}  # node -> its current span, and when it was last seen
         self._spans: list[_Span] = []
+        self._lowest_ns = NEVER  # of all spans
         self._leads: list[tuple[int, int]] = [(0, 0)]  # (since when at the earliest, highest offset of any node)
         self._fastest: dict[str, int] = {}  # host -> the highest offset that its system clock has had
         self._allowed_ns = 0
@@ -62,6 +63,7 @@ class ClockWatch:
                 span.until_ns = now_ns
             span = _Span(offset_ns, seen_ns)
             self._spans.append(span)
+            self._lowest_ns = min(self._lowest_ns, offset_ns)
         self._running[node] = span, now_ns
 
     def ended(self, node: Timed) -> None:
@@ -104,6 +106,8 @@ class ClockWatch:
 
     def lowest(self, since_ns: int, until_ns: int = NEVER) -> int:
         """Return the lowest offset that any node had in a period."""
+        if self._spans and (since_ns, until_ns) == (0, NEVER):  # every get asks for this
+            return self._lowest_ns - 2 * SLACK_NS
         spans = (span for span in self._spans if span.until_ns >= since_ns and span.since_ns <= until_ns)
         return min((span.offset_ns for span in spans), default=0) - 2 * SLACK_NS
 

@@ -140,6 +140,16 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
     return None
 
 
+def uncollected(sim: SimulatedCluster, before: int) -> str | None:
+    """Name a tombstone from *before* a timestamp that GC has yet to collect, or return None."""
+    for host in sim.running:
+        for key in host.disk.object_keys():
+            record = record_of(host.disk.present(key) or b"")
+            if record.expiry() == 0 and all(time < before for _, _, time in record.context):
+                return f"{host.name} keeps the tombstone of {key[8:]!r}"
+    return None
+
+
 def _is_expiry_half_done(contents: list[dict[bytes, bytes]]) -> bool:
     """Whether some replicas have dropped an atomic value with a lean promise, and others with that promise have not.
 

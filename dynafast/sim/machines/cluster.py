@@ -17,7 +17,7 @@ from dynafast.sim.machines.disk import record_of, stored_as
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.network import Network
 from dynafast.sim.machines.world import MS, SECOND, World
-from dynafast.sim.options import Options
+from dynafast.sim.options import ITEMS_FORMAT, Options
 from dynafast.sim.workloads.collections import COMMANDS
 from dynafast.sim.workloads.ranges import key_of
 
@@ -83,6 +83,8 @@ class SimulatedCluster:
         self.faulty = False  # whether faults may strike
         self.votes_lost = False  # whether an old backup has taken back what a node had promised for atomic keys
         self.tails_lost = False  # whether a node with seats has lost acknowledged writes
+        self.format = options.format  # the one that clients may rely on
+        self.is_lull = False  # whether clients and faults pause
         self.ops = 0
         self.outcomes: Counter[str] = Counter()
         self.unchecked: list[str] = []  # the histories on which the search for an order gave up
@@ -246,9 +248,10 @@ class SimulatedCluster:
         """Return the history of the atomic key that clients use now."""
         if not self.atomics or len(self.atomics[-1].operations) >= OPERATIONS_MAX:
             number = len(self.atomics)
-            key = key_of(b"atomic", number, item=number % 4 != 1 and self.options.habits.items > 0)
+            has_items = self.format >= ITEMS_FORMAT
+            key = key_of(b"atomic", number, item=has_items and number % 4 != 1 and self.options.habits.items > 0)
             history = AtomicHistory(key, self.clocks, counts=number % 4 == 2)
-            if number % 4 == 1:
+            if has_items and number % 4 == 1:
                 history.collection = self.world.random(f"collection/{number}").choice(list(COMMANDS))
             self.atomics.append(history)
             self.guarded[key] = None

@@ -10,7 +10,7 @@ from typing import Any
 
 from dynafast._ext.sim.wires import End
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.cluster import identity
+from dynafast.core.cluster import formats, identity
 from dynafast.core.cluster.identity import ClusterFacts, Identity
 from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.placement import place
@@ -21,6 +21,7 @@ from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
+from dynafast.shell.sleeping import Sleep
 from dynafast.shell.stalling import CHECK_NS, stalled
 from dynafast.sim.checks.clocks import ClockWatch, offset_of
 from dynafast.sim.checks.derived import check_derived, check_digests
@@ -122,7 +123,8 @@ class Host:
 
     def found(self, facts: ClusterFacts) -> None:
         """Create a cluster, in which this machine's node serves every seat."""
-        self.boot(*create(self.disk, self.first_entry(), facts))
+        stage = min(stage for stage in formats.Stage if stage.enabled == self.options.format)
+        self.boot(*create(self.disk, self.first_entry(), facts, stage))
 
     def first_entry(self) -> Entry:
         """Return the entry with which a new node on this machine begins."""
@@ -262,6 +264,7 @@ class Process:
             piece_keys=PIECE_KEYS,
             scan_partitions=SCAN_PARTITIONS,
             stopwatch=self._stopwatch,
+            rest_ms=host.options.gc_wait_ms,
             placing=_placing,
             cache_bytes=host.options.cache_bytes,
             digest_bytes=host.options.digest_bytes,
@@ -284,7 +287,9 @@ class Process:
         self.at()
         self._time = 0  # the node's timestamp at the last tick
         host.clocks.see(self)
-        self._after(self._rng.randrange(TICK_NS), self._tick)
+        self._sleep = Sleep(self.node)
+        self._may_wake = False  # whether the next tick is so far away that an event can bring it forward
+        self._tick_after(self._rng.randrange(TICK_NS))
 
     def _trace(self, event: str, /, **fields: object) -> None:
         shown = (f"{name}={value.hex() if isinstance(value, bytes) else str(value)}" for name, value in fields.items())
@@ -383,6 +388,8 @@ class Process:
         if self._core.has_work and not self._in_gap:
             self._in_gap = True
             self._after(GAP_MS * MS, self._go_on)
+        if self._may_wake:
+            self._wake_if_needed()
 
     # ---- time
 
@@ -398,9 +405,24 @@ class Process:
             return
         action(*arguments)
 
+    def _tick_after(self, delay_ns: int) -> None:
+        """Set the time of the next tick. One that was set before no longer counts."""
+        self._tick_ns, self._may_wake = self.world.now + delay_ns, delay_ns > TICK_NS
+        self._after(delay_ns, self._tick)
+
+    def _wake_if_needed(self) -> None:
+        """End the sleep of an idle node by the same rules as a server."""
+        if self._sleep.is_disturbed:
+            self._tick_after(max(0, min(TICK_NS, self._tick_ns - self.world.now)))
+        elif self._sleep.may_tick_early:
+            self._tick_after(0)
+
     def _tick(self) -> None:
-        self._after(TICK_NS, self._tick)
+        if self.world.now < self._tick_ns:
+            return
+        self._may_wake = False
         self.at()
+        self._sleep.before_tick()
         self._check_time()
         check_digests(self.place, self.disk, self.node.cluster.replica, self.disk.take_changed())
         if self.world.now >= self._next_check_ns:
@@ -412,6 +434,10 @@ class Process:
             work.done(work.run())
         if self._duties.tick(self.world.now):
             self._finish()
+            return
+        self._tick_after(max(TICK_NS, self._sleep.after_tick()))
+        if self._sleep.is_asleep:
+            self.pump()  # its heartbeats
 
     def _has_ended(self, why: str) -> None:
         self.host.ended = why
@@ -515,6 +541,8 @@ class Process:
             self.world.trace(f"stop {self.place}")
             self._stopped = then
             self._duties.stop(self.world.now)
+            if self._may_wake:
+                self._tick_after(TICK_NS)
 
     def _finish(self) -> None:
         """End the process of a node that has stopped, and close its store."""

@@ -65,6 +65,16 @@ def increments_with_deletions(vault: Vault) -> None:
         vault.restore(to=number, exact=True)
 
 
+@shaped(feed=None)
+def backups_without_a_feed(vault: Vault) -> None:
+    """The change feed is off. Backups must not ask for it, since the refusals would count as errors of the nodes."""
+    for value in (b"first", b"second"):
+        vault.update(vault.hosts[0], value, KEY)
+        vault.backup()
+    vault.source.check_no_errors()
+    vault.restore()
+
+
 def backup_after_a_gap(vault: Vault) -> None:
     """A key is deleted within a gap of the feed. The next backup is full, so the key does not come back."""
     seen = vault.put(vault.hosts[0], KEY, b"value")

@@ -330,6 +330,23 @@ def proposal_that_one_node_has_stored(stage: Stage) -> None:
     stage.expect(may_be_done(outcome) and value == b"3", f"the outcome is unknown: {outcome}, {value!r}")
 
 
+@shaped(nodes=4, latency_us=50_000)
+def voter_stops_while_the_leader_pauses(stage: Stage) -> None:
+    """A leader pauses for a rival, and one replica is down. The other stops, and its error must not count as a vote."""
+    leader, stopping, down = stage.holders(KEY)
+    stage.expect(_count(stage, leader, NAME) == 1, "the counter is 1")
+    _prepare(stage, leader, _ballot(stage, 2))
+    down.kill()
+    responses = stage.send(leader, Op.CHANGE, NAME, "add", 1, b"the paused add..", {})
+    stage.wait(0.175)  # the change has arrived after one and a half round trips, and pauses for two
+    stopping.node.dismiss()
+    stopping.running.pump()
+    stage.as_soon_as(lambda: responses, "the change gets a response")
+    stage.expect(not may_be_done(told(responses[0])), f"nothing was done: {responses}")
+    stage.restart(stopping, down)
+    stage.expect(_get(stage, leader) == b"1", "the counter is still 1")
+
+
 def _add_while_cut_off(stage: Stage, host: Host, *, leaders: list[Host]) -> tuple[str, object]:
     """Add 1 at each of *leaders*, and then at *host* while it is cut off. Return that outcome and the final value."""
     for leader in leaders:

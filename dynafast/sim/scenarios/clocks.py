@@ -235,6 +235,16 @@ def _warnings(stage: Stage, host: Host) -> str:
     return " ".join(text for member in status["members"] if member["name"] == host.name for text in member["warnings"])
 
 
+@shaped(nodes=3)
+def ahead_when_the_faults_end(stage: Stage) -> None:
+    """The data has converged before the operator resets a node that is ahead. The final checks must wait for that."""
+    host = stage.hosts[0]
+    _poison(stage, host, epoch=False)
+    stage.sim.end_faults()
+    stage.rest()
+    check_recovered(stage.sim)
+
+
 def _poison(stage: Stage, host: Host, *, epoch: bool) -> int:
     """Stop a node, and leave its disk as a clock does that is a year ahead. Return that time."""
     time = _true_time(stage) + from_ms(YEAR_MS)

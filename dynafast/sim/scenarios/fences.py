@@ -43,11 +43,6 @@ def _hold(stage: Stage, *, held: bool = True) -> None:
             vars(runner.task(kind))["_next_ns"] = NEVER_NS if held else 0
 
 
-def _rest_as_servers_do(stage: Stage) -> None:
-    for host in stage.hosts:
-        host.node.runner.rest_ms = TIMEOUT_MAX_MS
-
-
 class _Deletion:
     """A key that was deleted *age_s* ago. All replicas have the tombstone, except the last one if it is *stale*."""
 
@@ -308,10 +303,9 @@ def fence_older_than_the_tombstone(stage: Stage) -> None:
     deletion.expect_kept()
 
 
-@shaped(nodes=3)
+@shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
 def slow_put_across_a_fence(stage: Stage) -> None:
     """A put takes half a minute to arrive, during which another key is collected. It must not be late."""
-    _rest_as_servers_do(stage)
     deletion = _Deletion(stage, b"other", age_s=70)
     stage.until(deletion.is_gone, "the tombstone is collected")
     options = {"time": deletion.leader.node.coordinator.time - from_ms(30_000)}
@@ -355,10 +349,9 @@ def tombstone_on_full_disks(stage: Stage) -> None:
     stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
 
 
-@shaped(nodes=4)
+@shaped(nodes=4, gc_wait_ms=TIMEOUT_MAX_MS)
 def tombstone_goes_in_time(stage: Stage) -> None:
     """In a healthy cluster, no replica makes a tombstone a candidate, and no other member reads anything."""
-    _rest_as_servers_do(stage)
     deletion, [other] = _Deletion(stage, age_s=70), stage.others(KEY)
     other.disk.unreadable = True
     stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
@@ -378,10 +371,9 @@ def tombstone_beside_an_earlier_release(stage: Stage) -> None:
     stage.until(deletion.is_gone, "the tombstone is collected", 5 * SECOND)
 
 
-@shaped(nodes=3)
+@shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
 def deleted_again_before_its_round(stage: Stage) -> None:
     """A record changes while it waits for a round. The new tombstone must rest for its own minute."""
-    _rest_as_servers_do(stage)
     _hold(stage)
     deletion = _Deletion(stage, age_s=70)
     deletion.leader.node.runner.task(TombstoneCollection).add(deletion.key, deletion.tombstone.digest())

@@ -2,14 +2,12 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import ClassVar
 
 from dynafast._ext.clock import from_ms
-from dynafast.core.cluster import formats
 from dynafast.protocol import Op
-from dynafast.sim.bugs.patches import applied, around
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.faults.operators import told
-from dynafast.sim.machines import host as machines
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios import sickness
 from dynafast.sim.scenarios.stage import KEY, Stage, expect_outcome, shaped
@@ -18,10 +16,7 @@ from dynafast.sim.scenarios.stage import KEY, Stage, expect_outcome, shaped
 class Format4Stage(Stage):
     """A cluster that was created with format 4."""
 
-    def begin(self) -> None:
-        """See `Stage`."""
-        with applied(around(machines, "create", lambda create, *given: create(*given, formats.Stage.ENABLED_4))):
-            super().begin()
+    OPTIONS: ClassVar = Stage.OPTIONS | {"format": 4}
 
 
 def hidden_value_across_the_switch(stage: Format4Stage) -> None:

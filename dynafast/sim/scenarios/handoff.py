@@ -103,6 +103,26 @@ def write_at_a_node_that_gave_its_seat(stage: Stage) -> None:
     stage.expect(told(answer) in ("unavailable", "uncertain", "timeout"), f"one seat is no quorum: {answer}")
 
 
+def record_corrupted_while_its_seat_moves(stage: Stage) -> None:
+    """A node with a corrupt record must take back a seat that it gave away. Its repair must not wait for that seat."""
+    for partition in range(stage.sim.options.partitions):
+        stage.put(stage.hosts[0], stage.key_in(partition), b"value", w=3)
+    taker = stage.hosts[0]
+    take = taker.node.runner.task(Take)
+    take._next_ns = NEVER_NS
+    key, giver, _ = _gain_a_partition(stage, taker)
+    take._next_ns = 0
+    stage.as_soon_as(lambda: stage.partition(key) in giver.node.cluster.given, "the seat is given")
+    taker.kill()
+    stage.expect(giver.disk.damage(stage.stored(key)), "the giver still has the record")
+    giver.restart()
+    stage.sim.read_from_disk(giver, key)
+    replica = giver.node.cluster.replica
+    stage.expect(replica.damaged, "the corruption is found")
+    stage.bury(taker, at=giver, after_s=5)  # now the seat must return to the giver
+    stage.until(lambda: not replica.damaged, "the record is repaired", 15 * SECOND)
+
+
 def write_missed_without_a_hint(stage: Stage) -> None:
     """A replica loses a write that it has acknowledged, and nobody reads the key. Anti-entropy must bring it back."""
     writer, _, loser = stage.holders(KEY)

@@ -18,7 +18,7 @@ from dynafast.sim.film import Film
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, World
-from dynafast.sim.run import SETUP_NS, Simulation
+from dynafast.sim.run import SETUP_NS, Simulation, seldom_collected
 
 _Function = TypeVar("_Function", bound=Callable[..., None])
 USUAL: dict[str, Any] = {"partitions": 8, "replicas": 3, "r": 2, "w": 2, "group": True, "keys": 0, "pieces": 0.0}
@@ -29,7 +29,7 @@ COLLECTED_S = 60  # by then, a tombstone is collected on every disk
 SLOW = 100_000  # a sync takes so many times longer: it does not end within a step
 
 
-def shaped(**options: int) -> Callable[[_Function], _Function]:
+def shaped(**options: int | None) -> Callable[[_Function], _Function]:
     """Give a scenario's cluster other `Options` than the usual ones. With no nodes, the scenario creates it."""
 
     def decorate(function: _Function) -> _Function:
@@ -46,6 +46,7 @@ class Stage:
     OPTIONS: ClassVar[dict[str, Any]] = {"nodes": 5}
 
     @classmethod
+    @seldom_collected()
     def play(cls, function: Callable[[Self], None], film: Film | None) -> str:
         """Play a scenario on a new cluster, and return the digest of the run. Raises ViolationError."""
         stage = cls(film=film, **vars(function).get("options", {}))

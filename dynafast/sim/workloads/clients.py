@@ -24,12 +24,13 @@ from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.options import Habits
+from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Habits
 from dynafast.sim.workloads.collections import MEMBERS, members_of, transaction
 from dynafast.sim.workloads.programs import Program, Script, Sleep, Task, waits
 from dynafast.sim.workloads.ranges import RangeRead
 
 TOUR_NS = 500 * MS  # how often a tour moves on by one key
+LULL_POLL_NS = 100 * MS
 SCAN_TRIES = 20  # pages of one scan that may fail
 RANGING = 0.25  # share of the visits to an item that read a range around it instead
 FAILED_PAUSE_NS = 200 * MS  # the longest pause after a verb that failed
@@ -144,6 +145,8 @@ class Client(Program):
     def _life(self) -> Script[None]:
         while True:
             yield Sleep(self._pause())
+            while self._sim.is_lull:
+                yield Sleep(LULL_POLL_NS)
             if not self._sim.may_go_on():
                 self.core.close()
                 return
@@ -157,8 +160,16 @@ class Client(Program):
                 yield from self._visit_atomic(atomic) if read is None else self._read_atomic_range(read)
             else:
                 history = self._keys[self._next_key()]
+                if not self._suits_format(history):
+                    continue
                 read = self._range_around(history.key)
                 yield from self._visit(history) if read is None else self._read_range(read)
+
+    def _suits_format(self, history: KeyHistory) -> bool:
+        """Whether the cluster's data format supports the way in which clients use a key."""
+        if history.kind is Kind.NEWEST:
+            return self._sim.format >= RANKS_FORMAT
+        return self._sim.format >= ITEMS_FORMAT or not item_start(history.key)
 
     def _range_around(self, key: bytes) -> RangeRead | None:
         """Return a range to read in the place of a visit to *key*, or None."""
@@ -181,7 +192,7 @@ class Client(Program):
             else:
                 yield from self._get(history)
             return
-        if kind is Kind.SESSION and rng.random() < 0.8:
+        if kind is Kind.SESSION and self._sim.format >= RANKS_FORMAT and rng.random() < 0.8:
             yield from self._visit_session(history)
             return
         if kind in (Kind.BLIND, Kind.SESSION) and rng.random() < 0.5:

@@ -16,6 +16,7 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
 from dynafast.sim.workloads.feed import SOON_MS
 from dynafast.sim.workloads.programs import JobProcess, Program
+from dynafast.storage.interface import NEW_FORMAT
 
 TIMEOUT_S = 10
 # The faults of the standby: those that the seed has drawn for the source, unless they destroy data or step clocks.
@@ -26,7 +27,8 @@ LIFE_NS = 4 * SECOND  # of a mirror's process, at most
 
 def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
     """Start a cluster without clients beside *first*, with an id, machines and a network of its own."""
-    second = Simulation(replace(replace(first.options, keys=0, clients=0, feed=None), **options), first.world, name)
+    usual = replace(first.options, keys=0, clients=0, feed=None, format=NEW_FORMAT)
+    second = Simulation(replace(usual, **options), first.world, name)
     second.set_up()
     return second
 
