@@ -50,7 +50,7 @@ NATIVE_ROOMS = {
     "request": sorted(path.stem for path in (ROOT / "_ext/request").glob("*.pyx")),
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
-NATIVE_HEADERS = ["recursion"]  # declarations from Python.h, without a module
+NATIVE_HEADERS = ["recursion", "data/positions"]  # declarations and inline functions, without a module
 NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor", "wire/reading"]
 NATIVE_CLIENT = ["client/boottime", "client/dispatcher", "client/driver"]  # a clock, an event loop, threads, sockets

@@ -59,7 +59,7 @@ __all__ = [
 
 cdef bint is_atomic(bytes object_key) noexcept:
     """Whether an object key belongs to an atomic key."""
-    return PyBytes_GET_SIZE(object_key) > POSITION_SIZE + PREFIX_SIZE and memcmp(
+    return object_key is not None and PyBytes_GET_SIZE(object_key) > POSITION_SIZE + PREFIX_SIZE and memcmp(
         PyBytes_AS_STRING(object_key) + POSITION_SIZE, PyBytes_AS_STRING(_PREFIX), PREFIX_SIZE
     ) == 0
 
@@ -204,7 +204,7 @@ cdef class Register:
         cdef uint64_t stamp = max(now, floor + 1)           # for versions: later than all that GC has taken away
         cdef Register held = self.ended(now, stamp)
         cdef bint known = change.sent >= held.forgotten and change.sent >= floor     # `changes` has it if it was done
-        cdef const uint8_t *at = <const uint8_t *>PyBytes_AS_STRING(held.listed)
+        cdef const uint8_t *at = <const uint8_t *>held.listed
         cdef const uint8_t *end = at + PyBytes_GET_SIZE(held.listed)
         cdef bint fits
         cdef str code = None

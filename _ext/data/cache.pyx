@@ -24,6 +24,7 @@ from libc.string cimport memcmp, memcpy
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport load_be
+from dynafast._ext.data.positions cimport leading_position
 
 cimport cython
 
@@ -136,7 +137,8 @@ cdef class HotRecords:
 
         The bytes are valid until the cache is changed. They are empty for a guest that the store does not have.
         """
-        cdef Cell *cell = self._cell(load_be(_chars(key), 8), _chars(key), PyBytes_GET_SIZE(key))
+        cdef Py_ssize_t key_size = len(key)
+        cdef Cell *cell = self._cell(leading_position(key), _chars(key), key_size)
         cdef Item *item = NULL if cell == NULL else cell.item
         cdef Guest guest
         if item != NULL and item.epoch == epoch:
@@ -155,13 +157,15 @@ cdef class HotRecords:
 
     cdef int keep(self, bytes key, const uint8_t *stored, Py_ssize_t size, uint32_t epoch) except -1:
         """Keep a copy of *stored*, which must not lie in the cache. It replaces what the key has, and ends a guest."""
-        cdef Py_ssize_t key_size = PyBytes_GET_SIZE(key)
+        cdef Py_ssize_t key_size = len(key)
         cdef Py_ssize_t needed = <Py_ssize_t>sizeof(Item) + key_size + size
-        cdef uint64_t hash = load_be(_chars(key), 8)
+        cdef uint64_t hash = leading_position(key)
         cdef Shard *shard = &self.shards[hash & self.shard_mask]
         cdef Cell *cell
         cdef Item *item
         cdef int uses = 0, queue = SMALL
+        if not 8 <= key_size <= 0xFFFF:     # eviction could not find such an item again
+            return self.forget(key)
         if needed > self.capacity // LARGE_SHARE or (4 * shard.count >= 3 * shard.mask and not self._grow(shard)):
             self.overflowed = True
             return self.forget(key)
@@ -196,7 +200,8 @@ cdef class HotRecords:
 
     cdef int forget(self, bytes key) except -1:
         """Drop a key's record, its guest and its digest, if they are there."""
-        cdef Cell *cell = self._cell(load_be(_chars(key), 8), _chars(key), PyBytes_GET_SIZE(key))
+        cdef Py_ssize_t key_size = len(key)
+        cdef Cell *cell = self._cell(leading_position(key), _chars(key), key_size)
         cdef bint with_digest = self.digests.size > 0
         if injected("digest-outlives-record"): with_digest = False
         if with_digest:

@@ -105,6 +105,8 @@ cdef class LogWriter:
     cdef int add(self, bytes object_key, uint64_t tag) except -1:
         cdef Py_ssize_t size = PyBytes_GET_SIZE(object_key) - POSITION_SIZE
         cdef Buffer out = self.pending
+        if size < 0:
+            raise ValueError(f"an object key has at least {POSITION_SIZE} bytes, got {len(object_key)}")
         reserve(out, ITEM_SIZE)
         store_be(out.data + out.size, tag, 8)
         store_be(out.data + out.size + 8, <uint64_t>size, 2)

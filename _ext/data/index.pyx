@@ -225,7 +225,7 @@ cdef class ExpiryIndex:
     def count_candidates(self, list object_keys not None):
         """Return how many of some keys have the pointer of a candidate."""
         try:
-            return sum([self.disk.read(_META, _pointer(key)) is not None for key in object_keys])
+            return sum([self.disk.read(_META, _pointer(<bytes?>key)) is not None for key in object_keys])
         except CorruptRecordError:
             return 0
 

@@ -190,6 +190,8 @@ def pack_states(list records not None, uint64_t now):
     cdef State state
     cdef bytes key
     for key, record in records:
+        if len(key) < POSITION_SIZE or record is None:
+            raise ValueError("each row must have an object key and a record")
         state.key, state.key_size = <const uint8_t *>PyBytes_AS_STRING(key) + POSITION_SIZE, len(key) - POSITION_SIZE
         if is_atomic(key):
             _pack_register(writer, &state, register_of(record), now)

@@ -121,7 +121,7 @@ cdef class PageMerger:
     @property
     def over(self):
         """Whether the whole page is merged."""
-        return self.offset == PyBytes_GET_SIZE(self.page)
+        return self.offset == len(self.page)
 
     def merge(self, int limit):
         """Merge up to *limit* more records, as `Replica.merge` would.
@@ -163,7 +163,7 @@ cdef class PageMerger:
 
     cdef list parse(self, int limit):
         """Return the next ``(key, record or None, offset behind it)``."""
-        cdef const uint8_t *begin = <const uint8_t *>PyBytes_AS_STRING(self.page)
+        cdef const uint8_t *begin = self.page
         cdef const uint8_t *key_at
         cdef const uint8_t *data_at
         cdef Py_ssize_t key_size, data_size

@@ -14,10 +14,8 @@ from dynafast._ext.codec import dumps, loads
 from dynafast.storage.interface import partition_range
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING
-from libc.stdint cimport uint8_t
 
-from dynafast._ext.codec cimport load_be
+from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
@@ -65,7 +63,7 @@ cdef class Pieces:
     # ---- which leaves are large
 
     cdef Py_ssize_t number_of(self, bytes object_key) noexcept:
-        return <Py_ssize_t>(load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), 8) >> self.shift)
+        return <Py_ssize_t>(leading_position(object_key) >> self.shift)
 
     cdef LargeLeaf find(self, Py_ssize_t number):
         """Return the pieces of a leaf; None if it has none."""

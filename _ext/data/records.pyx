@@ -18,7 +18,8 @@ from libc.string cimport memcpy, memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES, checksum
-from dynafast._ext.codec cimport load_be, store_be
+from dynafast._ext.codec cimport store_be
+from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport borrow_stored, gc_due, gone_at, last_of, load_stored, put_stored, write_name
 
 cdef enum:
@@ -112,7 +113,7 @@ cdef class Records:
     cdef Py_ssize_t partition_of(self, bytes object_key) noexcept:
         if self.bits == 0:
             return 0
-        return <Py_ssize_t>(_position(object_key) >> (64 - self.bits))
+        return <Py_ssize_t>(leading_position(object_key) >> (64 - self.bits))
 
     cdef int check_partition(self, Py_ssize_t partition) except -1:
         """Raise IndexError unless there is such a partition. Call it before an argument indexes a C array."""
@@ -343,14 +344,3 @@ cdef class Records:
                 self.damage(key)
             found.append((key, value))
         return found
-
-
-cdef inline uint64_t _position(bytes object_key) noexcept:
-    """Return the position with which an object key begins. A shorter one counts as padded with zeros."""
-    if object_key is None:
-        return 0
-    cdef const uint8_t *start = <const uint8_t *>PyBytes_AS_STRING(object_key)
-    cdef Py_ssize_t size = PyBytes_GET_SIZE(object_key)
-    if size >= POSITION_SIZE:
-        return load_be(start, POSITION_SIZE)
-    return load_be(start, size) << (8 * (POSITION_SIZE - size)) if size else 0

@@ -313,6 +313,7 @@ cdef class Replica(Records):
 
     def cleared(self, Py_ssize_t partition):
         """Finish a clearance once it is written: unreadable records without hints are gone; the tree is built anew."""
+        self.check_partition(partition)
         self.damaged = {key for key in self.damaged if self.partition_of(key) != partition or self.hints.pointers(key)}
         self.broken.discard(partition)
         self.trees.rebuild(partition)

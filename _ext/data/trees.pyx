@@ -15,15 +15,14 @@ from dynafast.errors import CorruptRecordError
 from dynafast.storage.interface import Batch, Family, partition_range
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport UINT64_MAX, uint8_t
+from libc.stdint cimport UINT64_MAX
 
 from dynafast._ext.bugs cimport injected
-from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.journal cimport LEAVES
 from dynafast._ext.data.pieces cimport LargeLeaf, Pieces
+from dynafast._ext.data.positions cimport leading_position
 from dynafast._ext.data.record cimport Local, gc_due, load_stored
-from dynafast._ext.data.records cimport CHUNK, NONE, POSITION_SIZE
+from dynafast._ext.data.records cimport CHUNK, NONE
 from dynafast._ext.xxh3 cimport hash_bytes
 
 cdef enum:
@@ -116,9 +115,7 @@ cdef class Trees:
 
     cdef uint32_t _leaf_of(self, bytes object_key) noexcept:
         """Return the leaf of a key in its partition's tree."""
-        if PyBytes_GET_SIZE(object_key) < POSITION_SIZE:
-            return 0
-        return (load_be(<const uint8_t *>PyBytes_AS_STRING(object_key), POSITION_SIZE) << self.records.bits) >> 56
+        return (leading_position(object_key) << self.records.bits) >> 56
 
     def _leaf_range(self, Py_ssize_t partition, int leaf):
         return partition_range(partition * LEAVES + leaf, self.records.partitions * LEAVES)

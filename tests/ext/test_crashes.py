@@ -10,13 +10,16 @@ from pathlib import Path
 import pytest
 
 from dynafast._ext.client.comparison import Comparison, Rule, has_mixed_keys
+from dynafast._ext.data.listing import pack_states
 from dynafast._ext.data.replica import Replica
 from dynafast._ext.data.values import Value, time_left
 from dynafast._ext.dynamodb.values import value_size
 from dynafast._ext.request.view import View
+from dynafast._ext.states import StatePage
 from dynafast.storage.interface import Batch
 from tests.core.harness import ColdStore
 from tests.ext.wrong_arguments import surface
+from tests.ext.wrong_arguments.values import RECORD
 
 ROOT = Path(__file__).resolve().parents[2]
 CRASHING = """
@@ -95,6 +98,12 @@ def test_numbers_that_c_would_not_check_are_checked():
     assert time_left(Value(b"", 3, 1), [], 1, False) == 2
     with pytest.raises(ValueError, match="unit"):
         time_left(Value(b"", 3, 1), [], 0, False)
+
+
+def test_an_object_key_needs_a_position():
+    assert StatePage(pack_states([(bytes(8) + b"k", RECORD)], 0)).keys() == [b"k"]
+    with pytest.raises(ValueError, match="object key"):
+        pack_states([(bytes(7), RECORD)], 0)
 
 
 def test_a_view_takes_only_peers():
