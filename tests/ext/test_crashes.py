@@ -41,6 +41,7 @@ def python(*arguments):
     return subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 def test_wrong_arguments_crash_nothing():
     done = python("-m", "tests.ext.wrong_arguments", "--share", "0.15")
     assert done.returncode == 0, done.stdout + done.stderr
