@@ -52,8 +52,9 @@ $(addprefix $(VENV)/,test bench libraries lint site): $(VENV)/%: $(VENV)/install
 demo: $(VENV)/built
 	@$(BIN)/dynafast demo
 
-# A file's tests stay together, since they may share a cluster.
-PYTEST := $(BIN)/python -m pytest --numprocesses 2 --dist loadfile --quiet
+# A file's tests stay together, since they may share a cluster. Many tests wait for real nodes, so it takes three
+# workers to keep two cores busy.
+PYTEST := $(BIN)/python -m pytest --numprocesses 3 --dist loadfile --no-loadscope-reorder --quiet
 
 # tests/suites.py says which tests are quick.
 test: $(VENV)/built $(VENV)/test

@@ -41,3 +41,4 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_collection_modifyitems(config, items):
     if config.option.suite is not None:
         items[:] = [item for item in items if suites.suite_of(item) == config.option.suite]
+        items.sort(key=lambda item: suites.has_quick_tests(item.path))  # short files last, so that workers end together
