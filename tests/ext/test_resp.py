@@ -247,7 +247,7 @@ def test_conversations_of_every_kind_leak_nothing() -> None:
         pipe.send_raw(data[:cut])
         if i % 5:
             pipe.send_raw(data[cut:])
-            for _ in range(4):
+            for _ in range(8):  # a relayed write holds up the next command on its key
                 cluster.step()
             answered += len(pipe.answers())
         pipe.connection.drop()
