@@ -73,6 +73,7 @@ def test_several_nodes_join_at_once() -> None:
 
 @pytest.mark.parametrize("turns", [3, 10, 20, 30, 40, 60])
 @pytest.mark.parametrize("who", ["joiner", "owner"])
+@pytest.mark.slow
 def test_a_crash_in_the_middle_of_a_transfer_loses_nothing(turns: int, who: str) -> None:
     cluster = Cluster(3)
     load = Load(cluster)

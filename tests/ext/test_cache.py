@@ -108,6 +108,7 @@ def test_without_room_nothing_is_kept() -> None:
 @pytest.mark.parametrize("capacity", [3000, CAPACITY, 64 << 20])
 @pytest.mark.parametrize("hashes", [40, 2**64])
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_long_histories_agree_with_a_dict(capacity: int, hashes: int, seed: int) -> None:
     """Also where keys share their hash. A cache that has room for everything forgets nothing."""
     rng = random.Random(seed)

@@ -38,6 +38,7 @@ def filled(disk: Disk) -> Replica:
 
 
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.slow
 def test_sums_are_right_at_every_step_and_borders_in_the_end(seed: int) -> None:
     rng, disk = random.Random(seed), Disk()
     replica = started(disk, 4)
