@@ -43,7 +43,8 @@ LEVELS = {
     "-O3": {"cache", "connection", "quorum", "record", "responder", "xxh3"},  # most of a request's instructions
     "-O2": {"checksum", "codec", "commands", "merkle", "placement", "resp", "values"}  # loops over bytes
     | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
-    | {"counting", "get", "records", "table"},  # and of a read
+    | {"counting", "get", "records", "table"}  # and of a read
+    | {"coordinator", "reactor", "view"},  # every request passes through these
     "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
