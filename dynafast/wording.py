@@ -96,11 +96,21 @@ def garbage_text(status: Mapping[str, Any]) -> str | None:
 
 
 def streaming_text(status: Mapping[str, Any]) -> str | None:
-    """Return the bytes, rate and time left of the streams to a node, from its status; None if nothing has arrived."""
+    """Say how far the streams to a node have come and what holds them up, from its status; None: there is no news."""
     progress = status.get("streaming")
-    if progress and progress.get("paused"):
+    if not progress:
+        return None
+    received = _received_text(progress)
+    if not (names := progress.get("waits_for")):
+        return received
+    waiting = f"waiting for {', '.join(names)} to return, or to be replaced or removed"
+    return waiting if received is None else f"{received}; {waiting}"
+
+
+def _received_text(progress: Mapping[str, Any]) -> str | None:
+    if progress.get("paused"):
         return f"paused because {progress['paused']}. Free some space, add a node, or take the change back"
-    if not progress or not progress["bytes"]:
+    if not progress["bytes"]:
         return None
     received = size_text(progress["bytes"])
     if progress["bytes_left"] == 0:

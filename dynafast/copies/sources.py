@@ -28,6 +28,10 @@ class StalledError(FeedGapError):
     """The feed cannot catch up while a node is down, since another has lost its log. A full copy helps."""
 
 
+class UnreadLogsError(FeedGapError):
+    """Every key has a quorum, but the feed lacks the logs of too many hosts. Only a copy without logs helps."""
+
+
 class StateSource:
     """The states that have changed since a cursor of the feed; without one, all existing states first.
 
@@ -54,6 +58,9 @@ class StateSource:
         try:
             found = yield from of_source(consumer.packed_page)
         except UnavailableError as error:
+            if "unread" in error.details and (yield from of_source(_has_quorums)):
+                hosts = ", ".join(error.details["unread"])
+                raise UnreadLogsError(f"the change feed cannot be read without the hosts {hosts}") from error
             if "lost" in error.details:
                 raise StalledError(str(error), {"hosts": error.details["lost"]}) from error
             raise
@@ -62,6 +69,13 @@ class StateSource:
         if found.scanned and found.states:
             self.part = int.from_bytes(found.states.last[:8], "big") / RING_SIZE
         return Page(found.states, len(found.states), len(found.states.data), self.cursor)
+
+
+def _has_quorums(call: Call) -> Generator[Step, Any, bool]:
+    """Whether a majority of the replicas of every partition is reachable."""
+    status = yield from call.status()
+    available = status.get("available_partitions")
+    return available is not None and available["atomic"]["read"] == status["cluster"]["partitions"]
 
 
 class RowSource:

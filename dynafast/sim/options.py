@@ -62,6 +62,8 @@ class Options:
     read_us: int  # how long a half of a read of the disk takes, about
     skew_ms: int = 10_000_000  # how far the fault `skew` may put a clock ahead or behind
     tour: int  # on a tour: how many keys clients use at a time before they move on; 0: no tour
+    workers: int = 1  # nodes that share a host
+    zones: int = 1  # over which the hosts are spread in turn; with one, each region is a zone
     distance_ms: int = 0  # about how long bytes take between two of three regions; 0: there is one region
     format: int = NEW_FORMAT  # with which the cluster is created; a seeded run then switches to the current one
     gc_wait_ms: int = 0  # how old a tombstone must be for GC; servers wait for `TIMEOUT_MAX_MS`

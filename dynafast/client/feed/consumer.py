@@ -178,9 +178,14 @@ class Consumer:
             return self._requests.failure
         cause = self._requests.failure or "too few members respond"
         message = f"the change feed has not advanced for {self._deadline.timeout_s:g} s: {cause}"
+        details: dict[str, Any] = {}
+        unread = self._place.unread_hosts(self._caught_up_turn)
+        if self._phase is not Phase.SCANNING and len(unread) >= self._place.w:
+            details["unread"] = sorted(unread)
         if self._place.scan is None and (lost := sorted(self._place.losses)):
-            return UnavailableError(f"{message}; and the log of {', '.join(lost)} is incomplete", {"lost": lost})
-        return UnavailableError(message)
+            message += f"; and the log of {', '.join(lost)} is incomplete"
+            details["lost"] = lost
+        return UnavailableError(message, details)
 
     def _connect(self, call: Call) -> Generator[Step, Any, None]:
         """Ask any node for the cluster's id, and for the members."""

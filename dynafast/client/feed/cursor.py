@@ -148,4 +148,8 @@ class Place:
 
     def has_caught_up(self, turn: int) -> bool:
         """Whether every write is delivered that was acknowledged before the end of *turn*."""
-        return len({log.host for log in self.logs.values() if log.fresh <= turn} | self.losses.keys()) < self.w
+        return len(self.unread_hosts(turn) | self.losses.keys()) < self.w
+
+    def unread_hosts(self, turn: int) -> set[str]:
+        """Return the hosts with a log that has not been read to a head from after *turn*."""
+        return {log.host for log in self.logs.values() if log.fresh <= turn}

@@ -18,7 +18,7 @@ from dynafast.copies.backups.series import Backups
 from dynafast.copies.handoff import await_handoff
 from dynafast.copies.jobs import Job, of_source
 from dynafast.copies.pipeline import Meter, OnProgress, Page, copy, retried
-from dynafast.copies.sources import RowSource, StalledError, StateSource, definitions
+from dynafast.copies.sources import RowSource, StalledError, StateSource, UnreadLogsError, definitions
 from dynafast.copies.states import scope_text, worth_saving
 from dynafast.errors import AccessDeniedError, BadCursorError, ConfigError, FeedGapError, RefusedError
 
@@ -55,6 +55,7 @@ def save(
             backups.set_range(1, 0)
         summary = summary._replace(number=backups.last + 1)
         backups.unmark(summary.number)  # an earlier backup with this number may have been deleted by hand
+        outage: str | None = None  # why the feed cannot be read, although it is on
         stored_size = sum(member["bytes"] or 0 for member in status["members"])
 
         def write(source: _Source, warning: str | None, parent: Summary | None = None) -> Job[Saved]:
@@ -63,6 +64,8 @@ def save(
             saved = yield from _write(backups, planned, source, meter, reason, stored_size)
             if warning is not None and warn is not None:
                 warn(f"{warning}. The first backup after their delivery has them")
+            if outage is not None and warn is not None:
+                warn(f"{outage}, so every backup is full until they are back, replaced or removed")
             return saved
 
         parent, reason = (None, "--full was given") if full else _parent(backups)
@@ -74,6 +77,8 @@ def save(
             warning = (yield from _await_hints(0)) if parent.pending_hints else None
             try:
                 return (yield from write(StateSource(prefix, parent.cursor, timeout_s), warning, parent))
+            except UnreadLogsError as error:
+                reason = outage = str(error)
             except StalledError:
                 reason = (
                     f"one node is down, and another has lost its part of the change feed since backup {parent.number}"
@@ -84,8 +89,10 @@ def save(
                 reason = _without_feed(error)
         warning = yield from _await_hints(timeout_s)
         try:
-            if has_feed:
+            if has_feed and outage is None:
                 return (yield from write(StateSource(prefix, None, timeout_s), warning))
+        except UnreadLogsError as error:
+            reason = outage = str(error)
         except FeedGapError:
             reason = "the change feed had a gap during this run, so the next is full too: raise --feed or --feed-size"
         except RefusedError as error:

@@ -147,6 +147,16 @@ class Claim(BackgroundTask):
         return None if moving.node == asker and moving.k < k else cluster.own.id
 
 
+def consenters(cluster: ClusterState, seat: Seat) -> list[bytes]:
+    """Return the other nodes that must consent to the claim of *seat*."""
+    if seat.seat in cluster.seats.vacant(seat.partition):
+        # Nobody knows who took it last, so every member must confirm that it knows of no owner.
+        concerned = {entry.id for entry in cluster.membership.members()}
+    else:
+        concerned = {*cluster.seats.holders(seat.partition), *cluster.targets(seat.partition)}
+    return sorted(concerned - {cluster.own.id})
+
+
 def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
     """Ask all nodes concerned for their consent to take *seat*; return those that keep records of its partition.
 
@@ -156,10 +166,8 @@ def claim(task: BackgroundTask, seat: Seat) -> Generator[Ask, Any, list[bytes]]:
     """
     cluster, partition = task.cluster, seat.partition
     holders = cluster.seats.holders(partition)
-    needed = sorted({*holders, *cluster.targets(partition)} - {cluster.own.id})
+    needed = consenters(cluster, seat)
     vacant = cluster.seats.vacant(partition)
-    if seat.seat in vacant:  # nobody knows who took it last, so every member must confirm that it knows of no owner
-        needed = sorted({entry.id for entry in cluster.membership.members()} - {cluster.own.id})
     others = [] if holders else [peer.id for peer in cluster.linked_peers() if peer.id not in needed]
     for id in needed:
         if cluster.peers[id].link is None:

@@ -23,6 +23,7 @@ from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.transfer.blockers import Blockers
 from dynafast.core.transfer.copying import Copying
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.progress import Progress
@@ -65,6 +66,7 @@ class Take(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._needs = Needs(cluster, runner)
+        self._blockers = Blockers(cluster, self._needs)
         self._scheduler = Scheduler(runner)
         self._transfers = self._scheduler.transfers
         self._copying = Copying(self, self._scheduler, self._needs)
@@ -108,7 +110,8 @@ class Take(BackgroundTask):
         if now_ns < self._next_ns:
             return
         self._next_ns = now_ns + LOOK_NS
-        if cluster.own.status is Status.JOINING and not self._transfers:
+        self._blockers.update(self._transfers.values(), now_ns)
+        if cluster.own.status is Status.JOINING and self._has_joined():
             cluster.change_own(Batch(), status=Status.UP)
         for partition in cluster.given:  # few, and mostly none
             if partition not in self._transfers and self._needs.given_back(partition) is not None:
@@ -122,6 +125,18 @@ class Take(BackgroundTask):
         for transfer in [transfer for transfer in transfers if not self._is_wanted(transfer)]:
             self._give_up(transfer)
         self._scheduler.advance(transfers)
+
+    def _has_joined(self) -> bool:
+        """Whether this node has all its seats, or else serves some and waits only for members that are down.
+
+        A node that reaches fewer than half of the members has more likely been cut off itself.
+        """
+        if not self._transfers:
+            return True
+        view = self.cluster.view
+        if not self._blockers.block_all or not any(view.own):
+            return False
+        return 2 * sum(peer.usable for peer in view.peers) >= len(view.peers)
 
     def _note_pause(self) -> None:
         paused = any(transfer.reason == PAUSED for transfer in self._transfers.values())
@@ -154,7 +169,8 @@ class Take(BackgroundTask):
             )
         left = sum(1 - transfer.streamed for transfer in self._transfers.values())
         progress = self._copying.progress.figures(left, self.runner.now_ns)
-        streaming = {**progress, "paused": PAUSED if self._paused else None} if self._transfers else None
+        obstacles = {"paused": PAUSED if self._paused else None, "waits_for": self._blockers.names}
+        streaming = {**progress, **obstacles} if self._transfers else None
         return {"transfers": rows, "moving": len(self._transfers), "streaming": streaming}
 
     def _start(self, partition: int) -> Transfer:

@@ -153,8 +153,19 @@ class SimulatedCluster:
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
         host.on_stored = self._stored
+        number, worker = divmod(len(self.every_host), self.options.workers)
+        if worker:
+            host.label = self.every_host[-1].label
+        if self.options.zones > 1:
+            host.zone = self.every_host[-1].zone if worker else f"z{number % self.options.zones}"
         self.every_host.append(host)
         return host
+
+    def make_heir(self, dead: Host) -> Host:
+        """Do as `make_host`, for the replacement of a node. It has the same weight, host label and zone."""
+        heir = self.make_host(dead.weight)
+        heir.label, heir.zone = dead.label, dead.zone
+        return heir
 
     def _stored(self, host: Host, object_key: bytes) -> None:
         """Show a key's history the record that a node has just written."""

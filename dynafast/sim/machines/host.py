@@ -51,6 +51,7 @@ class Host:
         self.name = name
         self.weight = 1
         self.label = name  # its host for the cluster; the workers of one host have the same
+        self.zone: str | None = None  # None: its region
         self.address = f"{name}:7411"
         self.disk = Disk()
         self.process: Process | None = None
@@ -133,7 +134,7 @@ class Host:
             name=self.name,
             address=self.address,
             weight=self.weight,
-            zone="z" if self.network.distance_ns is None else self.network.region(self.name),
+            zone=self.zone or ("z" if self.network.distance_ns is None else self.network.region(self.name)),
             host=self.label,
             status=Status.JOINING,
             generation=self.disk.boot,

@@ -27,7 +27,7 @@ LIFE_NS = 4 * SECOND  # of a mirror's process, at most
 
 def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
     """Start a cluster without clients beside *first*, with an id, machines and a network of its own."""
-    usual = replace(first.options, keys=0, clients=0, feed=None, format=NEW_FORMAT)
+    usual = replace(first.options, keys=0, clients=0, feed=None, workers=1, zones=1, format=NEW_FORMAT)
     second = Simulation(replace(usual, **options), first.world, name)
     second.set_up()
     return second
