@@ -196,7 +196,7 @@ OPTIONS = {
         "one node, with its data in DIR",
     ),
     "join": Option(_addresses, "HOST:PORT", "A seed node of the cluster to join or rediscover; repeatable.", "none"),
-    "replace": Option(_label, "NAME", "With --join: replace the dead node NAME, under the same name.", "none"),
+    "replace": Option(_label, "NAME", "With --join: replace the dead node or host NAME, under the same name.", "none"),
     "name": Option(_label, "NAME", "Name of the node.", "the machine's name and the port"),
     "weight": Option(_weight, "INTEGER", "Share of the data, relative to other nodes."),
     "zone": Option(_label, "NAME", "Zone of the node: replicas are spread over zones."),
@@ -346,7 +346,7 @@ class NodeConfig:
     health: Address | None = None  # for liveness and readiness probes
     workers: int | Literal["auto"] | None = None  # processes, each a node; auto: one per processor; None: one node
     join: tuple[Address, ...] = ()  # members of the cluster to enter, or to find again
-    replace: str | None = None  # a dead member that this new node replaces; also the default of its name
+    replace: str | None = None  # a dead member or host that this new node replaces; also the default of its name
     name: str | None = None
     weight: int = 1  # share of the data, relative to the other nodes
     zone: str = "default"
@@ -375,8 +375,6 @@ class NodeConfig:
                 f"cache must leave {MEMORY_MIN_MIB // 2} MiB of memory ({self.memory}) to RocksDB, got {self.cache}: "
                 "raise memory, or leave it out"
             )
-        if self.workers is not None and self.replace is not None:
-            raise ConfigError(f"replace is for one node, so it cannot be given with workers, got {self.replace!r}")
 
     def advertised(self, port: int) -> Address:
         """Return the address to tell other nodes and clients, for a node that listens on *port*."""
@@ -424,6 +422,7 @@ class Settings:
         resp_port: int = 0,
         redis_port: int = 0,
         count: int | None = None,
+        replaced: str | None = None,
     ) -> "Settings":
         """Return the settings of one worker of ``serve --workers``, with a folder, ports and a name of its own.
 
@@ -436,6 +435,7 @@ class Settings:
             resp_port: the same for ``resp``.
             redis_port: the same for ``redis``.
             count: the number of workers, which share a memory limit; None: as given.
+            replaced: what the worker replaces if it has no data: the node of its own name, or else a host.
 
         Raises:
             ConfigError: a port would be above 65535, or the name would be too long.
@@ -447,6 +447,7 @@ class Settings:
             "join": (*seeds, *node.join),
             "name": f"{name}-{index}",
             "host": host,
+            "replace": replaced,
         }
         if count is not None:
             changes["workers"] = count

@@ -12,7 +12,19 @@ from Cython.Compiler.Visitor import TreeVisitor
 
 from tests.sources import ROOT, python_imports, python_nodes
 
-PURE = ["access", "address", "advice", "backoff", "errors", "limits", "protocol", "releases", "standby", "wording"]
+PURE = [
+    "access",
+    "address",
+    "advice",
+    "backoff",
+    "errors",
+    "hosts",
+    "limits",
+    "protocol",
+    "releases",
+    "standby",
+    "wording",
+]
 # These use a store.
 REPLICA = [
     "full_disk",

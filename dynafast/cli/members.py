@@ -46,7 +46,7 @@ _wait_option = click.option(
 @json_option
 @node_options()
 def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Decommission node NAME: it hands over its data and leaves.
+    """Decommission node or host NAME: it hands over its data and leaves.
 
     Its process exits with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
     be left, unless another node stays on the host of this one. NAME may be the node's id, as `status` shows it.
@@ -54,32 +54,35 @@ def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, 
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
         answer = client.cancel_leave(name) if cancel else client.leave(name)
+        nodes = answer.get("nodes", [name])
         if wait and cancel:
-            _await(partial(_is_back, client, at, name), client, at)
+            _await(partial(_is_back, client, at, nodes), client, at)
         elif wait:
-            _await(partial(_has_left, client, name, time.monotonic()), client, at)
+            _await(partial(_has_left, client, nodes, time.monotonic()), client, at)
     _show("cancel leave" if cancel else "leave", name, answer, done=wait, as_json=as_json)
 
 
-def _has_left(client: Client, name: str, accepted_s: float) -> bool:
-    """Whether a node has left. Raises RefusedError if somebody has cancelled its departure."""
-    found = _present(client.status(), name)
-    if _is_up(found) and time.monotonic() > accepted_s + SPREAD_S:
-        try:  # only the node itself knows: the one that has responded may be cut off from it
-            stays = _is_up(_present(client.status(at=found[0]["address"]), name))
-        except DynafastError:
-            return False
-        if stays:
-            raise RefusedError(f"the departure of {name} was cancelled", {"name": name}, code="conflict")
+def _has_left(client: Client, nodes: list[str], accepted_s: float) -> bool:
+    """Whether all *nodes* have left. Raises RefusedError if somebody has cancelled a departure."""
+    found = _present(client.status(), nodes)
+    for member in found:
+        if member["status"] == Status.UP and time.monotonic() > accepted_s + SPREAD_S:
+            name = member["name"]
+            try:  # only the node itself knows: the one that has responded may be cut off from it
+                stays = _are_up(_present(client.status(at=member["address"]), [member["id"]]))
+            except DynafastError:
+                return False
+            if stays:
+                raise RefusedError(f"the departure of {name} was cancelled", {"name": name}, code="conflict")
     return not found
 
 
-def _is_back(client: Client, at: tuple[str, ...], name: str) -> bool:
-    return _is_up(_present(first_response(at, client.status), name)) and _is_settled(first_response(at, client.check))
+def _is_back(client: Client, at: tuple[str, ...], nodes: list[str]) -> bool:
+    return _are_up(_present(first_response(at, client.status), nodes)) and _is_settled(first_response(at, client.check))
 
 
-def _is_up(found: list[dict[str, Any]]) -> bool:
-    return any(member["status"] == Status.UP for member in found)
+def _are_up(found: list[dict[str, Any]]) -> bool:
+    return {member["status"] for member in found} == {Status.UP}
 
 
 @click.command()
@@ -89,7 +92,7 @@ def _is_up(found: list[dict[str, Any]]) -> bool:
 @json_option
 @node_options()
 def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Remove the dead node NAME from the cluster permanently.
+    """Remove the dead node or host NAME from the cluster permanently.
 
     Other nodes take over what it served, and it can never come back. The cluster refuses the change while the node
     responds: use `leave` instead. It also refuses while the node may have the only copy of records, for example because
@@ -98,7 +101,7 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple
     """
 
     def is_done() -> bool:
-        is_gone = not _present(first_response(at, client.status), name)
+        is_gone = not _present(first_response(at, client.status), answer.get("nodes", [name]))
         return is_gone and _is_settled(first_response(at, client.check))
 
     with open_client(at, timeout) as client:
@@ -116,14 +119,15 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple
 @json_option
 @node_options()
 def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Change node NAME's share of the data.
+    """Change the share of the data of node or host NAME.
 
     W is its new weight, relative to other nodes: a node of weight 2 has twice the data of a node of weight 1. NAME may
-    be the node's id, as `status` shows it.
+    be the node's id, as `status` shows it. For a host, each of its workers gets the weight W.
     """
 
     def is_done() -> bool:
-        weights = {member["weight"] for member in _present(first_response(at, client.status), name)}
+        found = _present(first_response(at, client.status), answer.get("nodes", [name]))
+        weights = {member["weight"] for member in found}
         return weights == {share} and _is_settled(first_response(at, client.check))
 
     with open_client(at, timeout) as client:
@@ -158,7 +162,7 @@ def plan_join(*, share: int, as_json: bool, at: tuple[str, ...], timeout: float)
 @json_option
 @node_options()
 def plan_leave(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Show what would move if node NAME left."""
+    """Show what would move if node or host NAME left."""
     _show_plan(at, timeout, as_json=as_json, change="leave", name=name)
 
 
@@ -167,7 +171,7 @@ def plan_leave(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float)
 @json_option
 @node_options()
 def plan_remove(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Show what other nodes would take over if node NAME was removed."""
+    """Show what other nodes would take over if node or host NAME was removed."""
     _show_plan(at, timeout, as_json=as_json, change="remove", name=name)
 
 
@@ -177,7 +181,7 @@ def plan_remove(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float
 @json_option
 @node_options()
 def plan_weight(*, name: str, share: int, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Show what would move if node NAME had the weight W."""
+    """Show what would move if node NAME, or each worker of host NAME, had the weight W."""
     _show_plan(at, timeout, as_json=as_json, change="weight", name=name, weight=share)
 
 
@@ -236,18 +240,22 @@ def short_id(ids: Sequence[str]) -> int:
 
 
 def _meant(client: Client, at: tuple[str, ...], name: str) -> str:
-    """Return the full id if *name* is the beginning of exactly one member's id, and no member's name; else *name*."""
+    """Return the full id if *name* begins exactly one member's id, but names no node or host; else *name*."""
     if not _DIGITS.fullmatch(name):
         return name
     members = first_response(at, client.status)["members"]
     found = [member["id"] for member in members if member["id"].startswith(name)]
-    return found[0] if len(found) == 1 and all(member["name"] != name for member in members) else name
+    return (
+        found[0]
+        if len(found) == 1 and all(name not in (member["name"], member["host"]) for member in members)
+        else name
+    )
 
 
-def _present(status: dict[str, Any], name: str) -> list[dict[str, Any]]:
-    """Return the member with that name or id, unless it has left or was removed: a list of one or none."""
+def _present(status: dict[str, Any], nodes: list[str]) -> list[dict[str, Any]]:
+    """Return the members with these names or ids that have neither left nor been removed."""
     members = [member for member in status["members"] if member["status"] not in GONE]
-    return [member for member in members if name in (member["name"], member["id"])]
+    return [member for member in members if member["name"] in nodes or member["id"] in nodes]
 
 
 def _is_settled(check: dict[str, Any]) -> bool:
@@ -273,6 +281,8 @@ def _show(change: str, name: str, answer: dict[str, Any], *, done: bool, as_json
         print_json({"change": change, "name": name, "done": done, **answer})
         return
     click.echo(f"{change} {name}: {'done' if done else 'accepted'}")
+    if "nodes" in answer:
+        print_text(f"nodes: {cell(answer['nodes'])}")
     if answer.get("lost"):
         print_text(f"lost partitions: {cell(answer['lost'])}")
 

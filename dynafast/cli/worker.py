@@ -1,8 +1,9 @@
 """``dynafast worker``: runs one worker of ``serve`` or ``dynamodb``. Only a supervisor (`dynafast.net.crew`) starts it.
 
-The worker reads its settings as one line from stdin. The supervisor keeps that pipe open as long as it lives. When the
-pipe closes, the supervisor has ended, in whatever way, and the worker ends too. On stdout the worker prints what a
-node or gateway prints, and at its end why it has ended (`LEFT` or `FAILED`).
+The worker reads its settings as one line from stdin. Each further line lists the warnings that a node is to show. The
+supervisor keeps that pipe open as long as it lives. When the pipe closes, the supervisor has ended, in whatever way,
+and the worker ends too. On stdout the worker prints what a node or gateway prints, and at its end why it has ended
+(`LEFT` or `FAILED`).
 """
 
 import json
@@ -18,7 +19,7 @@ import click
 
 from dynafast.cli.main import exit_status
 from dynafast.config import Settings
-from dynafast.errors import DynafastError, RefusedError, RequestError
+from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 
 GRACE_S = 20.0  # for a node to end in good order after its supervisor has died; it drains for at most 5 s of it
 
@@ -30,11 +31,13 @@ GRACE_S = 20.0  # for a node to end in good order after its supervisor has died;
 def worker(ctx: click.Context, *, name: str, gateway: bool) -> None:
     """Run the worker NAME for --workers, which starts this command. Users do not need it."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a worker has no terminal, so this can only mean "reload"
+    warnings: list[str] = []
     try:
-        run = (_gateway if gateway else _node)(sys.stdin.readline())
+        line = sys.stdin.readline()
+        run = _gateway(line) if gateway else partial(_run_node, Settings.from_json(line), warnings)
     except ValueError:
         raise click.UsageError("this command is internal: use dynafast serve --workers") from None
-    threading.Thread(target=_end_with_supervisor, args=(sys.stdin.fileno(),), daemon=True).start()
+    threading.Thread(target=_follow_supervisor, args=(sys.stdin.fileno(), warnings), daemon=True).start()
     import structlog  # here, as in serve: --help need not wait for these imports
 
     structlog.contextvars.bind_contextvars(worker=name)
@@ -47,6 +50,7 @@ def worker(ctx: click.Context, *, name: str, gateway: bool) -> None:
             "message": str(error),
             "code": error.code if isinstance(error, RequestError) else None,
             "refused": isinstance(error, RefusedError),
+            "store": isinstance(error, StoreError),
         }
         click.echo(f"{FAILED} {json.dumps(why)}")
         ctx.exit(exit_status(error))
@@ -58,22 +62,19 @@ def _gateway(line: str) -> Callable[[], None]:
     return partial(gateway.run_worker, gateway.Settings.from_json(line))
 
 
-def _node(line: str) -> Callable[[], None]:
-    return partial(_run_node, Settings.from_json(line))
-
-
-def _run_node(settings: Settings) -> None:
+def _run_node(settings: Settings, warnings: list[str]) -> None:
     from dynafast.net.server import run
+    from dynafast.net.supervision import Supervision
     from dynafast.net.workers import LEFT
 
-    if run(settings):
-        click.echo(LEFT)
+    run(settings, Supervision(partial(click.echo, LEFT), warnings))
 
 
-def _end_with_supervisor(pipe: int) -> None:
-    """Wait until the supervisor has ended, then end this process: by SIGTERM, and by SIGKILL if that takes too long."""
-    while os.read(pipe, 4096):
-        pass
+def _follow_supervisor(pipe: int, warnings: list[str]) -> None:
+    """Update *warnings* until the supervisor ends. Then end this process: by SIGTERM, and if need be by SIGKILL."""
+    with open(pipe, "rb", buffering=0, closefd=False) as lines:
+        for line in lines:
+            warnings[:] = json.loads(line)
     os.kill(os.getpid(), signal.SIGTERM)
     time.sleep(GRACE_S)
     os.kill(os.getpid(), signal.SIGKILL)

@@ -60,6 +60,7 @@ class Worker:
     settings: str = ""  # the line that its process reads first
     ready: bool = False  # one of its processes has been ready
     over: bool = False  # it has ended permanently: no process runs, and none will be started
+    set_aside: bool = False  # it keeps failing, and the others serve without it while it is retried
     ready_since: float | None = None  # when its present process became ready
     process: trio.Process | None = None
     stale: bool = False  # its process is starting, and may have read its certificates before the last SIGHUP
@@ -203,7 +204,7 @@ class Crew(Generic[_W]):
         """Handle a line that a worker has printed on stdout."""
         word, _, rest = line.partition(" ")
         if word == "ready":
-            worker.ready, worker.ready_since = True, trio.current_time()
+            worker.ready, worker.ready_since, worker.set_aside = True, trio.current_time(), False
             self._note_ready(worker, rest.split())
             if worker.stale:
                 self._reload(worker)
@@ -225,7 +226,7 @@ class Crew(Generic[_W]):
         """Wake the tasks that wait for `_changed`. Print "ready" once all workers are ready."""
         self._changed.set()
         self._changed = trio.Event()
-        at_work = [worker for worker in self._workers if not worker.over]
+        at_work = [worker for worker in self._workers if not worker.over and not worker.set_aside]
         if self._announced or self._stopping.is_set() or not at_work or not all(worker.ready for worker in at_work):
             return
         self._announced = True
@@ -239,7 +240,7 @@ class Crew(Generic[_W]):
             return True
         well = worker.ready_since is not None and trio.current_time() - worker.ready_since > self._patience.quick
         worker.failures = 1 if well else worker.failures + 1
-        if worker.failures >= self._patience.tries:
+        if worker.failures >= self._patience.tries and not self._set_aside(worker):
             self._fail(
                 WorkerFailedError(
                     f"worker {worker.name} keeps failing: it exited {worker.failures} times in a row, "
@@ -247,6 +248,10 @@ class Crew(Generic[_W]):
                 )
             )
             return True
+        return False
+
+    def _set_aside(self, _worker: _W, /) -> bool:
+        """Let the others serve without a worker that keeps failing, if that is possible. Return whether it is."""
         return False
 
     async def _pause(self, worker: _W, status: int) -> None:
@@ -257,7 +262,7 @@ class Crew(Generic[_W]):
 
     def _judge_stop(self, worker: _W, status: int) -> None:
         """Record an error if a worker did not stop in good order. One that was still starting may end by SIGTERM."""
-        if status not in (0, -signal.SIGTERM) and self.error is None:
+        if status not in (0, -signal.SIGTERM) and not worker.set_aside and self.error is None:
             self.error = WorkerFailedError(
                 f"worker {worker.name} did not stop cleanly: it exited {_ending(worker, status)}"
             )

@@ -25,6 +25,7 @@ from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.feed_log import FeedLimits
+from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
@@ -41,7 +42,9 @@ from dynafast.net.scripts import Scripts
 from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
 from dynafast.net.start import Start, begin
+from dynafast.net.supervision import Supervision
 from dynafast.net.ticks import Ticks
+from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
 from dynafast.shell.sleeping import Sleep
@@ -90,7 +93,7 @@ _WARNINGS = frozenset(
 log = structlog.get_logger("dynafast")
 
 
-def run(settings: Settings) -> bool:
+def run(settings: Settings, supervision: Supervision | None = None) -> bool:
     """Serve until SIGTERM or SIGINT, or until the node has left its cluster. Return whether it has left.
 
     Raises:
@@ -120,6 +123,7 @@ def run(settings: Settings) -> bool:
             }
             health = settings.node.health and sockets.enter_context(_listen("health", settings.node.health))
             server = _Server(settings, store, listener, redis, health, keys)
+            server.supervision = supervision
             ended = trio.run(server.run)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)  # a second signal must not interrupt the closing of the store
@@ -183,6 +187,7 @@ class _Server:
         self._health = health
         self._keys = keys
         self._names = Names()
+        self.supervision: Supervision | None = None
         self._redis_addresses = {
             name: str(Address(getattr(settings.node, name).host, each.getsockname()[1])) for name, each in redis.items()
         }
@@ -261,6 +266,8 @@ class _Server:
                 nursery.start_soon(self._announce, start, address)
                 nursery.start_soon(self._await_signal, signals)
                 await self._tick()
+                if self.supervision is not None and self._node.cluster.own.status is Status.LEFT:
+                    self.supervision.report_departure()  # now, while a signal cannot end the process
                 log.info("stop.drained", left=self._node.busy)
                 nursery.cancel_scope.cancel()
 
@@ -368,6 +375,8 @@ class _Server:
             keys=self._keys,
             feed=None if feed is None else FeedLimits(duration_s(feed) * 1000, feed_size),
         )
+        if self.supervision is not None:
+            node.runner.task(Alarms).neighbours = self.supervision.warnings
         _tell_time(node)
         return node
 

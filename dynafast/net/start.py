@@ -20,7 +20,7 @@ from dynafast.config import ClusterConfig, Settings
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.identity import ClusterFacts, Identity
 from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
-from dynafast.core.members.join import answer_in, asking, create, enter, hello_in
+from dynafast.core.members.join import answer_in, asking, create, enter, hello_in, inherit
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.net.credentials import Credentials
@@ -121,6 +121,12 @@ def _other_seeds(settings: Settings, address: Address) -> list[Address]:
     return [seed for seed in settings.node.join if seed not in own]
 
 
+def _given(settings: Settings) -> set[str]:
+    """Return the names of the settings that the user has chosen. A supervisor chooses the host of its workers."""
+    given = {name for name, setting in settings.sources.items() if setting.source != "default"}
+    return given if settings.node.host is None else given | {"host"}
+
+
 def _first_entry(settings: Settings, store: Store, name: str, address: Address) -> Entry:
     return Entry(
         id=secrets.token_bytes(8),
@@ -166,7 +172,7 @@ def _come_back(settings: Settings, known: Identity, address: Address, entries: l
         raise ConfigError(
             f"name must stay {last.name!r}, which this directory belongs to, got {settings.node.name!r}: leave it out"
         )
-    given = {name for name, setting in settings.sources.items() if setting.source != "default"}
+    given = _given(settings)
     entry = started_again(
         last,
         secrets.token_bytes(INCARNATION_SIZE),
@@ -204,7 +210,10 @@ async def _join(
     keys: Credentials | None,
 ) -> Start:
     entry = _first_entry(settings, store, name, address)
-    request = asking(entry, replace=settings.node.replace, wishes=asdict(settings.cluster))
+    replace = settings.node.replace
+    host = replace if settings.node.workers is not None and replace != name else None  # see `Settings.for_worker`
+    request = asking(entry, replace=None if host else replace, replace_host=host, wishes=asdict(settings.cluster))
+    read = _host_answer_in if host else answer_in
     problems: dict[str, str] = {}  # seed -> why it did not let this node in when it was last asked
     seeds = Seeds(addresses, time.monotonic_ns())
     names = Names()
@@ -213,7 +222,7 @@ async def _join(
         pause_ns, seed = seeds.next()
         await trio.sleep(pause_ns / 1e9)
         try:
-            answer = await _ask(seed, request, keys, names, silence_s=TRY_NS / 1e9, read=answer_in)
+            answer = await _ask(seed, request, keys, names, silence_s=TRY_NS / 1e9, read=read)
         except (OSError, PeerProtocolError) as error:
             problem = str(error)
         except RefusedError as error:
@@ -221,12 +230,28 @@ async def _join(
                 raise
             problem = str(error)
         else:
+            entry = inherit(entry, answer, replace=replace, given=_given(settings))
             return Start(identity=enter(store, entry, answer), own=entry, created=False)
         if problems.get(str(seed)) != problem:
             problems[str(seed)] = problem
             log.info("join.waits", seed=str(seed), reason=problem)
     reasons = "; ".join(f"{seed}: {problem}" for seed, problem in problems.items())
     raise NotReachedError(f"could not join within {PATIENCE_NS / 1e9:.0f} s: {reasons}. {_EMPTY_REMEDY}")
+
+
+def _host_answer_in(message: list[Any]) -> dict[str, Any] | None:
+    """Do as `answer_in` for a JOIN that replaces a host. Releases up to 0.2.0 mistake it for an ordinary JOIN."""
+    try:
+        answer = answer_in(message)
+        if answer is None or "replaced" in answer:
+            return answer
+    except RefusedError as error:
+        if error.code != "name-taken" or "host" in error.details:
+            raise
+    raise RefusedError(
+        "the seed runs an earlier release, which cannot replace a host: give --join only upgraded nodes",
+        code="version-mismatch",
+    )
 
 
 async def _ask(

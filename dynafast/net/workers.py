@@ -1,16 +1,21 @@
 """The supervisor of ``serve --workers``. It runs one process per worker, each a node.
 
 The supervisor stores no data and serves no requests. What it must remember is in the roster (`dynafast.net.roster`).
-Beyond what `dynafast.net.crew` does for any workers, it has two duties:
+Beyond what `dynafast.net.crew` does for any workers, it has these duties:
 
 1. Create at most one cluster. While no worker is a member of a cluster, only the first worker starts. It creates the
    cluster, or enters one through the addresses that the user gave. The others then enter through those that are ready.
 2. If the node of a worker has left its cluster, or the cluster refuses it, that worker ends permanently, and the others
    continue.
+3. If a worker cannot open its store, the others continue too, and one of them reports that to the cluster.
+4. With ``--replace HOST`` and an empty directory, the first worker has all old nodes of that host removed.
 """
 
+import json
+import os
 import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import combinations
 
@@ -20,12 +25,15 @@ import trio
 from dynafast.address import Address, parse_address
 from dynafast.config import Settings, default_name
 from dynafast.errors import ConfigError, RefusedError
+from dynafast.hosts import worker_index
 from dynafast.net.crew import COMMAND, Crew, Patience, Worker, automatic_count
 from dynafast.net.logs import configure_logging
 from dynafast.net.roster import Member, Roster
 from dynafast.net.signals import ignore_early
 
 LEFT = "left"  # what a worker prints at its end if its node has left the cluster
+WARNINGS_MAX = 3  # that a worker shows for its neighbours
+WARNING_SIZE = 300  # bytes; together they must fit into one atomic write to a pipe
 
 log = structlog.get_logger("dynafast")
 
@@ -59,9 +67,14 @@ def open_roster(settings: Settings) -> Roster:
     node = settings.node
     roster = Roster.load(node.data)
     if roster is None or not roster.members:
-        if node.name is None and node.listen.port == 0:
+        if node.name and node.replace and worker_index(node.replace, node.name) is not None:
+            raise ConfigError(
+                f"replace names the worker {node.replace}, but {node.data} has no other workers: "
+                f"to replace the whole machine, pass --replace {node.host or node.name}"
+            )
+        if node.name is None and node.replace is None and node.listen.port == 0:
             raise ConfigError(f"name must be given with workers when listen has no port, got {str(node.listen)!r}")
-        name = node.name or default_name(socket.gethostname(), node.listen.port)
+        name = node.name or node.replace or default_name(socket.gethostname(), node.listen.port)
         return Roster(folder=node.data, name=name, host=node.host or name)
     if node.name is not None and node.name != roster.name:
         raise ConfigError(
@@ -117,6 +130,8 @@ class _Node(Worker):
     resp: str = ""
     redis: str = ""
     left: bool = False  # its node has left the cluster
+    store_error: str = ""  # why its last process could not open the store
+    shown: tuple[str, ...] = ()  # the warnings that its process was last sent
 
 
 class Supervisor(Crew[_Node]):
@@ -141,6 +156,7 @@ class Supervisor(Crew[_Node]):
     ) -> None:
         self._settings, self._roster = settings, roster
         self._cluster = ""
+        self._is_new = not roster.members
         gone = {index for index, member in roster.members.items() if member.gone}
         present = [index for index in range(count) if index not in gone]
         members = [index for index in present if index in roster.members]
@@ -169,12 +185,17 @@ class Supervisor(Crew[_Node]):
 
     async def _seeds(self, worker: _Node) -> tuple[Address, ...] | None:
         """Wait until a worker may start. Return addresses through which to enter the cluster; None: do not start."""
+        others = [other for other in self._workers if other is not worker]
         while not self._stopping.is_set():
-            ready = tuple(parse_address(other.address) for other in self._workers if other.ready and not other.over)
+            ready = tuple(parse_address(other.address) for other in others if other.ready and not other.over)
+            if worker.store_error and ready:  # if its directory is moved away, it must not create a second cluster
+                return ready
             if worker.leads or ready:
                 return () if worker.leads else ready
-            if all(other.over for other in self._workers if other.leads):
-                if self._settings.node.join:
+            if all(other.over for other in others if other.leads):
+                if self.error is not None and not self._roster.members:  # the cluster has refused this machine
+                    return None
+                if self._settings.node.join or worker.ready:
                     return ()
                 self._refuse(worker, "no other worker is left to join through: give --join")
                 return None
@@ -194,16 +215,67 @@ class Supervisor(Crew[_Node]):
             resp_port=member.resp,
             redis_port=member.redis,
             count=len(self._workers),
+            replaced=self._replaced_by(worker),
         ).to_json()
 
+    def _replaced_by(self, worker: _Node) -> str | None:
+        """Return the host or node that a worker replaces if it has no data.
+
+        Once a worker is a member, each one can replace only its own predecessor. So ``--replace`` may stay in the
+        settings of a service.
+        """
+        replace, roster = self._settings.node.replace, self._roster
+        if not roster.members:
+            return replace
+        if replace == worker.name or (replace in (roster.name, roster.host) and not self._is_new):
+            return worker.name
+        return None
+
     def _hear(self, worker: _Node, line: str) -> None:
+        """See `Crew`. A departure is recorded at once, because the service may be stopping."""
         if line == LEFT:
             worker.left = True
+            log.info("worker.left", worker=worker.name)
         else:
             super()._hear(worker, line)
+        if worker.left or worker.why.get("code") == "removed":
+            self._remember(worker, gone=True)
+        elif worker.why.get("store") and worker.ready_since is None:
+            worker.store_error = worker.reason
+        self._send_warnings()
+
+    def _send_warnings(self) -> None:
+        """Have the first worker that serves show which of its neighbours cannot open their stores."""
+        texts = [
+            f"worker {one.name} cannot open its store: {one.store_error}" for one in self._workers if one.store_error
+        ]
+        warnings = tuple(
+            text.encode(errors="replace")[:WARNING_SIZE].decode(errors="ignore") for text in texts[:WARNINGS_MAX]
+        )
+        for worker in self._workers:
+            pipe = worker.process and worker.process.stdin
+            if not isinstance(pipe, trio.lowlevel.FdStream) or worker.ready_since is None or worker.left or worker.why:
+                continue
+            if worker.shown != warnings:
+                with suppress(OSError):  # the worker has ended, or hangs
+                    os.write(pipe.fileno(), json.dumps(warnings).encode() + b"\n")
+                    worker.shown = warnings
+            warnings = ()
+
+    def _set_aside(self, worker: _Node, /) -> bool:
+        """See `Crew`. Restarting the service would not repair a store, and would take the other workers down."""
+        others = [other for other in self._workers if other is not worker and other.index in self._roster.members]
+        if not worker.why.get("store") or all(other.over or other.set_aside for other in others):
+            return False
+        if not worker.set_aside:
+            log.error("worker.refused", worker=worker.name, code="store-error", why=worker.reason)
+        worker.set_aside, worker.leads = True, False
+        self._tell()
+        return True
 
     def _note_ready(self, worker: _Node, words: list[str]) -> None:
         _, worker.address, self._cluster, *more = words
+        worker.store_error, worker.shown = "", ()
         worker.resp = "".join(part.removeprefix("resp=") for part in more if part.startswith("resp="))
         worker.redis = "".join(part.removeprefix("redis=") for part in more if part.startswith("redis="))
         log.info("worker.ready", worker=worker.name, address=worker.address)
@@ -234,13 +306,9 @@ class Supervisor(Crew[_Node]):
 
     def _is_over(self, worker: _Node, status: int) -> bool:
         if worker.left:
-            log.info("worker.left", worker=worker.name)
-            self._remember(worker, gone=True)
             return True
         if worker.why.get("refused"):
             self._refuse(worker, worker.reason, code=worker.why.get("code"))
-            if worker.why.get("code") == "removed":
-                self._remember(worker, gone=True)
             return True
         return super()._is_over(worker, status)
 

@@ -183,11 +183,6 @@ def test_default_name_of_any_machine_is_a_good_name(hostname: str) -> None:
     NodeConfig(data=Path("d"), name=name)
 
 
-def test_replace_is_for_one_node() -> None:
-    with pytest.raises(ConfigError, match="replace is for one node, so it cannot be given with workers, got 'n1'"):
-        load({"data": "d", "workers": "2", "replace": "n1"}, environ={})
-
-
 @pytest.mark.parametrize(("given", "workers"), [(None, None), ("auto", "auto"), ("8", 8)])
 def test_workers_is_a_setting_like_any_other(tmp_path: Path, given: str | None, workers: object) -> None:
     file = tmp_path / "node.toml"

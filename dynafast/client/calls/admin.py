@@ -1,4 +1,4 @@
-"""Calls that inspect the cluster or change its members."""
+"""Calls that inspect the cluster or maintain it."""
 
 from collections.abc import Generator, Sequence
 from datetime import timedelta
@@ -12,7 +12,7 @@ from dynafast._ext.client.arguments import (
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast.client.calls.base import Step
-from dynafast.client.calls.scan import ScanCalls
+from dynafast.client.calls.members import MemberCalls
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
@@ -25,8 +25,8 @@ CHECK_S = 12.0  # a node takes up to 10 s to compare all replicas
 CHANGES = ("join", "leave", "remove", "weight")  # the changes that `Call.plan` knows
 
 
-class AdminCalls(ScanCalls):
-    """Status, ring, check, and changes of membership."""
+class AdminCalls(MemberCalls):
+    """Status, ring, check, plans and maintenance."""
 
     __slots__ = ()
 
@@ -66,24 +66,6 @@ class AdminCalls(ScanCalls):
 
         responses = yield from self._together(begin, pages)
         return [response if isinstance(response, DynafastError) else response.result for response in responses]
-
-    def leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
-        """Tell a member to hand over its data and leave the cluster."""
-        return (yield from self._changed(Request(Op.LEAVE, (check_name(name),))))
-
-    def cancel_leave(self, name: str) -> Generator[Step, Any, dict[str, Any]]:
-        """Tell a leaving member to stay."""
-        return (yield from self._changed(Request(Op.STAY, (check_name(name),))))
-
-    def remove(self, name: str, *, accept_loss: bool = False) -> Generator[Step, Any, dict[str, Any]]:
-        """Remove a dead member from the cluster permanently."""
-        if not isinstance(accept_loss, bool):
-            raise TypeError(f"accept_loss must be a boolean, not {type(accept_loss).__name__}")
-        return (yield from self._changed(Request(Op.REMOVE, (check_name(name), accept_loss))))
-
-    def weight(self, name: str, weight: int) -> Generator[Step, Any, dict[str, Any]]:
-        """Change the weight of a member."""
-        return (yield from self._changed(Request(Op.WEIGHT, (check_name(name), check_weight(weight)))))
 
     def plan(
         self, change: str, *, name: str | None, weight: int | None, at: str | None
@@ -126,14 +108,3 @@ class AdminCalls(ScanCalls):
             message = f"keys begin with the prefix that the new format reserves, {RESERVED_PREFIX!r}"
             raise RefusedError(message, {"keys": found[:RESERVED_KEYS_MAX]}, code="conflict")
         return (yield from step("switch")) != stage
-
-    def _changed(self, request: Request) -> Generator[Step, Any, dict[str, Any]]:
-        """Ask for a change of the members.
-
-        Asking again does no harm, but a later refusal does not tell whether an earlier try took effect.
-
-        If possible, another node than the one concerned is asked. Other nodes notice when that one hangs. If it were
-        asked itself, it might make the change much later, when it runs again.
-        """
-        self._core.spare(str(request.fields[0]))
-        return (yield from self._done(None, request, effect=True))

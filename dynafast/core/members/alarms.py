@@ -39,11 +39,13 @@ class Alarms(BackgroundTask):
 
     Attributes:
         disk: the warnings about corrupt files.
+        neighbours: the supervisor's warnings about other workers of this machine, which cannot start.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.disk: list[str] = []
+        self.neighbours: list[str] = []
         self._full = False
         self._refusal: str | None = None  # why writes are refused, if not for a full disk
         self._flowed_ns: int | None = None  # when writes were last seen not to be stalled
@@ -70,6 +72,7 @@ class Alarms(BackgroundTask):
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]
+        told += self.neighbours
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
 
     def refused(self, id: bytes, refusal: RefusedError) -> None:

@@ -21,7 +21,7 @@ process that was paused would otherwise find the request when it goes on, long a
 node cannot be reached.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -41,6 +41,7 @@ from dynafast.errors import (
     StoreError,
     WriteUncertainError,
 )
+from dynafast.hosts import worker_index
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Batch
@@ -97,8 +98,13 @@ class Changes(BackgroundTask):
         """
         if not is_label(name):
             raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
-        entries = sorted(self.cluster.membership.entries.items())
-        found = [entry for _, entry in entries if name in (entry.name, entry.id.hex())]
+        entries = [entry for _, entry in sorted(self.cluster.membership.entries.items())]
+        found = [entry for entry in entries if name in (entry.name, entry.id.hex())]
+        on_host = [entry for entry in entries if entry.host == name]
+        if not any(entry.member for entry in on_host):
+            found = found or on_host  # so that the departure or removal of a host can be repeated
+        elif any(entry.member and worker_index(entry.name, name) is not None for entry in on_host):
+            found = [entry for entry in found if entry.member]  # workers have replaced a former node of this name
         for entry in sorted(found, key=lambda entry: not entry.member):
             return self.cluster.own if entry.id == self.cluster.own.id else entry
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
@@ -123,14 +129,12 @@ class Changes(BackgroundTask):
                 _fail(connection, id, _little_known(name))
 
         def asked() -> None:
-            gone = self._named(name)
-            if not gone.member:
-                self.runner.task(Gossip).tell_removed(
-                    gone, told
-                )  # the node that was asked first may have been lost before it told the others
-                return
             try:
-                again()
+                gone = self._named(name)
+                if gone.member:
+                    again()
+                else:  # the node that was asked first may have been lost before it told the others
+                    self.runner.task(Gossip).tell_removed(gone, told)
             except RequestError as error:
                 _fail(connection, id, error)
 
@@ -293,6 +297,29 @@ class Changes(BackgroundTask):
                 self._ask_all(kind, entry, permitted, reachable_suffice=replaced or accept_loss)
 
         self._ping(entry, silent)
+
+    def check_replaceable(self, entries: Sequence[Entry]) -> None:
+        """Raise RefusedError if this node can tell that `remove_replaced` would stop halfway through a host."""
+        for entry in entries:
+            if entry.id == self.cluster.own.id or self.cluster.peers[entry.id].usable:
+                message = f"{entry.name} of host {entry.host} is alive: replace only its dead nodes, or stop it first"
+                raise RefusedError(message, {"name": entry.name}, code="alive")
+        for entry in entries:
+            self._check_loss(entry)
+
+    def remove_replaced(self, entries: Sequence[Entry], done: Done) -> None:
+        """`remove` the nodes of a replaced host one after another, each with its own permits. Stop at an error."""
+
+        def removed(error: RequestError | None) -> None:
+            if error is None:
+                self.remove_replaced(entries[1:], done)
+            else:
+                done(error)
+
+        if entries:
+            self.remove(entries[0], removed, accept_loss=False, replaced=True)
+        else:
+            done(None)
 
     def lost_with(self, id: bytes) -> list[int]:
         """Return the partitions of which node *id* alone has seats."""

@@ -4,7 +4,7 @@
 May not: connect, or wait.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace as changed
 from typing import Any
 
@@ -41,13 +41,16 @@ def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, o
     }
 
 
-def asking(own: Entry, *, replace: str | None, wishes: Mapping[str, int | None]) -> bytes:
+def asking(
+    own: Entry, *, replace: str | None, wishes: Mapping[str, int | None], replace_host: str | None = None
+) -> bytes:
     """Return the frames of a HELLO and a JOIN. The JOIN has the request id 1.
 
     Args:
         own: the entry that the node wants to join with.
         replace: the name of the dead member whose place the node takes; None: it replaces no member.
         wishes: the ``partitions``, ``replicas``, ``r`` and ``w`` that the cluster must have; None or missing: any.
+        replace_host: the dead host whose place the node's machine takes; None: it replaces no host.
     """
     request = {
         "node": own.id,
@@ -56,6 +59,8 @@ def asking(own: Entry, *, replace: str | None, wishes: Mapping[str, int | None])
         "hash": HASH_NAME,
         "replace": replace,
     }
+    if replace_host is not None:
+        request["replace_host"] = replace_host
     return frame([int(Op.HELLO), 0, hello(own, cluster=None, to=None)]) + frame([int(Op.JOIN), 1, request])
 
 
@@ -81,17 +86,51 @@ def create(store: Store, entry: Entry, facts: ClusterFacts, stage: Stage = NEWES
     return _remember(store, Identity(node=entry.id, facts=facts), [entry], stage=stage), entry
 
 
+def inherit(entry: Entry, answer: dict[str, Any], *, replace: str | None, given: Collection[str]) -> Entry:
+    """Return *entry* with the host and the zone that it takes from other nodes. Raises PeerProtocolError.
+
+    The replacement of a worker stays on that worker's host. Otherwise two replacements on one machine would count as
+    two hosts, and could acknowledge a write alone. A node takes the zone of its host, or of the host that it replaces.
+
+    Args:
+        entry: the entry that the node has asked to join with.
+        answer: the response to its JOIN.
+        replace: the name of the node or host that it replaces, if any.
+        given: the settings that the user has chosen, which are kept.
+    """
+    known = _entries_in(answer)
+    # A seed names the predecessor unless it runs release 0.2.0 or older, or that node had been removed already.
+    predecessors = [other for other in known if other.id == answer.get("replaced")]
+    predecessors = predecessors or [
+        other for other in known if other.name == replace and other.status is Status.REMOVED
+    ]
+    machines = {other.host for other in known if other.host != other.name}
+    worker = next((other for other in predecessors if other.name == replace and other.host in machines), None)
+    if worker is not None and "host" not in given:
+        entry = changed(entry, host=worker.host)
+    models = [other for other in known if other.member and other.host == entry.host]
+    models += [other for other in predecessors if other.host in machines or entry.host != entry.name]
+    return changed(entry, zone=models[0].zone) if models and "zone" not in given else entry
+
+
+def _entries_in(answer: dict[str, Any]) -> list[Entry]:
+    entries = answer.get("entries")
+    if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries):
+        raise PeerProtocolError("the response to a JOIN must have member entries")
+    return [Entry.from_wire(fields) for fields in entries]
+
+
 def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
     """Enter the cluster that has let the node of *entry* in. *answer* is that to its JOIN.
 
     Raises:
         PeerProtocolError: the answer is malformed, or the cluster places keys by another hash function.
     """
-    facts, entries, number = ClusterFacts.from_wire(answer), answer.get("entries"), answer.get("round")
-    if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries) or not is_uint(number):
-        raise PeerProtocolError("the response to a JOIN must have member entries and the GC epoch")
+    facts, number = ClusterFacts.from_wire(answer), answer.get("round")
+    if not is_uint(number):
+        raise PeerProtocolError("the response to a JOIN must have the GC epoch")
     stage = answer.get("stage")  # nodes of earlier releases tell none
-    members = [*(Entry.from_wire(fields) for fields in entries), entry]
+    members = [*_entries_in(answer), entry]
     if is_uint(time := answer.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
         save_clock(store, time, to_ms(time))
     return _remember(

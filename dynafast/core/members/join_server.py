@@ -1,6 +1,6 @@
 """The member's side of a join: checks which nodes may join, and tells them the cluster's facts and members.
 
-If the joining node replaces a dead member, that member is removed first.
+If the joining node replaces a dead member or a dead host, that member or all members of that host are removed first.
 """
 
 from functools import partial
@@ -73,12 +73,17 @@ class JoinServer(BackgroundTask):
             raise PeerProtocolError("a JOIN must carry the node's id")
         if replaced is not None and not is_label(replaced):
             raise PeerProtocolError("a JOIN must name the node that it replaces, or null")
+        host = request.get("replace_host")
+        if host is not None and not is_label(host):
+            raise PeerProtocolError("a JOIN must name the host that it replaces, or null")
         self._check_facts(request)
         if self.cluster.clock.ahead:
             raise RefusedError(
                 f"the clock of {self.cluster.own.name} is wrong: join through another node", code="clock-ahead"
             )
-        if replaced is None:
+        if host is not None:
+            self.runner.task(Gossip).ask_everybody(partial(self._replace_host, connection, id, name, asker, host))
+        elif replaced is None:
             self._check_name(name, asker)
             self._admit(connection, id, name, asker)
         elif self._member(replaced, asker) is not None:
@@ -88,8 +93,10 @@ class JoinServer(BackgroundTask):
             self.runner.task(Gossip).ask_everybody(again)
 
     def _replace(self, connection: Connection, id: int, name: str, asker: bytes, replaced: str) -> None:
-
         dead = self._member(replaced, asker)
+        if dead is None and self._is_only_a_dead_host(replaced):
+            self._replace_host(connection, id, name, asker, replaced)
+            return
 
         def removed(error: RequestError | None) -> None:
             try:
@@ -104,12 +111,58 @@ class JoinServer(BackgroundTask):
                 # This node may hear only later of the node that was to be replaced, even if it has removed `dead`:
                 # another node may have had the name after that.
                 self._replaced[replaced] = (asker, self.runner.now_ns + REMEMBER_NS)
-                self._admit(connection, id, name, asker)
+                self._admit(connection, id, name, asker, predecessor=dead)
 
         if dead is None:
             removed(None)
         else:
             self.runner.task(Changes).remove(dead, removed, accept_loss=False, replaced=True)
+
+    def _is_only_a_dead_host(self, name: str) -> bool:
+        """Whether no node ever had this name, but a host has, of which no member responds."""
+        cluster = self.cluster
+        if any(entry.name == name for entry in cluster.membership.entries.values()):
+            return False
+        peers = [cluster.peers[entry.id] for entry in cluster.members() if entry.host == name]
+        return bool(peers) and not any(peer.me or peer.usable for peer in peers)
+
+    def _replace_host(self, connection: Connection, id: int, name: str, asker: bytes, host: str) -> None:
+        """Remove all members of *host*, and admit the first node of the machine that takes its place."""
+        changes = self.runner.task(Changes)
+        known = [entry for _, entry in sorted(self.cluster.membership.entries.items()) if entry.host == host]
+        dead = [] if self._has_joined(asker) else [entry for entry in known if entry.member]
+
+        def removed(error: RequestError | None) -> None:
+            try:
+                if error is not None:
+                    raise error
+                self._check_name(name, asker)
+            except RequestError as refusal:
+                connection.fail(id, refusal.code, str(refusal), {**refusal.details, "host": host})
+            else:
+                self._admit(connection, id, name, asker, predecessor=(dead or known)[0])
+
+        try:
+            if not known:
+                raise self._unknown_host(host)
+            if all(entry.name != name for entry in dead):
+                self._check_name(name, asker)
+            changes.check_replaceable(dead)
+        except RefusedError as refusal:
+            removed(refusal)
+        else:
+            changes.remove_replaced(dead, removed)
+
+    def _has_joined(self, asker: bytes) -> bool:
+        """Whether a JOIN is a late duplicate. The members of the host that it names may then be the new workers."""
+        return asker in self.cluster.membership.entries
+
+    def _unknown_host(self, host: str) -> RefusedError:
+        remedy = "dynafast status lists the hosts. To add a machine, omit --replace"
+        for entry in self.cluster.members():
+            if entry.name == host:
+                remedy = f"to replace the machine of that node, pass --replace {entry.host}"
+        return RefusedError(f"the cluster has no host named {host!r}: {remedy}", {"name": host}, code="unknown-node")
 
     def _check_unknown(self, name: str) -> None:
         """Refuse to replace a node that is unknown here, while a member that may know it cannot be asked."""
@@ -125,11 +178,15 @@ class JoinServer(BackgroundTask):
                 code="unavailable",
             )
 
-    def _admit(self, connection: Connection, id: int, name: str, asker: bytes) -> None:
+    def _admit(
+        self, connection: Connection, id: int, name: str, asker: bytes, *, predecessor: Entry | None = None
+    ) -> None:
         self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
         entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
         answer = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.round, "entries": entries}
         answer["stage"] = int(self.runner.task(Upgrade).stage)
+        if predecessor is not None:
+            answer["replaced"] = predecessor.id
         connection.reply(id, {**answer, "time": from_ms(self.cluster.clock.steady_ms)})
         self.runner.trace("join.admitted", name=name)
 
@@ -153,10 +210,13 @@ class JoinServer(BackgroundTask):
     def _check_name(self, name: str, asker: bytes) -> None:
         holder, until = self._promised.get(name, (asker, 0))
         kept = holder != asker and until > self.runner.now_ns and holder not in self.cluster.membership.entries
-        if kept or self._member(name, asker) is not None:
+        member = self._member(name, asker)
+        if kept or member is not None:
+            remedy = f"--replace {name} if that one is permanently lost"
+            if member is not None and member.host != name:
+                remedy += f", or --replace {member.host} if its whole machine is"
             raise RefusedError(
-                f"the cluster has a node named {name!r}: give this one another --name, or --replace {name}"
-                " if that one is permanently lost",
+                f"the cluster has a node named {name!r}: give this one another --name, or {remedy}",
                 {"name": name},
                 code="name-taken",
             )

@@ -50,17 +50,17 @@ class Plan(BackgroundTask):
                 zone = min(members, key=lambda member: member.id).zone
                 return [*members, Member(id=_NEW, weight=weight, zone=zone, host=_NEW_HOST)]
             case {"change": "leave" | "remove", "name": name, **rest} if is_label(name) and not rest:
-                id = self._id(name)
-                after = [member for member in members if member.id != id]
+                ids = self._ids(name)
+                after = [member for member in members if member.id not in ids]
                 if not after:
                     raise RefusedError(f"{name} is the only member", {"name": name}, code="too-few-hosts")
                 return after
             case {"change": "weight", "name": name, "weight": weight, **rest} if (
                 is_label(name) and self._is_weight(weight) and not rest
             ):
-                id = self._id(name)
+                ids = self._ids(name)
                 return [
-                    Member(id=it.id, weight=weight if it.id == id else it.weight, zone=it.zone, host=it.host)
+                    Member(id=it.id, weight=weight if it.id in ids else it.weight, zone=it.zone, host=it.host)
                     for it in members
                 ]
         raise BadRequestError(
@@ -70,10 +70,14 @@ class Plan(BackgroundTask):
     def _is_weight(self, weight: object) -> bool:
         return is_uint(weight) and 1 <= weight <= WEIGHT_MAX
 
-    def _id(self, name: str) -> bytes:
-        for entry in self.cluster.members():
+    def _ids(self, name: str) -> list[bytes]:
+        """Return the id of the node *name*. If there is none, return the ids of the nodes on the host of that name."""
+        members = self.cluster.members()
+        for entry in members:
             if entry.name == name:
-                return entry.id
+                return [entry.id]
+        if on_host := [entry.id for entry in members if entry.host == name]:
+            return on_host
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
 
     def _told(self, moves: "_Moves") -> dict[str, object]:

@@ -18,6 +18,7 @@ from dynafast.core.members.alarms import FULL, Alarms
 from dynafast.core.members.health import Health
 from dynafast.core.members.storage import space_to_wire
 from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
+from dynafast.hosts import shared_address_warnings
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import HASH_NAME, NO_NODE, Op, partition_at
 from dynafast.storage.interface import object_key
@@ -32,6 +33,7 @@ class StatusAnswers(BackgroundTask):
 
     _table: dict[str, object] | None = None  # the answer to RING without the nodes; None after a change
     _first: dict[bytes, int] | None = None  # node -> of how many partitions it is the first holder; None after a change
+    _stored: Counter[bytes]  # node -> how many partitions it serves; computed together with `_first`
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -114,7 +116,7 @@ class StatusAnswers(BackgroundTask):
         options = fields[0]
         if options not in (None, {}, {"config": False}, {"config": True}):
             raise BadRequestError("the options of STATUS must be null, or a map with only config (a boolean)")
-        facts = self.cluster.facts
+        facts, members = self.cluster.facts, self._members()
         answer: dict[str, object] = {
             "cluster": {
                 "id": facts.cluster.hex(),
@@ -124,10 +126,10 @@ class StatusAnswers(BackgroundTask):
                 "w": facts.write_quorum,
                 "hash": facts.hash,
                 "quorum_hosts": self.cluster.view.most,
-                "warnings": list(self.cluster.warnings),
+                "warnings": [*self.cluster.warnings, *shared_address_warnings(members)],
             },
             "node": self.cluster.own.name,
-            "members": self._members(),
+            "members": members,
             "former_addresses": self._former_addresses(),
             "requests": self.runner.requests.shown_figures(),
             **self.runner.figures(),
@@ -144,6 +146,7 @@ class StatusAnswers(BackgroundTask):
         cluster = self.cluster
         if self._first is None:
             self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
+            self._stored = Counter(peer.id for holders in cluster.view.holders for peer in holders)
         first, health = self._first, self.runner.task(Health)
         members: list[dict[str, object]] = []
         for shown in sorted(cluster.members(), key=lambda entry: entry.name):
@@ -162,6 +165,7 @@ class StatusAnswers(BackgroundTask):
                     "zone": shown.zone,
                     "host": shown.host,
                     "partitions": first.get(id, 0) if alive else None,
+                    "stored_partitions": self._stored[id] if alive else None,
                     "seats": len(shown.seats) // SEAT_SIZE if alive else None,
                     "keys": report.keys if alive else None,
                     "bytes": report.bytes if alive else None,

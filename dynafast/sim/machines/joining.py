@@ -16,15 +16,21 @@ class Joiner(Owner):
     """Asks one seed after another to let a new node join, and calls ``done(error code or None)`` at the end."""
 
     def __init__(
-        self, host: Host, seeds: list[str], done: Callable[[str | None], None], *, replace: str | None = None
+        self,
+        host: Host,
+        seeds: list[str],
+        done: Callable[[str | None], None],
+        *,
+        replace: str | None = None,
+        replace_host: str | None = None,
     ) -> None:
         self._host = host
         self.place = host.name
         self._seeds = Seeds(seeds, host.world.now)
         self._done = done
-        self._replace = replace
         self._try = 0  # the number of the present try; it rises again when that is over
         self._entry = host.first_entry()
+        self._request = asking(self._entry, replace=replace, replace_host=replace_host, wishes={})
         self._ask_next()
 
     def _ask_next(self) -> None:
@@ -54,7 +60,7 @@ class Joiner(Owner):
             self._host.network.close(end)
         else:
             end.tag = number
-            self._host.network.send(end, asking(self._entry, replace=self._replace, wishes={}))
+            self._host.network.send(end, self._request)
 
     def received(self, end: End, data: bytes) -> None:
         """See `Owner`."""

@@ -1,0 +1,116 @@
+"""Calls that change the members of the cluster. Each takes a node, or a host, which stands for all of its nodes.
+
+The cluster changes one node at a time, and checks each change. A call for a host first looks for the usual reasons for
+which the cluster would refuse a later node, so that it does not leave a machine half changed.
+"""
+
+from collections.abc import Generator, Sequence
+from typing import Any
+
+from dynafast._ext.client.arguments import check_name, check_weight
+from dynafast._ext.client.messages import Request
+from dynafast.client.calls.base import Step
+from dynafast.client.calls.scan import ScanCalls
+from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
+from dynafast.hosts import Member, by_host
+from dynafast.protocol import Op, Status
+
+_Change = Generator[Step, Any, dict[str, Any]]
+
+
+class MemberCalls(ScanCalls):
+    """Departures, removals and weights."""
+
+    __slots__ = ()
+
+    def leave(self, name: str) -> _Change:
+        """Tell a node or a host to hand over its data and leave the cluster."""
+        return (yield from self._change_named(Op.LEAVE, check_name(name)))
+
+    def cancel_leave(self, name: str) -> _Change:
+        """Tell a leaving node or host to stay."""
+        return (yield from self._change_named(Op.STAY, check_name(name)))
+
+    def remove(self, name: str, *, accept_loss: bool = False) -> _Change:
+        """Remove a dead node or host from the cluster permanently."""
+        if not isinstance(accept_loss, bool):
+            raise TypeError(f"accept_loss must be a boolean, not {type(accept_loss).__name__}")
+        return (yield from self._change_named(Op.REMOVE, check_name(name), accept_loss))
+
+    def weight(self, name: str, weight: int) -> _Change:
+        """Change the weight of a node, or of each node of a host."""
+        return (yield from self._change_named(Op.WEIGHT, check_name(name), check_weight(weight)))
+
+    def _change_named(self, op: Op, name: str, *fields: object) -> _Change:
+        """Change the node *name*. If there is none, change the host of that name."""
+        try:
+            return (yield from self._change_node(name, Request(op, (name, *fields))))
+        except RefusedError as error:
+            if error.code != "unknown-node":
+                raise
+            status = yield from self._done(None, Request(Op.STATUS, (), {}))
+            hosts = by_host(status["members"])
+            if name not in hosts or any(member["name"] == name for member in status["members"]):
+                raise
+        _check_states(op, name, hosts[name])
+        accepts_loss = op is Op.REMOVE and fields[0]
+        if op in (Op.LEAVE, Op.REMOVE) and not accepts_loss:
+            _check_enough_hosts(name, status)
+        return (yield from self._change_host(op, hosts[name], fields))
+
+    def _change_host(self, op: Op, nodes: Sequence[Member], fields: Sequence[object]) -> _Change:
+        changed: list[str] = []
+        lost: set[int] = set()
+        for node in nodes:
+            self._renew_limit(None)
+            try:
+                result = yield from self._change_node(node["name"], Request(op, (node["id"], *fields)))
+            except DynafastError as error:
+                if not changed:
+                    raise
+                raise WriteUncertainError(  # any other error would claim that nothing was changed
+                    f"the change was accepted for {', '.join(changed)}, but failed at {node['name']}: {error}. "
+                    "Repeat it for the rest of the host",
+                    {"name": node["name"], "nodes": changed},
+                ) from error
+            changed.append(node["name"])
+            lost.update(result.get("lost", ()))
+        return {"nodes": changed, "lost": sorted(lost)} if op is Op.REMOVE else {"nodes": changed}
+
+    def _change_node(self, name: str, request: Request) -> _Change:
+        """Ask for a change of the node *name*.
+
+        Asking again does no harm, but a later refusal does not tell whether an earlier try took effect.
+
+        If possible, another node than the one concerned is asked. Other nodes notice when that one hangs. If it were
+        asked itself, it might make the change much later, when it runs again.
+        """
+        self._core.spare(name)
+        return (yield from self._done(None, request, effect=True))
+
+
+def _check_states(op: Op, host: str, nodes: Sequence[Member]) -> None:
+    """Raise RefusedError unless the state of each node of a host allows the change."""
+    for node in nodes:
+        if op is Op.REMOVE and node["alive"]:
+            code, problem = "alive", "is alive: use dynafast leave, or remove only the dead nodes"
+        elif op is not Op.REMOVE and not node["alive"]:
+            code, problem = "unreachable", "is not responding: start it or remove it first"
+        elif op is Op.WEIGHT and node["status"] == Status.LEAVING:
+            code, problem = "leaving", "is leaving: wait for that, or cancel it"
+        else:
+            continue
+        raise RefusedError(f"{node['name']} of host {host} {problem}", {"name": node["name"]}, code=code)
+
+
+def _check_enough_hosts(host: str, status: dict[str, Any]) -> None:
+    """Raise RefusedError if the cluster would have fewer hosts than replicas without *host*."""
+    staying = {member["host"] for member in status["members"] if member["status"] != Status.LEAVING} - {host}
+    replicas = status["cluster"]["replicas"]
+    if len(staying) < replicas:
+        raise RefusedError(
+            f"without {host} there would be {len(staying)} hosts for {replicas} replicas:"
+            " let another machine join first, or replace this one",
+            {"hosts": len(staying), "replicas": replicas},
+            code="too-few-hosts",
+        )

@@ -1,0 +1,18 @@
+"""The injected bugs of replacing a whole machine."""
+
+from dynafast.core.members.changes import Changes
+from dynafast.core.members.join_server import JoinServer
+from dynafast.sim.bugs.patches import Bug, instead, nothing
+
+BUGS = {
+    "replace-part-of-a-live-host": Bug(
+        "machine-with-a-live-worker-is-not-replaced",
+        ("story: no worker is removed",),
+        instead(Changes, "check_replaceable", nothing),
+    ),
+    "replace-a-host-twice": Bug(
+        "late-request-to-replace-a-machine",
+        ("story: only the old workers",),
+        instead(JoinServer, "_has_joined", lambda *_: False),
+    ),
+}
