@@ -4,6 +4,7 @@ import contextlib
 import os
 import secrets
 import time
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -22,7 +23,7 @@ from dynafast.sim.draw import draw_workloads, named_faults
 from dynafast.sim.film import Film
 from dynafast.sim.parallel import in_parallel
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
-from dynafast.sim.report import as_json, failure, last_line, replay, unchecked
+from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate
 from dynafast.web.player import player
 
@@ -200,7 +201,8 @@ def _tell(result: Result, command: str, *, json: bool) -> None:
     if json:
         print_json(as_json(result, command))
         return
-    for line in [*result.options.lines(), *unchecked(result), *failure(result, command), last_line(result)]:
+    notes = [*result.options.lines(), excused(result.excused), *unchecked(result)]
+    for line in [*notes, *failure(result, command), last_line(result)]:
         click.echo(line)
 
 
@@ -222,10 +224,12 @@ def _many(
 ) -> int:
     """Run many seeds, in *jobs* processes, and print those that fail. Return the exit status."""
     ran = failed = ops = given_up = 0
+    used: Counter[str] = Counter()
     begun = told = time.monotonic()
     for result in in_parallel(run, seeds, jobs, ahead=AHEAD_COUNT):
         ran += 1
         ops += result.ops
+        used.update(result.excused)
         given_up += len(result.unchecked)
         for line in unchecked(result):
             click.echo(line)
@@ -237,6 +241,7 @@ def _many(
         if time.monotonic() - told > TELL_S:
             told = time.monotonic()
             click.echo(f"sim: seeds={ran} failed={failed} seconds={told - begun:.0f}", err=True)
+    click.echo(excused(used))
     state = "ok" if not failed else "failed"
     seconds = time.monotonic() - begun
     click.echo(f"sim: {state} seeds={ran} failed={failed} ops={ops} seconds={seconds:.0f} unchecked={given_up}")

@@ -33,6 +33,11 @@ def unchecked(result: Result) -> list[str]:
     return [f"unchecked: seed={result.seed} the linearizability search gave up on {one}" for one in result.unchecked]
 
 
+def excused(counts: dict[str, int]) -> str:
+    """Return the line that says how often the checkers have used each excuse."""
+    return "excused: " + (" ".join(f"{name}={count}" for name, count in sorted(counts.items())) or "nothing")
+
+
 def failure(result: Result, command: str) -> list[str]:
     """Return the lines that a failed run prints before its last line; none if the run passed."""
     violation = result.violation
@@ -62,6 +67,7 @@ def as_json(result: Result, command: str) -> dict[str, object]:
         "options": result.options.lines(),
         "outcomes": dict(sorted(result.outcomes.items())),
         "faults": dict(sorted(result.faults.items())),
+        "excused": dict(sorted(result.excused.items())),
         "unchecked": list(result.unchecked),
         "invariant": None if violation is None else violation.invariant,
         "detail": None if violation is None else violation.detail,

@@ -21,9 +21,8 @@ from dynafast.core.repair.garbage.collection import PageCollection
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import nothing
-from dynafast.sim.checks import derived, invariants
+from dynafast.sim.checks import derived, excuses, invariants
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.checks.writes import crossings
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
 from dynafast.sim.faults.operators import OperatorRequest, start_over, tidy
@@ -66,6 +65,7 @@ class Result:
     faults: dict[str, int] = field(default_factory=dict)
     virtual_s: float = 0.0
     unchecked: tuple[str, ...] = ()  # histories that have neither passed nor failed
+    excused: dict[str, int] = field(default_factory=dict)  # how often the checkers have used each excuse
 
 
 class Simulation(SimulatedCluster):
@@ -176,7 +176,7 @@ class Simulation(SimulatedCluster):
         """Check that no node has sent an error that clients did not cause: the library hides most by retrying."""
         for host in self.hosts:
             errors = {code: count for code, count in host.node.coordinator.shown_figures()["errors"].items() if count}
-            if "late" in errors and errors["late"] <= sum(crossings(history.writes) for history in self.histories):
+            if (late := errors.get("late")) and excuses.granted(excuses.for_late_refusals(self, host, late), late):
                 del errors["late"]
             if not errors.keys() <= HEALTHY:
                 raise ViolationError("healthy-serves", f"without any fault, {host.name} has responded with {errors}")
@@ -284,6 +284,7 @@ class Simulation(SimulatedCluster):
             faults=dict(self.faults),
             virtual_s=self.world.now / SECOND,
             unchecked=tuple(self.unchecked),
+            excused=dict(self.excused),
         )
 
 
@@ -331,7 +332,7 @@ def simulate(
     if film is not None:
         film.watch(sim)
     try:
-        with injected(bugs), ExitStack() as stack:
+        with injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
             runs = [stack.enter_context(closing(_workload(name)(sim))) for name in options.workloads]
             for phase in (sim.set_up, sim.safety, sim.liveness, nothing):
                 for run in runs:

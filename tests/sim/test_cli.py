@@ -1,6 +1,7 @@
 """What ``dynafast sim`` prints, and how it ends."""
 
 import json
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -38,6 +39,14 @@ def test_json_is_one_object() -> None:
     assert found["ok"] is True
     assert (found["seed"], found["invariant"]) == (3, None)
     assert found["replay"] == "dynafast sim --seed 3 --nodes 5 --ops 100 --faults network"
+
+
+def test_excuses_are_counted_for_each_seed_and_summed_over_many() -> None:
+    small = ("--ops", "150", "--nodes", "3", "--faults", "none")
+    counts = [Counter(json.loads(call("--seed", seed, "--json", *small).output)["excused"]) for seed in "12"]
+    label, *words = call("--seed", "1", "--count", "2", "--jobs", "1", *small).output.splitlines()[-2].split()
+    assert label == "excused:"
+    assert words == [f"{name}={count}" for name, count in sorted((counts[0] + counts[1]).items())]
 
 
 def test_trace_is_what_the_digest_is_of(tmp_path: Path) -> None:

@@ -1,16 +1,26 @@
 """What the simulator excuses, each beside the nearest case that it must not excuse."""
 
+import re
+from collections import Counter
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.record import Record
 from dynafast.errors import DynafastError
 from dynafast.protocol import Status
-from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.checks.writes import Write, crossings, may_lose_by_timestamp, may_win_against
+from dynafast.sim.checks import excuses, judge
+from dynafast.sim.checks.clocks import ClockWatch
+from dynafast.sim.checks.excuses import Excuse
+from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, ViolationError
 from dynafast.sim.machines.disk import stored_as
+from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 from dynafast.sim.scenarios.stage import KEY, Stage
 from dynafast.sim.workloads.programs import Program
+
+DOCS = Path(__file__).parents[2] / "docs"
 
 
 @pytest.fixture
@@ -20,35 +30,99 @@ def stage():
     return stage
 
 
-def write(index, *, started, acked, stamp, overwrite=True):
-    return Write(index, b"", b"", {}, 0, started, overwrite, acked_ns=acked, sent=stamp, first_stamp=stamp, told=stamp)
+@pytest.mark.parametrize("excuse", Excuse)
+def test_each_excuse_quotes_the_guarantees(excuse):
+    without_links = re.sub(r"\[([^]]*)]\([^)]*\)", r"\1", (DOCS / excuse.page).read_text())
+    assert excuse.sentence in " ".join(re.sub("[*`]", "", without_links).split())
+    assert excuse.page == excuses.GUARANTEES or f"(../{excuse.page}" in (DOCS / excuses.GUARANTEES).read_text()
 
 
-def test_an_overwrite_crosses_a_write_with_a_later_stamp():
-    assert crossings([write(0, started=1, acked=4, stamp=10), write(1, started=2, acked=3, stamp=20)]) == 1
+def new_history(kind=Kind.SESSION):
+    return KeyHistory(KEY, kind, bytes(16), ordered=True, clocks=ClockWatch(World(1)))
 
 
-def test_a_write_does_not_cross_one_that_began_after_it():
-    assert crossings([write(0, started=1, acked=2, stamp=10), write(1, started=3, acked=4, stamp=20)]) == 0
+def begin(history, *, ahead_s=0, overwrite=True, **fields):
+    """Begin a write two seconds after the last step."""
+    history.clocks.world.run(history.now + 2 * SECOND)
+    write = history.begin_write(b"%16d" % len(history.writes), b"value", NOTHING, overwrite=overwrite, client="test")
+    write.sent = write.first_stamp = from_ms(EPOCH_MS + history.now // MS + ahead_s * 1000)
+    for name, value in fields.items():
+        setattr(write, name, value)
+    return write
 
 
-def test_plain_puts_do_not_cross():
-    first = write(0, started=1, acked=4, stamp=10, overwrite=False)
-    assert crossings([first, write(1, started=2, acked=3, stamp=20, overwrite=False)]) == 0
+def finish(history, write, *, at="ab", strict=True):
+    """Store a write on the replicas *at*, acknowledge it, and return a record that has only this write."""
+    history.clocks.world.run(history.now + MS)
+    dot = (write.index + 1, 1)
+    record = Record([(*dot, write.sent)], [(*dot, write.sent, write.id, write.value)])
+    for host in at:
+        history.stored(record, host, write.sent, keeps_ranks=True)
+    judge.acknowledge(history, write, dot, write.sent, strict=strict)
+    return record
 
 
-@pytest.mark.parametrize(("resent", "stamp", "may_lose"), [(True, 10, True), (True, 30, False), (False, 10, False)])
-def test_only_a_retry_with_an_earlier_stamp_may_lose_to_an_earlier_write(resent, stamp, may_lose):
-    earlier, later = write(0, started=1, acked=2, stamp=20), write(1, started=3, acked=4, stamp=stamp)
-    later.resent = resent
-    assert may_lose_by_timestamp(later, [earlier, later]) is may_lose
+def needed(history, record):
+    """Return the excuses with which a key may end as *record*, or None if it must not."""
+    with excuses.counting(used := Counter()):
+        try:
+            judge.check_final(history, record)
+        except ViolationError:
+            return None
+    return set(used)
 
 
-@pytest.mark.parametrize(("strict", "stamp", "may_win"), [(False, 30, True), (True, 30, False), (False, 10, False)])
-def test_only_a_sloppy_write_with_a_later_stamp_may_win_against_a_later_overwrite(strict, stamp, may_win):
-    earlier, later = write(0, started=1, acked=2, stamp=stamp), write(1, started=3, acked=4, stamp=20)
-    both = earlier.bit | later.bit
-    assert may_win_against(3, [earlier, later], both if strict else later.bit) == (both if may_win else later.bit)
+@pytest.mark.parametrize("kind", [Kind.NEWEST, Kind.SESSION])
+@pytest.mark.parametrize(
+    ("resent", "ahead_s", "expected"),
+    [(True, 55, {"retried-overwrite"}), (True, 65, None), (True, 0, None), (False, 55, None)],
+)
+def test_only_a_retry_may_lose_to_an_earlier_write_that_is_up_to_a_minute_ahead(kind, resent, ahead_s, expected):
+    history = new_history(kind)
+    earlier = finish(history, begin(history, ahead_s=ahead_s))
+    finish(history, begin(history, resent=resent), at="")
+    assert needed(history, earlier) == expected
+
+
+@pytest.mark.parametrize("kind", [Kind.NEWEST, Kind.SESSION])
+@pytest.mark.parametrize(
+    ("at", "ahead_s", "expected"),
+    [("c", 7200, {"disjoint-quorums", "expired"}), ("abc", 7200, None), ("bc", 7200, None), ("c", 0, None)],
+)
+def test_an_expired_overwrite_beats_no_write_that_one_of_its_replicas_took_later(kind, at, ahead_s, expected):
+    history = new_history(kind)
+    finish(history, begin(history, ahead_s=ahead_s, ttl_ns=SECOND), at=at, strict=False)
+    finish(history, begin(history), at="ab")
+    assert needed(history, None) == expected
+
+
+@pytest.mark.parametrize(
+    ("old", "overwrite", "expected"), [(True, True, {"crossed-in-format-4"}), (False, True, None), (True, False, None)]
+)
+def test_crossed_writes_may_be_lost_only_in_format_4_and_beside_an_overwrite(old, overwrite, expected):
+    history = new_history()
+    for write in [begin(history, before_format_5=old, overwrite=overwrite) for _ in range(2)]:
+        finish(history, write)
+    assert needed(history, None) == expected
+    finish(history, begin(history, before_format_5=old))  # this one crosses nothing
+    assert needed(history, None) is None
+
+
+def test_a_node_may_refuse_only_the_overtaken_writes_that_it_has_handled(stage):
+    history, replica, (relay, bystander) = stage.history(KEY), stage.holders(KEY)[0], stage.others(KEY)
+    slow = begin(history, sent_to=[relay.address, relay.address])
+    finish(history, quick := begin(history))
+    finish(history, slow)
+    finish(history, begin(history))
+
+    def allowance(host):
+        return sum(bool(excuses.for_late_refusals(stage.sim, host, count)) for count in (1, 2))
+
+    assert [allowance(host) for host in (replica, relay, bystander)] == [1, 1, 0]
+    slow.overwrite = quick.overwrite = False
+    assert allowance(replica) == 0
+    slow.overwrite, slow.sent_to = True, [relay.address]
+    assert allowance(replica) == 0
 
 
 def test_a_refusal_as_late_needs_a_crossing(stage):
@@ -66,7 +140,7 @@ def test_a_delete_that_the_context_does_not_name_excuses_nothing(stage):
     seen = stage.put(host, KEY, b"ada")
     history.begin_write(b"never sent......", None, seen, overwrite=True, client="test")
     with pytest.raises(ViolationError, match="context-true"):
-        history.shown([], seen.context)
+        judge.check_context(history, [], seen.context)
 
 
 def put_alone(stage, host, program):
@@ -89,6 +163,13 @@ def test_clients_do_not_hear_a_removed_node_that_is_alone(stage):
     with pytest.raises(DynafastError):
         put_alone(stage, host, program)
     assert host.up
+
+
+def test_clients_hear_a_removed_node_that_has_forgotten_that_it_was_told(stage):
+    host, program = stage.hosts[2], Program(stage.sim, "program")
+    stage.bury(host, at=stage.hosts[0], after_s=5)
+    host.ended = "removed"
+    assert put_alone(stage, host, program).receipt.replicas == 1
 
 
 def split_off_two_replicas(stage, *, remove_first):
@@ -126,8 +207,8 @@ def test_two_members_that_are_cut_off_get_writes_with_a_quorum_of_one(stage):
 
 def test_a_member_that_knows_of_a_removal_has_no_excuse_for_keeping_its_link(stage):
     removed, member, _ = split_off_two_replicas(stage, remove_first=True)
-    assert stage.sim.trusts_removed_node(removed.process)
+    assert excuses.for_withholding_write(stage.sim, removed.process)
     entries = member.node.cluster.membership.entries
     entries[removed.id] = replace(entries[removed.id], status=Status.REMOVED)
-    assert not stage.sim.trusts_removed_node(removed.process)
-    assert not stage.sim.trusts_removed_node(member.process)
+    assert not excuses.for_withholding_write(stage.sim, removed.process)
+    assert not excuses.for_withholding_write(stage.sim, member.process)

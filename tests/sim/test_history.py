@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from dynafast.sim.checks import judge
 from dynafast.sim.checks.history import NOTHING, ViolationError
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.scenarios.stage import KEY, Stage
@@ -17,9 +18,9 @@ def stage():
 
 
 def assert_loss_is_noticed(stage, record=None):
-    stage.history(KEY).check_final(merged_record(stage.sim, KEY))
+    judge.check_final(stage.history(KEY), merged_record(stage.sim, KEY))
     with pytest.raises(ViolationError, match="no-write-lost"):
-        stage.history(KEY).check_final(record)
+        judge.check_final(stage.history(KEY), record)
 
 
 @pytest.mark.parametrize("value", [b"resent", None])
@@ -55,7 +56,7 @@ def test_an_expiry_that_a_touch_has_replaced_excuses_nothing(stage):
     stage.wait(2)
     assert_loss_is_noticed(stage)
     stage.wait(3)
-    stage.history(KEY).check_final(None)
+    judge.check_final(stage.history(KEY), None)
 
 
 def begin_a_touch_that_a_read_misses(stage):
@@ -96,13 +97,13 @@ def test_a_touched_value_must_expire(stage):
     history, rows = stage.history(KEY), merged_record(stage.sim, KEY).shown_at(0)
     stage.wait(2)
     with pytest.raises(ViolationError, match="ended-is-gone"):
-        history.end_read(history.begin_read(), rows, None, strict=False, client="test")
+        judge.check_read(history, history.begin_read(), rows, None, strict=False, client="test")
 
 
 def test_a_delete_that_writes_nothing_must_hold(stage):
     history = stage.history(KEY)
     stage.put(stage.hosts[0], KEY, b"ada", overwrite=True)
     stage.wait(4)
-    history.acknowledge_empty_delete(history.begin_read(), unasked=1, strict=False, client="test")
+    judge.acknowledge_empty_delete(history, history.begin_read(), unasked=1, strict=False, client="test")
     with pytest.raises(ViolationError, match="delete-holds"):
-        history.check_final(merged_record(stage.sim, KEY))
+        judge.check_final(history, merged_record(stage.sim, KEY))

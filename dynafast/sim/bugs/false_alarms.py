@@ -2,7 +2,7 @@
 
 from dynafast.sim import run
 from dynafast.sim.bugs.patches import Bug, Function, around, during, instead, nothing, showing
-from dynafast.sim.checks import history
+from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.history import ALL, KeyHistory
 from dynafast.sim.checks.writes import Dot, Write
 from dynafast.sim.faults import clock_faults
@@ -30,25 +30,25 @@ BUGS = {
     "check-ignores-contexts": back(
         "stranded-retry-after-an-expiry", instead(Write, "replaces", lambda write, other: write.seen & other.bit)
     ),
-    "check-ignores-deletes": back("stranded-retry-after-deletes", around(history, "_latest", _among_values)),
+    "check-ignores-deletes": back("stranded-retry-after-deletes", around(excuses, "unreplaced", _among_values)),
     "check-ignores-unacknowledged": back(
-        "stranded-retry-after-lost-responses", around(KeyHistory, "_may_return", _by_acknowledged_writes)
+        "stranded-retry-after-lost-responses", around(excuses, "for_stranded_retry", _by_acknowledged_writes)
     ),
     "check-counts-later-writes": back(
-        "stranded-retry-in-a-slow-get", around(KeyHistory, "_may_return", _by_all_writes)
+        "stranded-retry-in-a-slow-get", around(excuses, "for_stranded_retry", _by_all_writes)
     ),
     "check-counts-expired": back(
         "expired-value-outlasts-its-replacement",
-        during(KeyHistory, "check_final", instead(KeyHistory, "_had_expired", nothing)),
+        during(judge, "check_final", instead(judge, "_had_expired", nothing)),
     ),
     "check-ignores-crossings": Bug(
-        "overwrite-that-is-overtaken", ("healthy-serves",), instead(run, "crossings", lambda _writes: 0)
+        "overwrite-that-is-overtaken", ("healthy-serves",), instead(excuses, "for_late_refusals", nothing)
     ),
     "check-ignores-retries": Bug(
-        "retried-overwrite-with-an-earlier-stamp", ("newest-wins",), instead(history, "may_lose_by_timestamp", nothing)
+        "retried-overwrite-with-an-earlier-stamp", ("newest-wins",), instead(excuses, "for_beaten_retry", nothing)
     ),
     "check-ignores-names": Bug(
-        "delete-replaced-within-its-commit", ("context-true",), instead(KeyHistory, "_note_names", nothing)
+        "delete-replaced-within-its-commit", ("context-true",), instead(KeyHistory, "note_names", nothing)
     ),
     "check-before-clock-reset": Bug(
         "ahead-when-the-faults-end", ("clocks-recover",), around(run.Simulation, "end_faults", _without_awaiting_clocks)

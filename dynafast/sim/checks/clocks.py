@@ -14,6 +14,7 @@ from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 
 SLACK_NS = 100 * MS  # smaller changes of an offset are not recorded
 LEAD_SLACK_NS = 5 * SECOND  # a restarted node issues timestamps up to a second ahead, and those can be passed on
+CALM_NS = 30 * SECOND  # nodes follow each other's timestamps while their times differ by less
 NEVER = 1 << 62
 
 
@@ -99,6 +100,11 @@ class ClockWatch:
         """Record the offsets of all nodes. Call this before asking about the present."""
         for node in list(self._running):
             self.see(node)
+
+    def is_calm(self) -> bool:
+        """Whether no node's time has been so far ahead that others would not follow it."""
+        self.refresh()
+        return self.highest() - self.lowest(0) < CALM_NS
 
     def fastest_system_time(self) -> int:
         """Return the latest timestamp that any system clock can have shown."""

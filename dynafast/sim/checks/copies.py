@@ -10,8 +10,9 @@ from typing import Any
 from dynafast._ext.data.atomic import register_of
 from dynafast._ext.data.record import name_of
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
-from dynafast.sim.checks.history import KeyHistory, Reading, Shown, ViolationError
+from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
@@ -43,13 +44,13 @@ class Period:
     def __init__(self, source: SimulatedCluster, *, sloppy: bool = False) -> None:
         self._source, self._began_ns = source, source.world.now
         self._readings = {history.key: history.begin_read() for history in source.histories}
-        if sloppy and not source.options.habits.odd_quorum:  # else some were acknowledged by fewer than W
+        if sloppy and not excuses.granted(excuses.for_uncopied_sloppy_writes(source)):
             self._readings = {one.key: replace(self._readings[one.key], must=one.acked) for one in source.histories}
 
     def end(self) -> "Period":
         """Note that the copying has ended."""
         source = self._source
-        self._ended_ns, self._is_strict = source.world.now, not source.tails_lost
+        self._ended_ns, self._excuse = source.world.now, excuses.for_lost_tail(source)
         self._histories = [object.__new__(KeyHistory) for _ in source.histories]
         for frozen, history in zip(self._histories, source.histories, strict=True):
             vars(frozen).update(vars(history), writes=history.writes[:])
@@ -59,9 +60,10 @@ class Period:
         """Check the keys of the source's clients in *target*, all of whose nodes are up."""
         try:
             for history in self._histories:
-                self._check_key(history, self._readings.get(history.key) or Reading(0, 0, 0, {}, 0), target)
-            for atomic in self._source.atomics if self._is_strict else ():
-                self._check_atomic(atomic, target)
+                self._check_key(history, self._readings.get(history.key) or Reading(0, 0, 0, {}), target)
+            for atomic in self._source.atomics:
+                if not excuses.granted(self._excuse):
+                    self._check_atomic(atomic, target)
         except ViolationError as error:
             when = f"from {self._began_ns / MS:.3f} to {self._ended_ns / MS:.3f} ms"
             raise ViolationError(invariant, f"the copy that was made {when} violates {error}", error.history) from None
@@ -74,13 +76,13 @@ class Period:
             write = min(same, key=lambda write: (write.end != expiry, write.end > 0, not write.touched), default=None)
             if write is None:
                 raise ViolationError("values-written", f"nobody had written {value!r}", history)
-            history._check_end(write, expiry)
+            judge.check_expiry(history, write, expiry)
             found.append(((name_of(write.id), 1 << 62), write))  # a copy has no dots: it may be a stranded retry's
             seen |= write.bit | write.seen
-        if self._is_strict and self._began_ns > history._drifted_ns:
+        with excuses.waiving(self._excuse or excuses.for_stale_read(history, self._began_ns, strict=True)):
             target.clocks.refresh()
             now_ns = target.world.now + target.clocks.highest()  # a value may have expired by the target's clocks
-            history._check_strict(now_ns, reading, found, Shown(None, {}, seen, ()))
+            judge.check_fresh(history, reading, found, seen, now_ns)
 
     def _check_atomic(self, history: AtomicHistory, target: SimulatedCluster) -> None:
         """Check that a get could have found the copy's value. One with a TTL may expire sooner or later there."""

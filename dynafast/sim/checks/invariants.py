@@ -10,9 +10,9 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, holds_value, is_atomic_key, is_decided, register_of
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE, MODE_SEATED
-from dynafast.core.repair.tombstones import REST_NS
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at
+from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.history import KeyHistory, ViolationError
 from dynafast.sim.checks.writes import Dot, Write
@@ -36,15 +36,19 @@ def check_options(
     needed, replicas, primaries, fallbacks, synced, _ = receipt
     reads = op is Op.GET
     asked = options.get("r", sim.options.r) if reads else options.get("w", sim.options.w)
-    hosts = needed if sim.members_change else min(sim.options.replicas, sim.options.nodes)
-    met = (
-        needed == min(asked, hosts)
-        and replicas >= needed
-        and primaries >= min(hosts, options.get("pr" if reads else "pw", 0))
-        and (reads or synced >= min(hosts, options.get("dw", 0)))
-        and (options.get("sloppy", True) or not fallbacks)
-    )
-    if not met:
+
+    def is_met(hosts: int) -> bool:
+        return bool(
+            needed == min(asked, hosts)
+            and replicas >= needed
+            and primaries >= min(hosts, options.get("pr" if reads else "pw", 0))
+            and (reads or synced >= min(hosts, options.get("dw", 0)))
+            and (options.get("sloppy", True) or not fallbacks)
+        )
+
+    if is_met(min(sim.options.replicas, sim.options.nodes)):
+        return
+    if not (is_met(needed) and excuses.granted(excuses.for_lower_quorum(sim))):
         raise ViolationError("quorum-met", f"{op.name} with {options} was answered with {receipt}", history)
 
 
@@ -60,18 +64,15 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
         raise ViolationError("receipts-true", f"the receipt {receipt} does not say whether it is sloppy", history)
     if sim.options.group and synced < replicas:
         raise ViolationError("receipts-true", f"durability is group, and unsynced votes count: {receipt}", history)
-    if sim.lost_data_ns >= write.started_ns:
-        return  # what was counted may be gone again
-    if sim.world.now - write.started_ns > REST_NS and write.bit & history.taken_away(sim.world.now):
-        return  # the answer took long to arrive: tombstone collection may have taken the write away
     key = stored_as(history.key)
     # A copy whose deletion is not synced counts: another machine has the record.
     disks = [[sure for data, sure in host.disk.copies(key) if _covers(data, write.dots)] for host in sim.every_host]
     present, durable = sum(map(bool, disks)), sum(map(any, disks))
-    if fallbacks and sim.members_change:
-        # A hint for a node that has gone turns into hints for its successors, which may be among the replicas counted.
-        replicas, synced = primaries, synced - fallbacks
-    if present < replicas or durable < synced:
+    if present >= replicas and durable >= synced:
+        return
+    if present >= primaries and durable >= synced - fallbacks and excuses.granted(excuses.for_missing_hints(sim)):
+        return
+    if not excuses.granted(excuses.for_missing_copies(sim, history, write)):
         detail = f"w{write.index} was acknowledged with receipt {receipt}; {present} disks have it, {durable} synced"
         raise ViolationError("receipts-true", detail, history)
 
@@ -195,12 +196,12 @@ def merged_record(sim: SimulatedCluster, name: bytes) -> Record | None:
 def check_histories(sim: SimulatedCluster) -> None:
     """Check for every key that no acknowledged write is lost, and that nothing that was replaced is back."""
     for history in sim.histories:
-        history.check_final(merged_record(sim, history.key))
+        judge.check_final(history, merged_record(sim, history.key))
 
 
 def check_atomic(sim: SimulatedCluster) -> None:
     """Check that the answers about each atomic key are linearizable, and what the replicas have at the end too."""
-    if sim.votes_lost:
+    if excuses.granted(excuses.for_lost_state(sim)):
         return
     for history in sim.atomics:
         now, record = sim.world.now, merged_record(sim, ATOMIC_PREFIX + history.key)

@@ -22,6 +22,7 @@ from dynafast.dynamodb.streams import outbox, publisher
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Table
 from dynafast.errors import DynafastError
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.dynamodb import workload
@@ -166,9 +167,10 @@ class Subscriber:
 
     def _check_writes(self, period: Period) -> None:
         for made in self._load.made:
-            if period.began < made.began and made.ended < period.ended:
+            if period.began <= made.ended and made.began <= period.ended:
                 changes = period.changes.get((made.group, made.item), [])
-                if sum(made.matches(change.old, change.new) for change in changes) != 1:
+                excuse = excuses.for_missing_record((made.began, made.ended), (period.began, period.ended))
+                if sum(made.matches(change.old, change.new) for change in changes) != 1 and not excuses.granted(excuse):
                     raise ViolationError("stream-once", f"{made} does not have one record among {changes}")
 
     def finish(self, context: Context) -> Operation[None]:

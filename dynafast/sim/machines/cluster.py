@@ -10,14 +10,15 @@ from dynafast._ext.sim.wires import End
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import Op, partition_at
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.history import KeyHistory, Kind, ViolationError
 from dynafast.sim.machines.disk import record_of, stored_as
-from dynafast.sim.machines.host import Host, Process
+from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Network
 from dynafast.sim.machines.world import MS, SECOND, World
-from dynafast.sim.options import ITEMS_FORMAT, Options
+from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Options
 from dynafast.sim.workloads.collections import COMMANDS
 from dynafast.sim.workloads.ranges import key_of
 
@@ -88,6 +89,7 @@ class SimulatedCluster:
         self.ops = 0
         self.outcomes: Counter[str] = Counter()
         self.unchecked: list[str] = []  # the histories on which the search for an order gave up
+        self.excused: Counter[str] = Counter()  # how often the checkers have used each excuse
         self.faults: Counter[str] = Counter()
         self._over = False  # whether clients must begin nothing new
 
@@ -129,7 +131,7 @@ class SimulatedCluster:
         """Note that a disk has lost writes that it had acknowledged."""
         self.lost_data_ns = self.world.now
         for history in self.histories:
-            history.has_lost = True
+            history.data_lost()
 
     def tail_lost(self, *, everywhere: bool = False) -> None:
         """Note that a disk has lost its last writes.
@@ -138,10 +140,11 @@ class SimulatedCluster:
         The node keeps its seats, so read and write quorums need not meet any more.
         """
         self.lost_data_ns = self.world.now
-        for history in self.histories:
-            history.tail_lost()
         self.votes_lost = self.votes_lost or everywhere
         self.tails_lost = self.tails_lost or everywhere or not self.options.group
+        for history in self.histories:
+            history.tail_lost()
+            history.has_lost_tail = self.tails_lost
         if self.tails_lost:
             self.lose_data()
 
@@ -178,7 +181,8 @@ class SimulatedCluster:
         time = clock.now() if clock.verified else max(clock.now(), from_ms(clock.system_ms))
         with suppress(CorruptRecordError):
             if data := host.disk.present(object_key):
-                history.stored(record_of(data), host.name, time)
+                is_replica = bool(host.node.cluster.view.own[self.partition(history.key)])
+                history.stored(record_of(data), host.name, time, keeps_ranks=is_replica and self.format > RANKS_FORMAT)
 
     def welcome(self, host: Host) -> None:
         """Note that a machine belongs to the cluster now."""
@@ -189,33 +193,6 @@ class SimulatedCluster:
         """Note that a machine does not belong to the cluster any more."""
         if host in self.hosts:
             self.hosts.remove(host)
-
-    def is_outcast(self, owner: object) -> bool:
-        """Whether *owner* is the process of a removed node that reaches no member, and so cannot know of its removal.
-
-        The guarantees do not cover what such a node tells clients.
-        """
-        if not isinstance(owner, Process) or owner.host.counts or owner.host in self.hosts:
-            return False
-        members = {host.id for host in self.hosts}
-        return not any(peer.id in members for peer in owner.node.cluster.linked_peers())
-
-    def trusts_removed_node(self, owner: object) -> bool:
-        """Whether the process *owner* may leave the only copy of a write on a removed node, and cannot know better.
-
-        It is that node, or is linked to it. No member that is linked to that node has heard of the removal.
-        """
-        if not isinstance(owner, Process):
-            return False
-        for removed in self.every_host:
-            if removed.counts or removed in self.hosts or not removed.up:
-                continue
-            linked = {peer.id for peer in removed.node.cluster.linked_peers()}
-            companions = [host for host in self.running if host.id in linked]
-            entries = [host.node.cluster.membership.entries.get(removed.id) for host in companions]
-            if owner.host in (removed, *companions) and all(entry is None or entry.member for entry in entries):
-                return True
-        return False
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -281,18 +258,9 @@ class SimulatedCluster:
 
     def overdue(self, end: End, asked_ns: int, text: str) -> None:
         """Handle a request that was not answered in time. *text* says who asked whom."""
-        process = end.far.owner
-        if not isinstance(process, Process) or not process.alive or process.paused or process.disturbed_ns >= asked_ns:
-            return
-        if self.network.lag_ns or self.slowed_ns >= asked_ns or self.network.troubled_since(end, asked_ns):
-            return
-        raise ViolationError("answered-by-deadline", f"{process.host.name} did not answer: {text}")
+        if not excuses.granted(excuses.for_overdue_response(self, end, asked_ns)):
+            raise ViolationError("answered-by-deadline", f"{end.far.owner.place} did not answer: {text}")
 
     def is_strict(self, op: Op, receipt: list[int]) -> bool:
         """Whether an answer rests on so many seats that any read quorum meets any write quorum."""
-        needed, _, _, fallbacks, _, flags = receipt
-        if fallbacks or flags & 5 or self.tails_lost:
-            return False
-        if op is Op.PUT:
-            return needed >= self.options.w
-        return needed >= self.options.r and self.options.r + self.options.w > self.options.replicas
+        return excuses.for_weak_quorum(self, op, receipt) is None

@@ -237,6 +237,8 @@ class Process:
             self.disk.is_slow = True
         self.reading = 0
         self.fetched: set[bytes] = set()  # keys that a thread has read, and whose result the core does not have yet
+        self.started_when_told = host.ended == "removed"  # whether an earlier process had heard of the node's removal
+        self.accepted_when_told: set[End] = set()  # the connections that came after any process had heard of it
         self.alive = True
         self.paused = False
         self.flushing = False
@@ -326,6 +328,8 @@ class Process:
         """See `Owner`."""
         connection = self.node.accept_redis() if end.far.owner.place == REDIS_CLIENTS else self.node.accept()
         assert connection is not None  # the node is never crowded
+        if self.started_when_told or self.node.ended == "removed":
+            self.accepted_when_told.add(end)
         self._adopt(end, connection)
 
     def _adopt(self, end: End, connection: Connection) -> None:

@@ -7,6 +7,7 @@ from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.data.record import REPLACED_MAX_COUNT
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
+from dynafast.sim.checks import judge
 from dynafast.sim.checks.history import NOTHING, Kind, Shown
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.operators import told
@@ -58,7 +59,7 @@ def stranded_retry_in_a_slow_get(stage: Stage) -> None:
     reading = stage.history(KEY).begin_read()
     _, _, versions, context, *_ = stage.ask(host, Op.GET, KEY, None)
     stage.put(host, KEY, b"again", first)
-    stage.history(KEY).end_read(reading, versions, context, strict=True, client="story")
+    judge.check_read(stage.history(KEY), reading, versions, context, strict=True, client="story")
 
 
 def _strand_a_retry(stage: Stage) -> tuple[Host, Shown]:
@@ -99,7 +100,7 @@ def overwrite_that_is_overtaken(stage: Stage) -> None:
     stage.put(host, KEY, b"quick", overwrite=True)
     refusal = stage.ask(host, Op.PUT, *_fields(slow))
     stage.expect(told(refusal) == "late", "the slow overwrite is refused")
-    slow.sent = refusal[4]["time"]
+    slow.sent, slow.sent_to = refusal[4]["time"], [host.address, host.address]
     _acknowledge(stage, slow, stage.ask(host, Op.PUT, *_fields(slow)))
     stage.sim.check_no_errors()
     expect_outcome(stage, b"slow")
@@ -131,7 +132,7 @@ def delete_replaced_within_its_commit(stage: Stage) -> None:
     stage.as_soon_as(lambda: {1, 2, 3} <= responses.keys(), "all writes get a response")
     stage.expect(not delete.stored_ns, "no disk has had the delete")
     _acknowledge(stage, put, responses[2])  # its client is the first to read its response
-    stage.history(KEY).shown([(put.dots[0], put)], responses[2][4])
+    judge.check_context(stage.history(KEY), [(put.dots[0], put)], responses[2][4])
     _acknowledge(stage, delete, responses[1])
     _acknowledge(stage, last, responses[3])
     expect_outcome(stage, b"last")
@@ -153,7 +154,7 @@ def _fields(write: Write, basis: Shown = NOTHING) -> list[Any]:
 def _acknowledge(stage: Stage, write: Write, response: list[Any]) -> None:
     stage.expect(told(response) == "ok", f"the write succeeds: {response}")
     actor, counter, time = response[2]
-    stage.history(KEY).acknowledge(write, (actor, counter), time, strict=True)
+    judge.acknowledge(stage.history(KEY), write, (actor, counter), time, strict=True)
 
 
 class _Pipeline(Owner):

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Self, TypeVar
 
 from dynafast.client.calls.keys import MAY_BE_SPLIT
 from dynafast.protocol import Op
-from dynafast.sim.checks import invariants
+from dynafast.sim.checks import invariants, judge
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.draw import draw
 from dynafast.sim.faults.operators import OperatorRequest, ask, enter, start_over, told
@@ -179,7 +179,7 @@ class Stage:
         reading = history.begin_read()
         answer = self._served(host, Op.GET, key, options or None)
         strict = self.sim.is_strict(Op.GET, answer[4])
-        return history.end_read(reading, answer[2], answer[3], strict=strict, client="story")
+        return judge.check_read(history, reading, answer[2], answer[3], strict=strict, client="story")
 
     def put(self, host: Host, key: bytes, value: bytes | None, basis: Shown = NOTHING, **options: Any) -> Shown:
         """Write a key, or delete it if *value* is None. Return the basis for the next write.
@@ -193,13 +193,13 @@ class Stage:
         _, _, dot, _, context, receipt, write.told, versions = answer
         write.sent, write.quorum = options.get("time", dot[2]), receipt[0]
         strict = self.sim.is_strict(Op.PUT, receipt)
-        history.acknowledge(write, (dot[0], dot[1]), dot[2], strict=strict)
+        judge.acknowledge(history, write, (dot[0], dot[1]), dot[2], strict=strict)
         self._sent.setdefault(key, [key, value, basis.context, id, {**options, "repeat": True, "time": dot[2]}])
         invariants.check_receipt(self.sim, history, write, receipt)
         if versions is not None:  # asked for by the option ``return``: what the coordinator has now
             reading = history.begin_read()
-            return history.end_read(reading, versions, context, strict=False, client="story")
-        return NOTHING if context is None else history.shown([((dot[0], dot[1]), write)], context)
+            return judge.check_read(history, reading, versions, context, strict=False, client="story")
+        return NOTHING if context is None else judge.check_context(history, [((dot[0], dot[1]), write)], context)
 
     def delete(self, host: Host, key: bytes) -> None:
         """Delete a key without a context, as clients do: write unless a read proves that it has no value."""
@@ -207,12 +207,12 @@ class Stage:
         reading = history.begin_read()
         _, _, versions, context, receipt, _ = self._served(host, Op.GET, key, None)
         strict = self.sim.is_strict(Op.GET, receipt)
-        shown = history.end_read(reading, versions, context, strict=strict, client="story")
+        shown = judge.check_read(history, reading, versions, context, strict=strict, client="story")
         if versions or receipt[5] & MAY_BE_SPLIT:
             self.put(host, key, None, shown, overwrite=True)
         else:
-            history.acknowledge_empty_delete(
-                reading, unasked=options.replicas - options.r, strict=strict, client="story"
+            judge.acknowledge_empty_delete(
+                history, reading, unasked=options.replicas - options.r, strict=strict, client="story"
             )
 
     def touch(self, host: Host, key: bytes, ttl_ms: int, basis: Shown | None = None, **options: object) -> None:

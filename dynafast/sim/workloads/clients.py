@@ -17,7 +17,7 @@ from dynafast.client.results import GetResult, PutResult, Receipt, Version
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
-from dynafast.sim.checks import invariants
+from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.clocks import offset_of
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown
@@ -59,7 +59,9 @@ class _ToldCall(Call):
             r = options.get("r", sim.options.r)
             strict = self._read_strictly and r + sim.options.r > sim.options.replicas
             unasked = sim.options.replicas - r
-            self.history.acknowledge_empty_delete(reading, unasked=unasked, strict=strict, client=self.client.name)
+            judge.acknowledge_empty_delete(
+                self.history, reading, unasked=unasked, strict=strict, client=self.client.name
+            )
 
     def _reading(  # type: ignore[override]  # calls of one key take a generator for an `Exchange`
         self, kind: type[GetResult], key: bytes | str, options: dict[str, object]
@@ -68,7 +70,7 @@ class _ToldCall(Call):
         result = yield from super()._reading(kind, key, options)
         client, rows = self.client, [list(version) for version in result.versions]
         strict = self._read_strictly = self._is_strict(Op.GET, options, result.receipt)
-        self.shown = self.history.end_read(reading, rows, result.context, strict=strict, client=client.name)
+        self.shown = judge.check_read(self.history, reading, rows, result.context, strict=strict, client=client.name)
         client.stale[self.history.key] = self.shown
         return result
 
@@ -102,7 +104,7 @@ class _ToldCall(Call):
 
     def _is_strict(self, op: Op, options: dict[str, object], receipt: Receipt) -> bool:
         """Check that a response has met the options of its request, and return whether it is strict."""
-        if receipt.degraded and options.get("degrade"):
+        if receipt.degraded and excuses.granted(excuses.for_degrading(options)):
             lowered = {"r": receipt.needed, "w": receipt.needed, "sloppy": options.get("sloppy", True)}
             invariants.check_options(self.client._sim, self.history, op, lowered, _listed(receipt))
             return False
@@ -269,7 +271,7 @@ class Client(Program):
         result = yield from self._try("put", steps)
         if result is None or result.context is None:
             return None
-        shown = history.shown([(result.dot, history.by_dot[result.dot])], result.context)
+        shown = judge.check_context(history, [(result.dot, history.by_dot[result.dot])], result.context)
         self.stale[history.key] = shown
         return shown
 
@@ -286,7 +288,7 @@ class Client(Program):
         strict = all(self._sim.is_strict(Op.GET, [replicas, 0, 0, 0, 0, 0]) for _, _, replicas in pages)
         for history, acked in zip(self._keys, before, strict=True):
             listed = strict and not item_start(history.key)  # a scan of keys leaves items out
-            history.check_listed(acked if listed else 0, found.count(history.key))
+            judge.check_listed(history, acked if listed else 0, found.count(history.key))
 
     def _segment_keys(
         self, call: Call, prefix: bytes, segments: list[Segment], **options: Any
@@ -312,7 +314,7 @@ class Client(Program):
         for (name, history), reading in zip(inside, readings, strict=True):
             result = found.get(name)
             rows, context = ([], None) if result is None else ([list(one) for one in result.versions], result.context)
-            shown = history.end_read(reading, rows, context, strict=strict, client=f"{self.name} range")
+            shown = judge.check_read(history, reading, rows, context, strict=strict, client=f"{self.name} range")
             if result is not None:
                 self.stale[history.key] = shown
 
@@ -344,7 +346,7 @@ class Client(Program):
             outcomes = yield from self._try("import", call.restore_many(self._export, origin=origin, replace=False))
             told = dict(outcomes or ())
             for history in self._keys:
-                history.check_imported(told.get(history.key))
+                judge.check_imported(history, told.get(history.key))
         pages = yield from self._scan(Call.items, None)
         if pages is not None:
             self._export = [(key, one.versions) for page, _ in pages for key, one in page]
@@ -463,13 +465,17 @@ class Client(Program):
         """Report a write once the library has drawn its id: from now on it may take effect."""
         begin, self.beginning = self.beginning, None
         if begin is not None and (write := begin(id, client=self.name)) is not None:
+            write.before_format_5 = self._sim.format <= RANKS_FORMAT
             self._write, self._expiring = write, write if write.ttl_ns else None
 
-    def sending(self, request: Request) -> None:
+    def sending(self, request: Request, address: str) -> None:
         """Report the time of the library, from which a TTL counts. Before its first HELLO, any node may set it."""
         if request.op == Op.PUT:
             self._request = request
             if self._write is not None:
+                self._write.sent_to.append(address)
+                options: dict[str, Any] = request.options or {}
+                self._write.rank = options.get("rank", 0)
                 self._write.resent = request.repeat
                 self._write.sent = request.first_sent or self.core.time
                 self._write.first_stamp = self._write.first_stamp or self._write.sent
@@ -491,7 +497,7 @@ class Client(Program):
             raise AssertionError("a write that never began was acknowledged")
         write.sent, write.told = self._request.first_sent, self.core.time
         write.quorum = options.get("w", self._sim.options.w)
-        history.acknowledge(write, result.dot, result.time, strict=strict)
+        judge.acknowledge(history, write, result.dot, result.time, strict=strict)
         invariants.check_receipt(self._sim, history, write, _listed(result.receipt))
 
 

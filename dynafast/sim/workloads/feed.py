@@ -17,6 +17,7 @@ from dynafast.core.requests.feed_polls import FeedPolls
 from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import FeedGapError
 from dynafast.protocol import LOG_START
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import state_of
 from dynafast.sim.checks.history import ViolationError, opened
 from dynafast.sim.machines.world import MS, SECOND
@@ -26,7 +27,6 @@ from dynafast.storage.interface import Family
 
 TIMEOUT_S = 5
 CRASHING, PAUSING = 0.02, 0.02  # share of the pages after which a consumer does so, while there are faults
-SOON_MS = 3_600_000  # values that expire so soon may be deleted at any time, by a node whose clock is ahead
 
 
 class Follower:
@@ -100,8 +100,6 @@ class Follower:
         key, last = change.stored_key, self._last.get(change.stored_key)
         if not key.startswith(listed_prefixes(self.prefix)):
             raise ViolationError("feed-complete", f"{self.name} was given {key!r}, which has another prefix")
-        if self.sim.votes_lost:  # an old backup has taken back what was synced
-            return
         if change.atomic:
             least = self._versions.get(key, 0)
             older = 0 < change.version < least
@@ -109,7 +107,7 @@ class Follower:
             self._versions[key] = max(least, change.version) + deleted
         else:
             older = last is not None and self._is_older(change, last)
-        if older:
+        if older and not excuses.granted(excuses.for_lost_state(self.sim)):
             raise ViolationError("feed-in-order", f"{self.name} was given {change[:-1]} after {last and last[:-1]}")
 
     def _is_older(self, change: Change, last: Change) -> bool:
@@ -130,15 +128,12 @@ class Follower:
         return opened(change.context, change.stored_key, self.sim.facts.cluster) if change.context else {}
 
     def _lasting(self, change: Change) -> set[Version]:
-        return {version for version in change.versions if self._lasts(version.end, version.time)}
-
-    def _lasts(self, end: int, time: int) -> bool:
-        return not end or end > time + from_ms(SOON_MS)
+        return {one for one in change.versions if not excuses.for_differing_copy([one.end], one.time)}
 
     def check_copy(self) -> None:
         """Check that the copy equals the store, but for values that expire soon."""
         sim = self.sim
-        if sim.votes_lost:
+        if excuses.granted(excuses.for_lost_state(sim)):
             return
         stored = {key[8:] for host in sim.hosts for key in host.disk.object_keys()}
         now = sim.time + from_ms(sim.clocks.highest() // MS)
@@ -147,8 +142,8 @@ class Follower:
             have = [] if change is None else [(version.value, version.end) for version in change.versions]
             if marks and change and (change.version, change.collection) != (marks[0], marks[2]):
                 have.append((b"another version", want[0][1]))
-            lasting = [sorted(one for one in values if self._lasts(one[1], now)) for values in (want, have)]
-            if lasting[0] != lasting[1]:
+            expiries = [one[1] for one in want + have if want.count(one) != have.count(one)]
+            if expiries and not excuses.granted(excuses.for_differing_copy(expiries, now)):
                 raise ViolationError("feed-complete", f"the store has {want} under {key!r}, and {self.name} has {have}")
 
     def told_of_gap(self, error: FeedGapError) -> None:
@@ -161,7 +156,7 @@ class Follower:
             if host.up:
                 lost |= {entry.host for entry in host.node.cluster.membership.entries.values() if not entry.member}
         named: Any = error.details["hosts"]
-        if not sim.votes_lost and (not set(named) <= lost or len(named) < self.quorum):
+        if not excuses.granted(excuses.for_gap(sim, named, lost, self.quorum)):
             facts = f"W was at least {self.quorum}, and the hosts that lost a log are {sorted(lost)}"
             raise ViolationError("feed-no-needless-gap", f"{self.name}: {error}; but {facts}")
         sim.world.trace(f"gap {self.name} {' '.join(named)}")

@@ -18,6 +18,7 @@ from dynafast.copies.jobs import Job, Scheduler
 from dynafast.errors import DynafastError, PeerProtocolError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
+from dynafast.sim.checks import excuses
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.network import REGIONS, Owner
 from dynafast.sim.machines.world import MS, SECOND
@@ -85,7 +86,7 @@ class _WatchedCore(Core):
         """See `Core`."""
         if "unmarked-repeat" in ACTIVE:
             request.repeat = False
-        self.program.sending(request)
+        self.program.sending(request, address)
         ticket = super().send(address, request, deadline, owner)
         if request.op in (Op.GET, Op.PUT):  # nodes are told the deadlines of these requests alone
             self.program.watch(ticket)
@@ -118,7 +119,7 @@ class Program(Owner):
     def id_drawn(self, id: bytes) -> None:
         """Note a write id that the library has drawn."""
 
-    def sending(self, request: Request) -> None:
+    def sending(self, request: Request, address: str) -> None:
         """Note a request that it is about to send."""
 
     def calling(self, begin: Begin) -> Script[Any]:
@@ -218,7 +219,9 @@ class Program(Owner):
 
     def _risks_only_copy(self, end: End) -> bool:
         """Whether a removed node alone may acknowledge a write on this connection, which no guarantee covers."""
-        return end.tag in self._single_copy_links and self._sim.trusts_removed_node(end.far.owner)
+        if end.tag not in self._single_copy_links:
+            return False
+        return excuses.granted(excuses.for_withholding_write(self._sim, end.far.owner))
 
     def watch(self, ticket: Ticket) -> None:
         """Check later that a request has had its response in time."""
@@ -234,7 +237,7 @@ class Program(Owner):
 
     def received(self, end: End, data: bytes) -> None:
         """See `Owner`."""
-        if self._sim.is_outcast(end.far.owner) or self._risks_only_copy(end):
+        if excuses.granted(excuses.for_hiding_response(self._sim, end)) or self._risks_only_copy(end):
             self._sim.network.reset(end)
         elif isinstance(end.tag, Link):
             self.core.received(end.tag, data)

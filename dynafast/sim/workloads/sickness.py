@@ -11,6 +11,7 @@ from random import Random
 
 from dynafast.client.calls.items import Items
 from dynafast.errors import DynafastError
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.clocks import NEVER
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -20,7 +21,6 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep
 from dynafast.sim.workloads.redis import RedisConnection
 
-SERVES_NS = 10 * SECOND  # no call fails that begins so long after the machine fell sick (docs/guide/guarantees.md)
 WATCHED_NS = 20 * SECOND  # how long the sickness lasts at least
 REPAIR_NS = 20 * SECOND  # for repair, besides the time in which the link can carry the missed values twice
 PAUSE_NS = 100 * MS  # between two calls of a probe
@@ -95,7 +95,8 @@ class SickRun:
 
     def _failed(self, began_ns: int, what: str) -> None:
         self._world.trace(f"probe {what}")
-        if (after_ns := began_ns - self._sick_ns) >= SERVES_NS:
+        after_ns = began_ns - self._sick_ns
+        if not excuses.granted(excuses.for_failed_call(after_ns)):
             raise ViolationError("sick-serves", f"{after_ns / SECOND:.1f} s after {self._host.name} fell sick: {what}")
 
     def _probe_library(self) -> Script[None]:

@@ -4,17 +4,16 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from dynafast._ext.clock import from_ms
 from dynafast.client.calls import Call
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.states import ATOMIC_ITEMS
 from dynafast.protocol import ATOMIC_PREFIX
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_quorums
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
-from dynafast.sim.workloads.feed import SOON_MS
 from dynafast.sim.workloads.programs import JobProcess, Program
 from dynafast.storage.interface import NEW_FORMAT
 
@@ -91,8 +90,8 @@ def _is_of_gateways(source: Simulation, key: bytes) -> bool:
 
 def check_lasting(source: Simulation, target: Simulation, invariant: str, *, tables: bool = True) -> None:
     """Do as `check_equal` for the values that do not expire soon, unless an old snapshot has taken back synced data."""
-    if not source.votes_lost:
-        check_equal(source, target, max(source.time, target.time) + from_ms(SOON_MS), invariant, tables=tables)
+    if not excuses.granted(excuses.for_lost_state(source)):
+        check_equal(source, target, excuses.expiry_horizon(max(source.time, target.time)), invariant, tables=tables)
         source.outcomes[f"{target.name} compared"] = 1
 
 
