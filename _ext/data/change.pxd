@@ -1,6 +1,6 @@
 """What a client wants of an atomic key. See ``_ext/data/change.pyx``."""
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 from dynafast._ext.codec cimport Buffer, Cursor
 
@@ -30,6 +30,9 @@ cdef class Change:
     cdef readonly bint repeat       # an earlier copy has an unknown outcome
     cdef bint for_update            # of READ: a change will follow, so the coordinator obtains the promise for it
     cdef uint64_t timeout_ms        # how long the client waits; 0: as long as usual
+    # The next fields do not travel. They are what a change keeps when it starts again at `RequestTable.begin_change`.
+    cdef int64_t deadline_ns
+    cdef bint stays                 # no other node has taken it, so this one leads the agreement
     cdef Py_ssize_t size(self) except -1
     cdef void _take_id(self, const uint8_t *id) noexcept
     cdef bint read(self, Cursor *c, const char **problem) except -1

@@ -15,7 +15,7 @@ from dynafast._ext.data.full_disk cimport commit_from_reserve, is_garbage, with_
 from dynafast._ext.data.reaping cimport has_atomic_value
 from dynafast._ext.data.record cimport Local, Record, decode_record
 from dynafast._ext.request.responder cimport Acknowledgement, show_record
-from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of, position_in
+from dynafast._ext.request.table cimport Deferred, Operation, RequestTable, object_key_of, peer_deadline, position_in
 from dynafast._ext.wire.connection cimport Connection
 
 
@@ -136,7 +136,7 @@ cdef int on_ballot(
             deferred.round, deferred.ballot, deferred.proposal = round, ballot, proposal
             size = 0 if proposal is None else PyBytes_GET_SIZE(proposal)
             deferred.bind(table, conn, id, key, object_key)
-            return deferred.await_record(size, DEFERRED_MS)
+            return deferred.await_record(size, peer_deadline(table))
     except ValueError as error:
         conn.fail(id, "bad-request", f"malformed ballot: {error}")
         return 0

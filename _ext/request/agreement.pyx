@@ -52,7 +52,15 @@ from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
 from dynafast._ext.request.counting cimport count_votes, reaches
 from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
 from dynafast._ext.request.relay cimport no_majority
-from dynafast._ext.request.table cimport BUCKET_NS, STALE_WAIT_NS, RequestTable, max_age, object_key_of, position_in
+from dynafast._ext.request.table cimport (
+    BUCKET_NS,
+    STALE_WAIT_NS,
+    RequestTable,
+    deadline_of,
+    max_age,
+    object_key_of,
+    position_in,
+)
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
@@ -292,7 +300,7 @@ cdef class Agreement(Ballot):
         self.promise.drop()
         self.set_phase(PREPARING)
         try:
-            self.open(AGREE_MS)
+            self.open(deadline_of(table.now_ns, AGREE_MS))
             own = table.peek(self.object_key, &local)
             if own is None:
                 table.backlog.check_deferred(0)
@@ -401,7 +409,7 @@ cdef class Agreement(Ballot):
         self.promise.hold(register, ballot)
         self.set_phase(ACCEPTING)
         try:
-            self.open(AGREE_MS)
+            self.open(deadline_of(table.now_ns, AGREE_MS))
         except RequestError as error:
             return self.abandon(error.code, str(error))
         return self.ask_all(with_register(register, ballot, now))

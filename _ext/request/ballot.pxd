@@ -27,7 +27,7 @@ cdef class Ballot(Quorum):
     cdef uint64_t told_round        # the highest round number that a node has told
     cdef int64_t read_ns            # when the record last came from the disk
     cdef int address(self, RequestTable table, bytes object_key) except -1
-    cdef int open(self, int64_t patience_ms) except -1
+    cdef int open(self, int64_t deadline_ns) except -1
     cdef int ask_others(self) except -1
     cdef OwnVote own_vote(self)
     cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept

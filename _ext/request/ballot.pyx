@@ -51,7 +51,7 @@ cdef class Ballot(Quorum):
         self.partition = table.replica.partition_of(object_key)
         return 0
 
-    cdef int open(self, int64_t patience_ms) except -1:
+    cdef int open(self, int64_t deadline_ns) except -1:
         """Begin to ask: fill in the seats. Raises RefusedError if this node serves none of them itself."""
         cdef RequestTable table = self.table
         cdef int replicas = table.view.replicas, quorum = majority_of(replicas)
@@ -63,7 +63,7 @@ cdef class Ballot(Quorum):
         self.need = hosts_needed(quorum, self.hosts)
         self.records = [None] * self.count
         self.told_ballot = self.told_round = 0
-        return table.enlist(self, patience_ms)
+        return table.enlist_until(self, deadline_ns)
 
     cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept:
         """Whether the answers are a majority.

@@ -12,6 +12,9 @@ Source: Dynamo (SOSP 2007), sections 4.3, 4.5, 4.6 and 5: one state machine per 
 They share a `table`, and wait in `pending`, `commit`, `backlog` or `deferred`. A record that only the disk has is read
 in the background. A get starts before that, and may ask other replicas meanwhile; other requests start afterwards.
 
+A request gets its deadline here, once. After a wait or a failed relay, it starts again at `begin_get`, `begin_put` or
+`begin_change`, with new objects for everything but the request itself.
+
 May not, in any of these modules: read a clock, a socket, a file or a random source. The time comes through `at`,
 randomness through a function that the caller gives, bytes through connections. No function blocks.
 """
@@ -66,7 +69,7 @@ from dynafast._ext.request.table cimport (
 )
 from dynafast._ext.request.view cimport Peer, View
 from dynafast._ext.request.write cimport Write, new_write
-from dynafast._ext.wire.connection cimport ERROR, OK, Connection, Options
+from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, OK, Connection, Options
 
 cdef enum:
     PENDING_MAX = 32768             # requests in flight at one node; more are refused at once
@@ -135,11 +138,13 @@ cdef class Coordinator(RequestTable):
     # ---- requests, from connections
 
     cdef int get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
+        cdef Options timed = options[0]
         self.clock.observe(options.time)
         _sample(self, conn, key, atomic=False, writes=False)
         if not self._takes(conn, id) or not _is_plain(self, conn, id, key, False):
             return 0
-        return self.begin_get(conn, id, key, options)
+        timed.deadline_ns = deadline_of(self.now_ns, options.timeout_ms)
+        return self.begin_get(conn, id, key, &timed)
 
     cdef int begin_get(self, Connection conn, uint64_t id, bytes key, const Options *options) except -1:
         cdef uint64_t position = position_in(self, key)
@@ -162,6 +167,7 @@ cdef class Coordinator(RequestTable):
         write = new_write(conn, id, key, value, context, write_id, options)
         write.position = position_in(self, key)
         write.partition = self.view.locate(write.position)
+        write.options.deadline_ns = deadline_of(self.now_ns, options.timeout_ms)
         write.options.touch = options.touch and self.has_ranks
         if options.only and self.ranks_once:
             write.patient_until_ns = self.now_ns + min(<int64_t>HANDOVER_MS, options.timeout_ms // 2) * 1_000_000
@@ -192,6 +198,7 @@ cdef class Coordinator(RequestTable):
             if self.has_items and change.action == RUN:
                 conn.fail(id, "bad-request", "Redis commands do not work on items")
                 return 0
+        change.deadline_ns = deadline_of(self.now_ns, change.timeout_ms or DEFAULT_TIMEOUT_MS)
         return self.begin_change(conn, id, key, change)
 
     cdef int begin_change(self, Connection conn, uint64_t id, bytes key, Change change) except -1:

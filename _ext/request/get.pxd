@@ -29,7 +29,7 @@ cdef class Get(Quorum):
     cdef bint spread                # the other replicas have been asked
     cdef bint newest                # see `Options`
     cdef bint spares                # some slots are SPARE
-    cdef int begin(self, int timeout_ms, Record own) except -1
+    cdef int begin(self, int64_t deadline_ns, Record own) except -1
     cdef bint may_spare(self) noexcept
     cdef int64_t keep_spares(self) noexcept
     cdef int ask_spares(self) except -1

@@ -31,15 +31,7 @@ from dynafast._ext.request.quorum cimport (
     Slot,
     put_receipt,
 )
-from dynafast._ext.request.table cimport (
-    BUCKET_NS,
-    READING,
-    Deferred,
-    RequestTable,
-    deadline_of,
-    object_key_of,
-    timeout_of,
-)
+from dynafast._ext.request.table cimport BUCKET_NS, READING, Deferred, RequestTable, object_key_of
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connection, Options
 
@@ -162,7 +154,7 @@ cdef int coordinate_get(
     get.newest = options.newest
     try:
         get.start(table, conn, id, key, position, options.need or table.read_quorum, options.primaries, options.strict)
-        return get.begin(options.timeout_ms, own)
+        return get.begin(options.deadline_ns, own)
     except RequestError as error:
         conn.fail(id, error.code, str(error), error.details)
     return 0
@@ -171,7 +163,7 @@ cdef int coordinate_get(
 cdef class Get(Quorum):
     """One get: merges the answers of R seats, then repairs stale replicas. Source: Dynamo, sections 4.5 and 5."""
 
-    cdef int begin(self, int timeout_ms, Record own) except -1:
+    cdef int begin(self, int64_t deadline_ns, Record own) except -1:
         """Count this node's own record, and ask the other replicas unless it is enough.
 
         Returns 1 if the get must first wait, for the disk or for room, else 0. If too many requests wait for the disk
@@ -182,6 +174,7 @@ cdef class Get(Quorum):
         cdef Local local
         cdef Record record
         cdef Py_ssize_t size
+        self.deadline_ns = deadline_ns
         self.found = table.replica.nothing
         self.round = table.replica.round
         if table.memory is not None:
@@ -196,7 +189,6 @@ cdef class Get(Quorum):
             if record is not None:
                 size = record.value_bytes()
                 if size >= LARGE:
-                    self.deadline_ns = deadline_of(table.now_ns, timeout_ms)
                     if not self.takes(size):
                         return 1
                 self.count_own(record)
@@ -205,7 +197,6 @@ cdef class Get(Quorum):
                     return 0
         self.check_reachable()
         table.pending.add(self)
-        self.deadline_ns = deadline_of(table.now_ns, timeout_ms)
         table.pending.remind(self, self.keep_spares() if self.may_spare() else self.deadline_ns)
         if self.slots[mine].state == ASKED:
             table.backlog.await_read(self)
@@ -301,13 +292,14 @@ cdef class Get(Quorum):
         later.arrived_ns = self.arrived_ns
         self.finish()
         later.bind(self.table, self.client, self.client_id, self.key, self.object_key)
-        later.await_memory(size, timeout_of(self.deadline_ns, self.table.now_ns))
+        later.await_memory(size, self.deadline_ns)
         return False
 
     cdef Deferred deferred(self):
         """Return a request that begins this one again."""
         cdef DeferredGet later = DeferredGet.__new__(DeferredGet)
         memset(&later.options, 0, sizeof(Options))
+        later.options.deadline_ns = self.deadline_ns
         later.options.need = self.wanted
         later.options.primaries = self.wanted_primaries
         later.options.strict = self.strict
@@ -499,5 +491,4 @@ cdef class DeferredGet(Deferred):
         return READING, self.key
 
     cdef int begin(self) except -1:
-        self.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
         return self.table.begin_get(self.conn, self.id, self.key, &self.options)

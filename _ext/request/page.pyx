@@ -17,7 +17,7 @@ from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.agreement cimport Proposer
 from dynafast._ext.request.ballot cimport ChangeRequest
 from dynafast._ext.request.messages cimport put_context, put_live
-from dynafast._ext.request.table cimport RANGING, Request, timeout_of
+from dynafast._ext.request.table cimport RANGING, Request
 from dynafast._ext.wire.connection cimport LARGE
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -105,7 +105,7 @@ cdef class RangePage(Request):
             if self.rows[i] is None and self.client is not None:
                 read = ItemRead.__new__(ItemRead)
                 read.page, read.index, read.change = self, i, Change(READ)
-                self.table.enlist(read, timeout_of(self.deadline_ns, self.table.now_ns))
+                self.table.enlist_until(read, self.deadline_ns)
                 proposer.agree(self.keys[i], read)
         return 0
 

@@ -53,7 +53,7 @@ from dynafast._ext.request.rules cimport (
     rank_once,
 )
 from dynafast._ext.request.stamps cimport Stamps
-from dynafast._ext.request.table cimport ID_SIZE, Deferred, RequestTable, deadline_of
+from dynafast._ext.request.table cimport ID_SIZE, Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.request.write cimport Write
 from dynafast._ext.wire.connection cimport LARGE, Options
@@ -143,13 +143,13 @@ cdef class Put(Replication):
         held = table.peek_staged(self.object_key, &local)
         if held is None:
             later = self.deferred()
-            later.await_record(later.deferred_bytes, write.options.timeout_ms)
+            later.await_record(later.deferred_bytes, write.options.deadline_ns)
             return 1
         if write.options.touch and write.found is None and not covers_context(held, seen):   # others have the value
             return inquire(table, write)
         needed = held.value_bytes() + self.version.size
         if needed >= LARGE and not table.admit(self, write.conn, write.id, needed):
-            return self.deferred().await_memory(needed, write.options.timeout_ms)
+            return self.deferred().await_memory(needed, write.options.deadline_ns)
         known = held if write.found is None or held.relation(write.found) & 1 else held.merged(write.found)
         table.clock.observe(known.newest())
         self.version.time = table.clock.tick()
@@ -254,19 +254,16 @@ cdef class Put(Replication):
         except StoreError as error:
             table.fail_store(self.client, self.client_id, error)
             return 1
-        table.enlist(later, self.write.options.timeout_ms)
+        table.enlist_until(later, self.write.options.deadline_ns)
         table.backlog.pause(later)
         return 1
 
     cdef int rejected(self, object error) except -1:
         """Pause, refuse or relay a put that this node's store has not taken, or whose record it could not read."""
-        cdef Deferred later
         self.finish()
         if isinstance(error, StoreBusyError):
             return self.pause()
-        later = self.deferred()
-        later.deadline_ns = deadline_of(self.table.now_ns, self.write.options.timeout_ms)
-        return later.arrived(error)
+        return self.deferred().arrived(error)
 
     cdef bint await_epoch(self, int place, uint64_t epoch) except -1:
         if len(self.writer.stale) >= STALE_MAX:

@@ -7,7 +7,7 @@ been visible, crossed writes can be lost or come back. ``dynafast upgrade`` ends
 
 from dynafast.errors import RequestError, StoreError, UnavailableError
 
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.data.record cimport (
@@ -161,9 +161,7 @@ cdef class Format4Put(Put):
         cdef RequestTable table = self.table
         cdef Local local
         cdef Record held, known, told = self.told, seen = self.seen_again()
-        cdef int64_t left_ms = (self.deadline_ns - table.now_ns) // 1_000_000
         self.rewrites += 1
-        self.write.options.timeout_ms = <int>max(left_ms, 1)
         table.clock.observe(self.told.newest())
         self.told = None
         self.finish()

@@ -23,7 +23,7 @@ from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
 from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice
-from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable, timeout_of
+from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport ERROR, LARGE, OK, PEER, Connection
 
@@ -49,7 +49,7 @@ cdef class Query:
             if must_wait(table, self.span):
                 later = _deferred(self)
                 later.bind(table, conn, id, self.span.key, self.span.head)
-                return later.await_disk(timeout_of(self.deadline_ns, table.now_ns))
+                return later.await_disk(self.deadline_ns)
             read = Range.__new__(Range)
             read.query = self
             try:
@@ -64,7 +64,7 @@ cdef class Query:
             relay.query, relay.client, relay.client_id, relay.memory = self, conn, id, table.memory
             relay.arrived_ns = self.arrived_ns
             relay.left = by_speed(table.view.holders[partition], self.span.atomic)
-            table.enlist(relay, timeout_of(self.deadline_ns, table.now_ns))
+            table.enlist_until(relay, self.deadline_ns)
             relay.next()
         return 0
 
@@ -345,7 +345,7 @@ cdef class RangeRelay(Forward):
         if size >= LARGE and not table.admit(self, self.client, self.client_id, size):
             later = _deferred(self.query)
             later.bind(table, self.client, self.client_id, self.query.span.key, self.query.span.head)
-            return later.await_memory(size, timeout_of(self.deadline_ns, table.now_ns))
+            return later.await_memory(size, self.deadline_ns)
         read_expect(body, ARRAY, &fields)
         return self.pass_back(RANGING, op, code, fields, rest)
 

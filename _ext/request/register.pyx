@@ -20,28 +20,18 @@ from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
 from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes
 from dynafast._ext.request.table cimport (
-    BUCKET_NS,
     ATOMIC_CHANGING,
     ATOMIC_READING,
+    BUCKET_NS,
     Deferred,
     RequestTable,
     check_synced,
     deadline_of,
     object_key_of,
     position_in,
-    timeout_of,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport (
-    CHANGE,
-    DEFAULT_TIMEOUT_MS,
-    ERROR,
-    GET_FOR_UPDATE,
-    LARGE,
-    PEER,
-    Connection,
-    Held,
-)
+from dynafast._ext.wire.connection cimport CHANGE, ERROR, GET_FOR_UPDATE, LARGE, PEER, Connection, Held
 
 cdef enum:
     READ_HEDGE_MS = 10              # a read in one trip waits so long for the fastest seats before it asks the others,
@@ -56,22 +46,14 @@ include "register_alone.pxi"
 
 cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, bytes key, Change change) except -1:
     """Start a read or a change of an atomic key, or relay it."""
-    return _coordinate(proposer, conn, id, key, change, conn.role_code != PEER)
-
-
-cdef int _coordinate(
-    Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, bint may_follow
-) except -1:
-    """Do as `coordinate_change`. With *may_follow*, a replica may leave the request to a better one."""
     cdef RequestTable table = proposer.table
     cdef ChangeRequest request
     cdef AtomicRead read
     cdef bytes object_key
     cdef uint64_t position
-    cdef bint alone
+    cdef bint alone, may_follow = conn.role_code != PEER and not change.stays
     cdef Held memory = table.memory
     cdef Py_ssize_t partition, size = change.size()
-    cdef int timeout_ms = <int>change.timeout_ms or DEFAULT_TIMEOUT_MS
     if PyBytes_GET_SIZE(key) > _ATOMIC_KEY_MAX:
         conn.fail(id, "too-large", f"the key of an atomic value must have 1 to {_ATOMIC_KEY_MAX} bytes")
         return 0
@@ -81,16 +63,16 @@ cdef int _coordinate(
     object_key = object_key_of(position, key)
     if size >= LARGE and memory is None:
         if not conn.can_hold(id, size):
-            return _await_memory(table, conn, id, object_key, change, size, deadline_of(table.now_ns, timeout_ms))
+            return _await_memory(table, conn, id, object_key, change, size)
         memory = conn.hold(size)
     partition = table.view.locate(position)
     if table.view.mine(partition) == 0:
-        return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
+        return _relay_change(proposer, conn, id, key, change, partition, memory)
     alone = _is_alone(table, partition)
     if not alone and may_follow and proposer.is_contested(object_key):
-        return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
+        return _relay_change(proposer, conn, id, key, change, partition, memory)
     if table.me.full and may_follow and relays_writes(table, conn, partition):  # reads too: they may need an agreement
-        return _relay_change(proposer, conn, id, key, change, partition, timeout_ms, memory)
+        return _relay_change(proposer, conn, id, key, change, partition, memory)
     request = LoneChange.__new__(LoneChange) if alone and change.name else ChangeRequest.__new__(ChangeRequest)
     request.client = conn
     request.client_id = id
@@ -101,12 +83,12 @@ cdef int _coordinate(
     request.started_ns = table.arrival()
     request.memory = memory
     if change.name:
-        table.enlist(request, timeout_ms)
+        table.enlist_until(request, change.deadline_ns)
         if alone and _change_alone(proposer, <LoneChange>request, object_key):
             return 0
         return proposer.agree(object_key, request)
     request.table = table
-    request.deadline_ns = deadline_of(table.now_ns, timeout_ms)
+    request.deadline_ns = change.deadline_ns
     if alone and _read_alone(table, request, object_key):
         return 0
     read = AtomicRead.__new__(AtomicRead)
@@ -117,8 +99,7 @@ cdef int _coordinate(
 
 
 cdef int _relay_change(
-    Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, int timeout_ms,
-    Held memory,
+    Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, Held memory
 ) except -1:
     cdef RequestTable table = proposer.table
     cdef ChangeRelay relay
@@ -135,19 +116,18 @@ cdef int _relay_change(
     relay.arrived_ns = table.arrival()
     relay.holders = table.view.holders[partition]
     relay.left = by_speed(relay.holders, only=True)
-    table.enlist(relay, timeout_ms)
+    table.enlist_until(relay, change.deadline_ns)
     return relay.next()
 
 
 cdef int _await_memory(
-    RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change, Py_ssize_t size,
-    int64_t deadline_ns,
+    RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change, Py_ssize_t size
 ) except -1:
     """Let a request about an atomic key start again once there is room for its value of *size* bytes."""
     cdef DeferredAtomic later = DeferredAtomic.__new__(DeferredAtomic)
     later.change = change
     later.bind(table, conn, id, object_key[8 + len(_ATOMIC):], object_key)
-    return later.await_memory(size, timeout_of(deadline_ns, table.now_ns))
+    return later.await_memory(size, change.deadline_ns)
 
 
 cdef class DeferredAtomic(Deferred):
@@ -159,7 +139,6 @@ cdef class DeferredAtomic(Deferred):
         return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, _ATOMIC + self.key
 
     cdef int begin(self) except -1:
-        self.change.timeout_ms = <uint64_t>timeout_of(self.deadline_ns, self.table.now_ns)
         return self.table.begin_change(self.conn, self.id, self.key, self.change)
 
 
@@ -186,7 +165,7 @@ cdef class AtomicRead(Ballot):
         cdef int me
         self.asked = 0
         try:
-            self.open(min(READ_HEDGE_MS, timeout_of(self.request.deadline_ns, table.now_ns)))
+            self.open(min(deadline_of(table.now_ns, READ_HEDGE_MS), self.request.deadline_ns))
             self.own = table.peek(self.object_key, &local)
             if self.own is None:
                 table.backlog.check_deferred(0)
@@ -202,8 +181,7 @@ cdef class AtomicRead(Ballot):
         if size >= LARGE and not table.admit(self.request, self.request.client, self.request.client_id, size):
             self.finish()
             _await_memory(
-                table, self.request.client, self.request.client_id, self.object_key, self.request.change, size,
-                self.request.deadline_ns,
+                table, self.request.client, self.request.client_id, self.object_key, self.request.change, size
             )
             return 0
         if self.request.change.for_update and self.count > 1 and not self.proposer.leads(self.object_key, self.own):
@@ -303,7 +281,7 @@ cdef class AtomicRead(Ballot):
         self.finish()
         if self.table.now_ns - self.request.started_ns >= NOTABLE_NS:
             self.request.earlier = self.timeline(False)
-        self.table.enlist(self.request, timeout_of(self.request.deadline_ns, self.table.now_ns))
+        self.table.enlist_until(self.request, self.request.deadline_ns)
         return self.proposer.agree(self.object_key, self.request)
 
 
@@ -328,8 +306,8 @@ cdef class ChangeRelay(Forward):
             return self.fail("unavailable", no_majority(self.holders), None)
         if self.asked.me:                   # this node is a replica, and no better one is left
             self.table.pending.remove(self)
-            self.change.timeout_ms, self.memory = <uint64_t>left_ms, None
-            return _coordinate(self.proposer, self.client, self.client_id, self.key, self.change, False)
+            self.change.stays, self.memory = True, None
+            return self.table.begin_change(self.client, self.client_id, self.key, self.change)
         for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
         if injected("for-update-to-earlier-release"): for_update = self.change.for_update
         out.size = 0
@@ -359,7 +337,7 @@ cdef class ChangeRelay(Forward):
             _await_memory(
                 self.table, self.client, self.client_id,
                 object_key_of(position_in(self.table, _ATOMIC + self.key), _ATOMIC + self.key),
-                self.change, size, self.deadline_ns,
+                self.change, size,
             )
             return 0
         self.pass_back(ATOMIC_CHANGING if self.change.name else ATOMIC_READING, op, code, fields, rest)

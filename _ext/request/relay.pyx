@@ -32,7 +32,6 @@ from dynafast._ext.request.table cimport (
     log_if_slow,
     object_key_of,
     position_in,
-    timeout_of,
 )
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, Connection, Options
@@ -150,7 +149,7 @@ cdef class Relayer:
         relay.need = min(options.need or self.table.read_quorum, self.table.view.most)
         relay.started_ns = self.table.now_ns
         relay.arrived_ns = self.table.arrival()
-        self.table.enlist(relay, options.timeout_ms)
+        self.table.enlist_until(relay, options.deadline_ns)
         self.relayed += 1
         relay.begin()
         return 1
@@ -256,11 +255,9 @@ cdef class Relay(Forward):
 
     cdef int take_over(self) except -1:
         """Coordinate the request at this node, as a fallback: no replica can be asked, and none has done anything."""
-        cdef int64_t left_ms = (self.deadline_ns - self.table.now_ns) // 1_000_000
         cdef uint64_t position = position_in(self.table, self.key)
         self.table.pending.remove(self)
         log_if_slow(self, self.client, self.arrived_ns, None)
-        self.options.timeout_ms = <int>max(1, left_ms)
         return coordinate_get(self.table, self.client, self.client_id, self.key, position, &self.options, None)
 
     cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
@@ -297,7 +294,7 @@ cdef class Relay(Forward):
         self.table.pending.remove(self)
         object_key = object_key_of(position_in(self.table, self.key), self.key)
         later.bind(self.table, self.client, self.client_id, self.key, object_key)
-        return later.await_memory(size, timeout_of(self.deadline_ns, self.table.now_ns))
+        return later.await_memory(size, self.deadline_ns)
 
     cdef int gone(self, Peer who) except -1:
         if who not in self.asked:

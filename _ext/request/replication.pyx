@@ -86,7 +86,7 @@ cdef class Replication(Quorum):
         cdef Record sent = self.record
         cdef int i, flags = _store_flags(self)
         if not table.pending.has(self):
-            table.enlist(self, self.write.options.timeout_ms)
+            table.enlist_until(self, self.write.options.deadline_ns)
         if injected("new-version-only"): sent = wrong.version_alone(sent, self.version.actor, self.version.counter)
         out.size = 0
         if self.can_replace():

@@ -16,12 +16,12 @@ from dynafast._ext.data.record cimport Local, Record, Version, decode_record, fl
 from dynafast._ext.data.replica cimport GIVEN, NONE
 from dynafast._ext.request.messages cimport STORED_KEPT, STORED_SYNCED
 from dynafast._ext.request.table cimport (
-    DEFERRED_MS,
     Deferred,
     Request,
     RequestTable,
     check_synced,
     object_key_of,
+    peer_deadline,
     position_in,
 )
 from dynafast._ext.request.view cimport Peer
@@ -54,8 +54,8 @@ cdef int on_fetch(
             deferred.digest = digest
             deferred.bind(table, conn, id, key, object_key)
             if record is not None:
-                return deferred.await_memory(needed, DEFERRED_MS)
-            return deferred.await_record(0, DEFERRED_MS)
+                return deferred.await_memory(needed, peer_deadline(table))
+            return deferred.await_record(0, peer_deadline(table))
     except StoreError as error:
         return table.fail_store(conn, id, error)
     unsynced = table.replica.unsynced and object_key in table.replica.unsynced
@@ -133,7 +133,7 @@ cdef int on_store(
             deferred.round = round
             deferred.record = record
             deferred.bind(table, conn, id, key, object_key)
-            return deferred.await_record(PyBytes_GET_SIZE(record), DEFERRED_MS)
+            return deferred.await_record(PyBytes_GET_SIZE(record), peer_deadline(table))
         for i in range(local.hint_count):
             known = known or local.hints[i] == target
         kept = target != 0

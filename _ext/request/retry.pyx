@@ -16,7 +16,6 @@ from dynafast._ext.request.table cimport (
     RequestTable,
     log_if_slow,
     object_key_of,
-    timeout_of,
 )
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.request.write cimport Write, size_of
@@ -40,7 +39,6 @@ cdef class DeferredPut(Deferred):
         return REMOVING if self.write.value is None else WRITING, self.key
 
     cdef int begin(self) except -1:
-        self.write.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
         return self.table.begin_put(self.write)
 
 
@@ -97,8 +95,6 @@ cdef class Inquiry(Get):
         self.memory = None
         if write.options.only:                  # after a conflict, the client's next read must show what this one found
             self.repair()
-        if self.deadline_ns:                    # 0 if no other node was asked: then no time has passed
-            write.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
         if self.round >= self.table.replica.round:
             write.found, write.found_by_quorum = self.found, by_quorum
         else:
@@ -127,7 +123,7 @@ cdef int inquire(RequestTable table, Write write) except -1:
         need = overlapping(table.write_quorum, table.view.replicas)
     try:
         inquiry.start(table, write.conn, write.id, write.key, write.position, need, primaries=0, strict=True)
-        inquiry.begin(write.options.timeout_ms, None)
+        inquiry.begin(write.options.deadline_ns, None)
     except RequestError as error:
         if isinstance(error, UnavailableError) and not inquiry.insists:
             inquiry.resume(by_quorum=False)

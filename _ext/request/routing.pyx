@@ -37,7 +37,7 @@ from dynafast._ext.request.relay cimport (
     relays_writes,
 )
 from dynafast._ext.request.retry cimport later_put
-from dynafast._ext.request.table cimport ID_SIZE, REMOVING, WRITING, Deferred, RequestTable, log_if_slow, timeout_of
+from dynafast._ext.request.table cimport ID_SIZE, REMOVING, WRITING, Deferred, RequestTable, log_if_slow
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.request.write cimport Write, size_of
 from dynafast._ext.wire.connection cimport ERROR, LARGE, PEER, PUT, WRITTEN, Options
@@ -111,7 +111,7 @@ cdef class Router:
         if write.options.sent == 0:         # this node is the sender
             relay.time = table.clock.now() + 1
             table.clock.observe(relay.time)
-        table.enlist(relay, write.options.timeout_ms)
+        table.enlist_until(relay, write.options.deadline_ns)
         if home is None:
             relay.left = _other_replicas(table, write)
         else:
@@ -127,7 +127,7 @@ cdef class Router:
         write.found = None
         if later.deferred_bytes >= LARGE:
             later.memory = write.conn.hold(later.deferred_bytes)
-        self.table.enlist(later, write.options.timeout_ms)
+        self.table.enlist_until(later, write.options.deadline_ns)
         self.waiting.append(later)
         return 0
 
@@ -235,11 +235,10 @@ cdef class PutRelay(Forward):
         return self.give_up("timeout", f"needed {_needed(self)} replicas, none responded in time")
 
     cdef int end(self) except -1:
-        """End this relay without a response, and leave the rest of its time to the write."""
+        """End this relay without a response, because the write starts again."""
         self.table.pending.remove(self)
         self.memory = None
         log_if_slow(self, self.client, self.arrived_ns, None)
-        self.write.options.timeout_ms = timeout_of(self.deadline_ns, self.table.now_ns)
         return 0
 
     cdef int give_up(self, str code, str message) except -1:

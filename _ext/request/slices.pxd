@@ -1,6 +1,6 @@
 """See ``_ext/request/slices.pyx``."""
 
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.request.table cimport Deferred, RequestTable
 from dynafast._ext.wire.connection cimport Connection
@@ -32,7 +32,7 @@ cdef class Slice:
 
 cdef class DeferredSpan(Deferred):
     cdef Span span
-    cdef int await_disk(self, int timeout_ms) except -1
+    cdef int await_disk(self, int64_t deadline_ns) except -1
 
 
 cdef bint must_wait(RequestTable table, Span span) except -1

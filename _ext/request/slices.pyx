@@ -10,14 +10,14 @@ else a slice needs is read in the event loop, and slices pause when they have us
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 
 from cpython.bytes cimport PyBytes_GET_SIZE
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.data.atomic cimport is_atomic
 from dynafast._ext.data.record cimport Local, Record, decode_record, load_stored
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.keys cimport position_of
-from dynafast._ext.request.table cimport DEFERRED_MS, Deferred, Operation, RequestTable, object_key_of
+from dynafast._ext.request.table cimport Deferred, Operation, RequestTable, object_key_of, peer_deadline
 from dynafast._ext.wire.connection cimport LARGE, Connection
 from dynafast._ext.xxh3 cimport hash_bytes
 
@@ -80,7 +80,7 @@ cdef bint must_wait(RequestTable table, Span span) except -1:
 cdef class DeferredSpan(Deferred):
     """A request that has yet to read its slice, and waits for the disk or for memory."""
 
-    cdef int await_disk(self, int timeout_ms) except -1:
+    cdef int await_disk(self, int64_t deadline_ns) except -1:
         """Start once a thread has loaded the first blocks; if they are loaded, once slices no longer pause."""
         try:
             self.table.backlog.check_deferred(0)
@@ -89,9 +89,9 @@ cdef class DeferredSpan(Deferred):
         if not self.span.prefetched:
             self.span.prefetched = True
             self.object_key = self.span.head[:POSITION_SIZE]
-            return self.await_record(0, timeout_ms)
+            return self.await_record(0, deadline_ns)
         self.memory = self.table.memory
-        self.table.enlist(self, timeout_ms)
+        self.table.enlist_until(self, deadline_ns)
         self.table.backlog.deferred += 1
         self.table.after_gap(self._resume)
         return 0
@@ -174,7 +174,7 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     if table.refuses_early(conn, id):
         return 0
     if must_wait(table, span):
-        return _deferred(table, conn, id, span, digest).await_disk(DEFERRED_MS)
+        return _deferred(table, conn, id, span, digest).await_disk(peer_deadline(table))
     try:
         # A node without a seat may be a fallback, whose hints add to a range of ordinary items.
         found = read_slice(table, span) if seats or not span.atomic else Slice.__new__(Slice)
@@ -184,7 +184,7 @@ cdef int on_slice(RequestTable table, Connection conn, uint64_t id, Span span, o
     if found.last is None and digest == found.digest:
         rows = True
     elif found.size >= LARGE and table.memory is None and not conn.can_hold(id, found.size):
-        return _deferred(table, conn, id, span, digest).await_memory(found.size, DEFERRED_MS)
+        return _deferred(table, conn, id, span, digest).await_memory(found.size, peer_deadline(table))
     else:
         answer.memory = conn.hold(found.size) if found.size >= LARGE else None
         rows = [[key[len(span.head):], record.encode()] for key, record in zip(found.keys, found.records)]

@@ -48,11 +48,6 @@ cdef inline int64_t deadline_of(int64_t now_ns, int64_t timeout_ms) noexcept:
     return now_ns + timeout_ms * 950_000
 
 
-cdef inline int timeout_of(int64_t deadline_ns, int64_t now_ns) noexcept:
-    """Return the timeout for which `deadline_of` returns the same deadline, for a request that starts again."""
-    return <int>max(1, (deadline_ns - now_ns) // 950_000)
-
-
 cdef bytes object_key_of(uint64_t position, bytes key)
 
 
@@ -199,6 +194,7 @@ cdef class RequestTable(Handler):
     cdef int64_t arrival(self) noexcept
     cdef int note_long_turn(self, int64_t end_ns) except -1
     cdef int enlist(self, Request request, int64_t timeout_ms) except -1
+    cdef int enlist_until(self, Request request, int64_t deadline_ns) except -1
     cdef Record peek(self, bytes object_key, Local *local)
     cdef Record borrow(self, bytes object_key)
     cdef bint settle(self, bytes object_key) except -1
@@ -241,6 +237,11 @@ cdef enum:
     DEFERRED_MS = 5000              # deadline of deferred requests of other nodes, which do not name one
 
 
+cdef inline int64_t peer_deadline(RequestTable table) noexcept:
+    """Return the deadline of another node's request that now begins, or begins again."""
+    return deadline_of(table.arrival(), DEFERRED_MS)
+
+
 cdef class Deferred(Request):
     cdef Connection conn
     cdef uint64_t id
@@ -251,8 +252,8 @@ cdef class Deferred(Request):
     cdef int start(self) except -1
     cdef int begin(self) except -1
     cdef int bind(self, RequestTable table, Connection conn, uint64_t id, bytes key, bytes object_key) except -1
-    cdef int await_record(self, Py_ssize_t size, int timeout_ms) except -1
-    cdef int await_memory(self, Py_ssize_t needed, int timeout_ms) except -1
+    cdef int await_record(self, Py_ssize_t size, int64_t deadline_ns) except -1
+    cdef int await_memory(self, Py_ssize_t needed, int64_t deadline_ns) except -1
 
 
 cdef int start_waiting(RequestTable table, Connection conn) except -1

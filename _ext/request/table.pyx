@@ -38,9 +38,13 @@ cdef class RequestTable(Handler):
     """The part of a coordinator that does not know what each request is for."""
 
     cdef int enlist(self, Request request, int64_t timeout_ms) except -1:
-        """Give a request its id and its deadline."""
+        """Give a new request its id and its deadline."""
+        return self.enlist_until(request, deadline_of(self.now_ns, timeout_ms))
+
+    cdef int enlist_until(self, Request request, int64_t deadline_ns) except -1:
+        """Give an id to one step of a request. All steps share the deadline that the request got on arrival."""
         request.table = self
-        request.deadline_ns = deadline_of(self.now_ns, timeout_ms)
+        request.deadline_ns = deadline_ns
         self.pending.add(request)
         return self.pending.remind(request, request.deadline_ns)
 

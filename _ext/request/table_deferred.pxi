@@ -53,19 +53,19 @@ cdef class Deferred(Request):
         self.arrived_ns = self.arrived_ns or table.arrival()
         return 0
 
-    cdef int await_record(self, Py_ssize_t size, int timeout_ms) except -1:
+    cdef int await_record(self, Py_ssize_t size, int64_t deadline_ns) except -1:
         """Start once the record of the key has been read; *size* bytes are to be written. Raises StoreBusyError."""
         self.table.backlog.check_deferred(size)
         self.awaits_record = True
         self.deferred_bytes = size
         self.memory = self.table.memory
-        self.table.enlist(self, timeout_ms)
+        self.table.enlist_until(self, deadline_ns)
         return self.table.backlog.await_read(self)
 
-    cdef int await_memory(self, Py_ssize_t needed, int timeout_ms) except -1:
+    cdef int await_memory(self, Py_ssize_t needed, int64_t deadline_ns) except -1:
         """Start once the connection may hold *needed* more bytes. Returns 1."""
         self.needed = needed
-        self.table.enlist(self, timeout_ms)
+        self.table.enlist_until(self, deadline_ns)
         self.conn.defer(self)
         self.table.crowded[self.conn] = None
         return 1

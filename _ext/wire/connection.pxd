@@ -54,6 +54,7 @@ cdef struct Options:
     int durable                     # dw: how many replicas must have fsynced it; 0: as the node's durability says
     bint strict                     # sloppy=false: no fallbacks
     int timeout_ms
+    int64_t deadline_ns             # the coordinator sets it once, when the request arrives
     uint64_t time                   # the largest HLC timestamp that the client has seen; 0: none
     uint64_t sent                   # of a put: the timestamp at which it was first sent; 0: now
     uint64_t rank                   # of a put: the stamp that a node has named in `late`; 0: none
