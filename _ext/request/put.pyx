@@ -1,16 +1,10 @@
 """Puts, deletes and touches at their coordinator.
 
-A write goes through these phases, each of which is a method of `Put`:
-
-1. `admit` checks its age and its quorum.
-2. `load` reads the key's record and the client's context.
-3. `decide` ranks it, and applies the ``rules``.
-4. `store` stages the new record.
-5. `replicate` sends that record, and `compare` looks at what replicas report. ``replication`` counts their responses.
-6. `conclude` responds.
+`Put.run` takes a write through its phases, up to the store. Then `replicate` sends the new record, `compare` looks at
+what replicas report, and `conclude` responds. The module ``replication`` counts their responses.
 
 Nothing is changed before `store`. So a write that must wait, ask other replicas or go to its home drops its `Put`, and
-starts again later with a new one. The first three phases then return 1, as `Handler.put` does.
+starts again later with a new one.
 """
 
 from dynafast.errors import RefusedError, RequestError, StoreBusyError, StoreError
@@ -55,7 +49,7 @@ from dynafast._ext.request.rules cimport (
 from dynafast._ext.request.stamps cimport Stamps
 from dynafast._ext.request.table cimport ID_SIZE, Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.request.write cimport Write
+from dynafast._ext.request.write cimport Write, size_of
 from dynafast._ext.wire.connection cimport LARGE, Options
 
 cdef enum:
@@ -87,14 +81,14 @@ cdef class Put(Replication):
     """One attempt of this node to coordinate a write."""
 
     cdef int begin(self, Writer writer, Write write) except -1:
-        """Run the phases up to `store`, and turn their errors into a response."""
+        """Run the phases up to `store`, and turn errors into a response. Return 1 if the write is put off."""
         cdef int is_put_off
         self.writer = writer
         self.write = write
         self.memory = writer.table.memory
         _fill_version(self, write)
         try:
-            is_put_off = self.admit()
+            is_put_off = self.put_off(self.run())
         except RequestError as error:
             write.conn.fail(write.id, error.code, str(error), error.details)
             return 0
@@ -103,7 +97,24 @@ cdef class Put(Replication):
         writer.table.commits.bound_staged()
         return is_put_off
 
-    cdef int admit(self) except -1:
+    cdef Step run(self) except RAISED:
+        """Stage the write, or return what keeps it from that."""
+        cdef Record seen, held
+        cdef Local local
+        cdef Step step = self.admit()
+        if step != PROCEED:
+            return step
+        seen = _context_of(self)
+        held = self.table.peek_staged(self.object_key, &local)
+        step = self.load(held, seen)
+        if step != PROCEED:
+            return step
+        step = self.decide(_learn(self, held), seen, &local)
+        if step == PROCEED:
+            self.store(held, &local)
+        return step
+
+    cdef Step admit(self) except RAISED:
         """Refuse a write that is too old, or for which too few nodes can be reached."""
         cdef RequestTable table = self.writer.table
         cdef Write write = self.write
@@ -113,10 +124,10 @@ cdef class Put(Replication):
                 write.id, "late", "the write was first sent too long ago: a retry could bring back deleted data",
                 {"time": max(table.clock.now(), table.clock.floor(table.replica.round))},
             )
-            return 0
+            return REFUSED
         if injected("ask-nobody") and options.retry: write.found = self.writer.unseen
         if options.retry and write.found is None:
-            return inquire(table, write)
+            return ASK_REPLICAS
         if options.durable > table.view.replicas:
             raise too_many(options.durable, table.view.replicas)
         self.start(
@@ -126,48 +137,33 @@ cdef class Put(Replication):
         if self.forwarded and is_relayed_by_a_replica(table, write):
             self.forwarded = False          # the client's ring map is right
         self.check_reachable()
-        return self.pause() if table.backlog.stalled else self.load()
+        return AWAIT_STORE if table.backlog.stalled else PROCEED
 
-    cdef int load(self) except -1:
-        """Read the context and the record, and wait for the disk or for memory if need be."""
-        cdef RequestTable table = self.table
+    cdef Step load(self, Record held, Record seen) except RAISED:
+        """Check that the write has all that it needs in memory. *held* is None if only the disk has the record."""
         cdef Write write = self.write
-        cdef Record seen = self.writer.unseen, held, known
-        cdef Deferred later
-        cdef Local local
-        cdef Py_ssize_t needed
-        if write.context is not None:
-            seen = read_context(write.context, self.key, table.seal)
-        if injected("nameless-context"): seen.named = None
-        if injected("endless-context"): seen.last = 0
-        held = table.peek_staged(self.object_key, &local)
         if held is None:
-            later = self.deferred()
-            later.await_record(later.deferred_bytes, write.options.deadline_ns)
-            return 1
+            return AWAIT_RECORD
         if write.options.touch and write.found is None and not covers_context(held, seen):   # others have the value
-            return inquire(table, write)
-        needed = held.value_bytes() + self.version.size
-        if needed >= LARGE and not table.admit(self, write.conn, write.id, needed):
-            return self.deferred().await_memory(needed, write.options.deadline_ns)
-        known = held if write.found is None or held.relation(write.found) & 1 else held.merged(write.found)
-        table.clock.observe(known.newest())
-        self.version.time = table.clock.tick()
-        return self.decide(held, &local, known, seen)
+            return ASK_REPLICAS
+        self.value_bytes = held.value_bytes() + self.version.size
+        if self.value_bytes >= LARGE and not self.table.admit(self, write.conn, write.id, self.value_bytes):
+            return AWAIT_MEMORY
+        return PROCEED
 
-    cdef int decide(self, Record held, Local *local, Record known, Record seen) except -1:
-        """Store the write, unless the rules say otherwise. *known* is *held* with what other replicas have reported."""
+    cdef Step decide(self, Record known, Record seen, Local *local) except RAISED:
+        """Rank the write, and apply the ``rules``. If it may proceed, `record` becomes the key's next record."""
         cdef Writer writer = self.writer
         cdef Write write = self.write
         cdef Record record, found
         cdef Attempt attempt
         if self.is_touch(known, seen):
             self.verdict = SURE
-            record = writer.dots.touched(&self.version, known, seen, &write.options, shown_name(seen))
-            return self.store(held, local, record)
+            self.record = writer.dots.touched(&self.version, known, seen, &write.options, shown_name(seen))
+            return PROCEED
         if not write.options.overwrite and (write.options.only or floor_of(known).stamp or seen.seen_floor.stamp):
             if writer.router.sends_home(write):
-                return 1
+                return SENT_HOME
         found = _describe(&attempt, self, known)
         rank_once(&self.version, writer.stamps.stamp_of(write, known, &attempt), seen, write.options.overwrite)
         record = writer.dots.settled(&self.version, known, &write.options)
@@ -177,19 +173,21 @@ cdef class Put(Replication):
                 raise RefusedError("the key is about to be overwritten: read it again", code="conflict")
             if injected("new-home-does-not-ask"): attempt.at_home = True
             if found is None and not attempt.at_home:       # the previous home may have taken another update
-                return inquire(self.table, write)
+                return ASK_REPLICAS
         self.verdict = judge(&self.version, known, found, &attempt)
         if self.verdict == ASK:
-            return inquire(self.table, write)
+            return ASK_REPLICAS
         if self.verdict in (LATE, UNCERTAIN):
-            return writer.stamps.refuse(write, &self.version, known, &attempt)
+            writer.stamps.refuse(write, &self.version, known, &attempt)
+            return REFUSED
         if injected("found-is-done") and record is not None: self.wanted, self.need, self.primaries = 1, 1, 0
         if record is None:
             if attempt.is_retry and not write.options.overwrite and self.version.rank >= floor_of(known).stamp:
                 check_remembered(known, &write.options)     # no floor would drop a second copy
             writer.dots.issue(self.key, &self.version, known, seen, &write.options, local)
             record = writer.dots.added(&self.version, known, seen)
-        return self.store(held, local, record)
+        self.record = record
+        return PROCEED
 
     cdef bint is_touch(self, Record known, Record seen) except -1:
         """Whether the write only changes an expiry. Refuses a touch if the key has a version that its read lacked.
@@ -205,8 +203,9 @@ cdef class Put(Replication):
             check_only(known, seen)
         return options.touch
 
-    cdef int store(self, Record held, Local *local, Record record) except -1:
-        """Stage *record* in the place of *held*. `replicate` follows once the store has accepted it. Returns 0."""
+    cdef int store(self, Record held, Local *local) except -1:
+        """Stage `record` in the place of *held*. `replicate` follows once the store has accepted it."""
+        cdef Record record = self.record
         cdef RequestTable table = self.table
         cdef int stands_in = self.slots[self.place(table.me)].target
         cdef Peer target = None if stands_in < 0 else <Peer>self.slots[stands_in].peer
@@ -217,7 +216,6 @@ cdef class Put(Replication):
             if target is not None:
                 table.replica.merge(self.object_key, held, target.id)
             return table.commits.stage(self)
-        self.record = record
         if injected("send-before-write"): self.replicate()
         if table.commits.keep(self.object_key, held, record, local, 0 if target is None else target.number):
             self.replaced = held.hash() if held.entry_count else 0
@@ -235,6 +233,18 @@ cdef class Put(Replication):
         return Replication.conclude(self)
 
     # ---- waiting
+
+    cdef bint put_off(self, Step step) except -1:
+        """Arrange for the write to start again, if *step* asks for that. Return whether it is yet to be stored."""
+        if step == ASK_REPLICAS:
+            inquire(self.writer.table, self.write)
+        elif step == AWAIT_STORE:
+            self.pause()
+        elif step == AWAIT_RECORD:
+            self.deferred().await_record(size_of(self.write), self.write.options.deadline_ns)
+        elif step == AWAIT_MEMORY:
+            self.deferred().await_memory(self.value_bytes, self.write.options.deadline_ns)
+        return step not in (PROCEED, REFUSED)
 
     cdef Deferred deferred(self):
         """Return a request that starts this put again."""
@@ -270,6 +280,25 @@ cdef class Put(Replication):
             return False
         self.writer.stale.append((self, place, epoch, self.table.now_ns))
         return True
+
+
+cdef inline Record _context_of(Put put):
+    """Return what the client has seen of the key. Raises BadContextError."""
+    cdef Record seen = put.writer.unseen
+    if put.write.context is not None:
+        seen = read_context(put.write.context, put.key, put.table.seal)
+    if injected("nameless-context"): seen.named = None
+    if injected("endless-context"): seen.last = 0
+    return seen
+
+
+cdef inline Record _learn(Put put, Record held):
+    """Return *held* with what other replicas have reported, and give the write a time after all of that."""
+    cdef Record found = put.write.found
+    cdef Record known = held if found is None or held.relation(found) & 1 else held.merged(found)
+    put.table.clock.observe(known.newest())
+    put.version.time = put.table.clock.tick()
+    return known
 
 
 cdef inline Record _describe(Attempt *attempt, Put put, Record known):

@@ -28,7 +28,7 @@ from dynafast._ext.data.record cimport (
     write_name,
 )
 from dynafast._ext.request.dots cimport as_replaced, check_only, check_remembered
-from dynafast._ext.request.put cimport Put
+from dynafast._ext.request.put cimport PROCEED, RAISED, Put, Step
 from dynafast._ext.request.quorum cimport Quorum
 from dynafast._ext.request.stamps cimport lag_of
 from dynafast._ext.request.table cimport Operation, RequestTable
@@ -43,7 +43,7 @@ cdef enum:                          # what a record tells of a write; the higher
 cdef class Format4Put(Put):
     """A `Put` that may be written twice. Formats 2 and 3 use it too, without ranks."""
 
-    cdef int decide(self, Record held, Local *local, Record known, Record seen) except -1:
+    cdef Step decide(self, Record known, Record seen, Local *local) except RAISED:
         cdef Record record
         cdef uint64_t name
         if self.is_touch(known, seen):
@@ -55,7 +55,8 @@ cdef class Format4Put(Put):
             if self.write.options.only:
                 check_only(known, seen)
             record = self.new_version(known, seen, local)
-        return self.store(held, local, record)
+        self.record = record
+        return PROCEED
 
     cdef bint is_touch(self, Record known, Record seen) except -1:
         """See `Put`. Earlier releases also send a touch after a read that found siblings, and expect an update of them.
@@ -177,7 +178,8 @@ cdef class Format4Put(Put):
             self.write.options.retry = False     # the dot of a repeat is used up
             self.version.time = table.clock.tick()
             known = held if self.write.options.overwrite else held.merged(told)
-            self.store(held, &local, self.new_version(known, seen, &local))
+            self.record = self.new_version(known, seen, &local)
+            self.store(held, &local)
         except (StoreError, RequestError) as error:
             return self.rejected(error)
         return 0

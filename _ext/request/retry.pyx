@@ -112,7 +112,7 @@ cdef class Inquiry(Get):
 
 
 cdef int inquire(RequestTable table, Write write) except -1:
-    """Start an `Inquiry`. Returns 1."""
+    """Start an `Inquiry`."""
     cdef Inquiry inquiry = Inquiry.__new__(Inquiry)
     cdef int need = write.options.need or table.write_quorum
     inquiry.write = write
@@ -129,4 +129,4 @@ cdef int inquire(RequestTable table, Write write) except -1:
             inquiry.resume(by_quorum=False)
         else:
             write.conn.fail(write.id, error.code, str(error), error.details)
-    return 1
+    return 0
