@@ -12,6 +12,13 @@ cpdef enum:
     STEPS = 256                     # ballots under one promise: itself, and those of the states accepted under it
 
 
+cdef enum:
+    CHANGE_SIZE = 24
+    KEPT_MIN = 8                    # changes that a state lists, however old they are
+    KEPT_MAX = 64                   # changes that it lists while they are younger than KEPT_MS
+    KEPT_MS = 5000                  # a request's default timeout: for so long, its client or leader may retry it
+
+
 cdef class Register
 
 
@@ -40,6 +47,7 @@ cdef class Register:
     cpdef bytes encode(self)
 
 
+cdef Outcome listed_outcome(Register held, Change change, uint64_t time, int64_t result)
 cdef bint is_atomic(bytes object_key) noexcept
 cdef uint64_t promised(Record record) noexcept
 cdef uint64_t accepted(Record record) noexcept

@@ -36,10 +36,6 @@ cdef enum:
     HAS_VALUE = 1                   # of the flags
     COLLECTION = 2                  # likewise; only in a store of format 3
     HEAD_SIZE = 27                  # format, flags, number of changes, version, forgotten, fence
-    CHANGE_SIZE = 24
-    KEPT_MIN = 8                    # changes that a state lists, however old they are
-    KEPT_MAX = 64                   # changes that it lists while they are younger than KEPT_MS
-    KEPT_MS = 5000                  # a request's default timeout: for so long, its client or leader may retry it
     PREFIX_SIZE = 8
     POSITION_SIZE = 8
 
@@ -78,7 +74,7 @@ cdef class Outcome:
     """What came of a change: the state after it, its result, and the error code if it was not done.
 
     The result is what the client gets: of SET the version, of DELETE and EXPIRE whether there was a value, of ADD the
-    new number.
+    new number. If another node has run the commands of a RUN, it is their key in that node's `Change.replies`.
     """
 
 
@@ -216,7 +212,7 @@ cdef class Register:
             return _outcome(held, None, code)
         while at < end:
             if load_be(at, 8) == change.name:
-                return _outcome_again(held, change, load_be(at + 8, 8), <int64_t>load_be(at + 16, 8))
+                return listed_outcome(held, change, load_be(at + 8, 8), <int64_t>load_be(at + 16, 8))
             at += CHANGE_SIZE
         tried = tried or change.repeat
         if change.sent > max(now, floor, held.newest()):
@@ -242,16 +238,19 @@ cdef class Register:
         changed, replies = change.function(held, time_to_ms(now), change.argument)
         if change.name == 0:
             return _outcome(held, replies, None)
-        if changed is None:
-            return _outcome(_unchanged(held, change, stamp, 0, None).register, replies, None)
-        value, collection, end = changed
+        if changed is None and not change.repeat:
+            return _outcome(held, replies, None)
         # Tries on different states can get the same version. The listed result tells which one was agreed on.
         mark = <int64_t>hash_bytes(held.listed, now)
-        after = _noted(held.with_value(value, ms_to_time(end), stamp), change, mark)
-        after.collection = collection
+        if changed is None:
+            after = _unchanged(held, change, stamp, mark, None).register
+        else:
+            value, collection, end = changed
+            after = _noted(held.with_value(value, ms_to_time(end), stamp), change, mark)
+            after.collection = collection
         if change.replies is None:
             change.replies = {}
-        change.replies[after.version] = mark, replies
+        change.replies[max(stamp, after.version), mark] = replies
         return _outcome(after, replies, None)
 
     cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp):
@@ -296,13 +295,13 @@ cdef class Register:
         return data
 
 
-cdef Outcome _outcome_again(Register held, Change change, uint64_t time, int64_t result):
+cdef Outcome listed_outcome(Register held, Change change, uint64_t time, int64_t result):
     """Return the outcome of a change that `Register.changes` lists with *time* and *result*."""
     if time & REFUSED:
         return _outcome(held, None, _REFUSALS[result])
     if change.action == RUN:                # only the node that ran the commands knows the replies
-        mark, replies = (change.replies or {}).get(time, (None, None))
-        return _outcome(held, replies, None) if mark == result else _outcome(held, None, "uncertain")
+        replies = (change.replies or {}).get((time, result))
+        return _outcome(held, (time, result), "uncertain") if replies is None else _outcome(held, replies, None)
     return _outcome(held, time if change.action == SET else result, None)
 
 

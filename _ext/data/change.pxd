@@ -18,7 +18,7 @@ cdef class Change:
     cdef readonly int action
     cdef readonly object argument   # the value of SET, the number of ADD, the commands of RUN; else None
     cdef object function            # of RUN: runs the commands
-    cdef dict replies               # of RUN: version after a try -> the replies of that try; None: it was not tried
+    cdef dict replies               # of RUN: listed time and result of a try -> its replies; None: it was not tried
     cdef uint8_t[16] id             # the write id
     cdef readonly uint64_t name     # of the write id; 0: none
     cdef readonly uint64_t sent     # hybrid time at which the change was first sent
@@ -32,6 +32,7 @@ cdef class Change:
     cdef uint64_t timeout_ms        # how long the client waits; 0: as long as usual
     # The next fields do not travel. They are what a change keeps when it starts again at `RequestTable.begin_change`.
     cdef int64_t deadline_ns
+    cdef bint tried                 # this node has proposed a state with it, which may have been chosen
     cdef bint stays                 # no other node has taken it, so this one leads the agreement
     cdef Py_ssize_t size(self) except -1
     cdef void _take_id(self, const uint8_t *id) noexcept

@@ -199,8 +199,8 @@ cdef class Change:
         return self.write_options(out, timeout_ms)
 
     cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1:
-        cdef bint collection = self.argument is True
-        cdef int flags = self.repeat + collection + self.keep_ttl
+        cdef bint collection = self.argument is True, repeat = self.repeat or self.tried
+        cdef int flags = repeat + collection + self.keep_ttl
         put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.bound + flags)
         if self.keep_ttl:
             put_text(out, b"keep_ttl", 8)
@@ -216,7 +216,7 @@ cdef class Change:
         if self.fence:
             put_text(out, b"fence", 5)
             put_uint(out, self.fence)
-        if self.repeat:
+        if repeat:
             put_text(out, b"repeat", 6)
             put_byte(out, CBOR_TRUE)
         put_text(out, b"timeout", 7)

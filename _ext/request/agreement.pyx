@@ -2,22 +2,18 @@
 
 An agreement asks the seats for a promise (PREPARE), applies all waiting changes to the newest state that they have
 returned, and has a majority accept the result (ACCEPT). The promise outlasts it, so later changes skip PREPARE until
-another node leads or a GC epoch begins. `Agreement.advance` chooses where each attempt starts:
+another node leads or a GC epoch begins. Every attempt starts at `Agreement.advance`, and each step is a new object:
 
-    phase        waits for                            on success                           if outbid
-    RESTING      a request                            PREPARING; with a promise, ACCEPTING
-    PREPARING    the promises of a majority           ACCEPTING                            PAUSING
-    ACCEPTING    the votes of a majority              ANSWERING                            PAUSING
-    ANSWERING    nothing, but new requests queue up   the next attempt, or RESTING
-    PAUSING      a timer, or a nearby rival's ACCEPT  PREPARING
+    step       waits for                            on success                   if outbid
+    Prepare    the promises of a majority           Accept                       Pause
+    Accept     the votes of a majority              the requests get responses   Pause
+    Pause      a timer, or a nearby rival's ACCEPT  the next attempt
 
-If no majority can respond, ANSWERING gives every request an error. There are two shortcuts:
+If no majority can respond, every request gets an error. There are two shortcuts:
 
 - If this node's own vote is a majority, its record is the response to PREPARE, and accepting implies the promise. So it
   proposes at once, with one write and one sync.
-- Reads for update go from PREPARING to ANSWERING if the responses show a state that a read in one trip may return.
-
-An agreement has three parts, in ``agreement_parts.pxi``: its `Promise`, its `Queue` and its `Contention`.
+- Reads for update end after PREPARE if the responses show a state that a read in one trip may return.
 """
 
 from contextlib import suppress
@@ -25,7 +21,7 @@ from contextlib import suppress
 from dynafast.errors import RequestError, StoreError
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint8_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 cimport cython
 
@@ -33,6 +29,8 @@ from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport (
+    KEPT_MAX,
+    KEPT_MS,
     STEPS,
     Register,
     accepted,
@@ -44,17 +42,20 @@ from dynafast._ext.data.atomic cimport (
 )
 from dynafast._ext.data.change cimport READ, Change
 from dynafast._ext.data.full_disk cimport is_garbage
+from dynafast._ext.data.outcomes cimport OutcomeLog, count_recent, count_unlogged
 from dynafast._ext.data.record cimport Local, Record, put_record
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
-from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
+from dynafast._ext.request.ballot cimport Ballot, ChangeRequest
 from dynafast._ext.request.counting cimport count_votes, reaches
+from dynafast._ext.request.homes cimport Homes
 from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
 from dynafast._ext.request.relay cimport no_majority
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
     STALE_WAIT_NS,
+    Request,
     RequestTable,
     deadline_of,
     max_age,
@@ -66,35 +67,12 @@ from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
 cdef enum:
     AGREE_MS = 5000                 # how long an agreement waits for the seats before it starts again
-    TRIP_MAX_NS = 500_000_000       # a longer latency comes from a stall, not from distance
-    RIVAL_TRIPS = 2                 # round trips for which a promise to another node is left alone
-    CONTESTED_MS = 5000             # for so long after it has met another leader, a node follows the first replica
-    BATCH_MAX = 64                  # changes of a key that one agreement takes
+    BATCH_MAX = 256                 # requests in one proposal; see also `_batch_limit`
     AGREEMENTS_MAX = 16384          # atomic keys whose last state and promise the node remembers
 
-
-cdef enum Phase:                    # of an `Agreement`
-    RESTING = 0
-    PREPARING = 1
-    ACCEPTING = 2
-    ANSWERING = 3
-    PAUSING = 4
-
-
-include "agreement_parts.pxi"
-
-
-cdef inline bint _may_follow(Phase phase, Phase following) noexcept:
-    """Whether an agreement may go from *phase* to *following*.
-
-    Any attempt can time out, and then the next one begins or nobody waits any more. So RESTING and PREPARING may follow
-    every phase.
-    """
-    if following == PAUSING:                # only an attempt can be outbid
-        return phase in (PREPARING, ACCEPTING, PAUSING)
-    if following in (ACCEPTING, ANSWERING):
-        return phase != PAUSING             # a pause gives up the promise, and has no votes to count
-    return True
+include "agreement_parts.pxi"       # the promise and the queue, which outlast an attempt
+include "agreement_contention.pxi"  # competing leaders
+include "agreement_steps.pxi"       # the steps of an attempt
 
 
 cdef Register readable(Record record, uint64_t now):
@@ -112,15 +90,23 @@ cdef Register readable(Record record, uint64_t now):
     return None if register.is_over(now) else register
 
 
-cdef Register apply_change(ChangeRequest request, Register register, uint64_t now, uint64_t epoch):
+cdef Register apply_change(ChangeRequest request, Register register, uint64_t now, uint64_t epoch, OutcomeLog log):
     """Give a request its outcome, and return the state after it. *epoch*: the GC epoch of the promise."""
-    if injected("nameless-change"): request.change.name = request.table.random64()
-    if injected("old-change"): request.change.sent = now
-    if injected("forget-refusal") and request.change.repeat: request.tried, request.change.repeat = True, False
-    if request.only_copy and not request.tried:
-        request.change.sent = max(now, epoch, register.newest())
-    request.outcome = register.apply(request.change, now, _floor(request.change, now, epoch), request.tried)
-    request.tried = request.change.name != 0
+    cdef Change change = request.change
+    cdef uint64_t floor = _floor(change, now, epoch)
+    if injected("nameless-change"): change.name = request.table.random64()
+    if injected("old-change"): change.sent = now
+    if injected("forget-refusal") and change.repeat: change.tried, change.repeat = True, False
+    if injected("outcome-log-unread"): log = None
+    request.outcome = None
+    if request.only_copy and not change.tried:
+        change.sent = max(now, epoch, register.newest())
+    elif log is not None and change.name and change.sent >= floor:
+        request.outcome = log.recall(change, register)
+    if request.outcome is None:
+        request.outcome = register.apply(change, now, floor, change.tried)
+    if change.name and request.outcome.register is not register:    # else the proposal has no trace of it
+        change.tried = True
     return request.outcome.register
 
 
@@ -135,7 +121,7 @@ cdef bint release(Proposer proposer, bytes object_key) except -1:
     """Forget the promise for a key, so that its record can be changed directly. False: an agreement is in flight."""
     cdef Agreement agreement = proposer.agreements.get(object_key)
     if agreement is not None:
-        if agreement.phase != RESTING:
+        if agreement.step is not None:
             return False
         del proposer.agreements[object_key]
     return True
@@ -144,9 +130,11 @@ cdef bint release(Proposer proposer, bytes object_key) except -1:
 cdef class Proposer:
     """The agreements that one node leads, by key."""
 
-    def __init__(self, RequestTable table not None):
+    def __init__(self, RequestTable table not None, Homes homes not None):
         self.table = table
+        self.homes = homes
         self.agreements = {}
+        self.logs = {}
 
     cdef int agree(self, bytes object_key, ChangeRequest request) except -1:
         """Have the nodes agree on a change, or on what a read shows. The answer goes to the client of *request*."""
@@ -155,55 +143,79 @@ cdef class Proposer:
             if len(self.agreements) >= AGREEMENTS_MAX:
                 self._forget_agreements()
             agreement = self.agreements[object_key] = Agreement.__new__(Agreement)
-            agreement.address(self.table, object_key)
+            agreement.proposer, agreement.table, agreement.object_key = self, self.table, object_key
+            agreement.partition = self.table.replica.partition_of(object_key)
         agreement.queue.waiting.append(request)
-        request.ballot = agreement
-        return agreement.advance() if agreement.phase == RESTING else 0
+        request.awaited = agreement
+        return agreement.advance() if agreement.step is None else 0
 
     cdef bint leads(self, bytes object_key, Record own) except -1:
         """Whether this node's record *own* is from its last agreement, whose promise will serve the next change."""
         cdef Agreement agreement = self.agreements.get(object_key)
-        if agreement is None or agreement.phase != RESTING or agreement.promise.status == ABSENT:
+        if agreement is None or agreement.step is not None or agreement.promise.status == ABSENT:
             return False
-        return accepted(own) == agreement.promise.ballot and agreement.may_step() and agreement.promise.matches(own)
+        if accepted(own) != agreement.promise.ballot:
+            return False
+        return agreement.promise.allows_step(self.table) and agreement.promise.matches(own)
 
-    cdef bint is_contested(self, bytes object_key) except -1:
-        """Whether this node and another one have lately led agreements about a key at the same time."""
+    cdef bint follows(self, bytes object_key) except -1:
+        """Whether this node leaves a contended key to its home."""
         cdef Agreement agreement = self.agreements.get(object_key)
-        return agreement is not None and self.table.now_ns < agreement.contention.contested_ns
+        return agreement is not None and agreement.follows()
 
-    cdef int take_turn(self, bytes key) except -1:
-        """End the pause of an agreement about *key*, if this node has now accepted the state of its rival.
+    cdef int count_relayed(self, bytes object_key) except -1:
+        """Note that another node has made a change that this node has relayed."""
+        cdef Agreement agreement = self.agreements.get(object_key)
+        if agreement is not None:
+            agreement.contention.relayed += 1
+        return 0
 
-        On a fast network, the rival could make more changes than a state lists before a timer fires. Then nobody could
-        tell whether the outbid attempt has taken effect. On a slow network, the random pause must run its course, or
-        the nearest leader would win every turn.
+    cdef int meet_rival(self, bytes key) except -1:
+        """Note another node's PREPARE or ACCEPT. If this node has now accepted that node's state, end its own pause.
+
+        On a fast network, the rival could otherwise make hundreds of changes before a timer fires. On a slow network,
+        the random pause must run its course, or the nearest leader would win every turn.
         """
         cdef Agreement agreement = self.agreements.get(object_key_of(position_in(self.table, key), key))
         cdef Record own = None
         cdef Local local
+        if agreement is None:
+            return 0
+        agreement.note_rival()
         if injected("pause-outlasts-rival"): return 0
-        if agreement is None or agreement.phase != PAUSING or agreement.round_trip_ns() >= BUCKET_NS:
+        if not isinstance(agreement.step, Pause) or agreement.round_trip_ns() >= BUCKET_NS:
             return 0
         with suppress(StoreError):
             own = self.table.peek_staged(agreement.object_key, &local)
         return agreement.advance() if own is not None and is_decided(own) else 0
 
+    cdef int drop_idle_logs(self) except -1:
+        """Now and then, free the logs whose changes nobody retries any more."""
+        cdef int64_t oldest_ns = self.table.now_ns - KEPT_MS * <int64_t>1_000_000
+        cdef OutcomeLog log
+        if self.pruned_ns < oldest_ns:
+            self.pruned_ns = self.table.now_ns
+            self.logs = {key: log for key, log in self.logs.items() if log.extended_ns >= oldest_ns}
+        return 0
+
     cdef int _forget_agreements(self) except -1:
         """Forget the promises for atomic keys that nobody changes at the moment. It costs the next change one trip."""
         cdef Agreement agreement
-        self.agreements = {key: agreement for key, agreement in self.agreements.items() if agreement.phase != RESTING}
+        self.agreements = {key: agreement for key, agreement in self.agreements.items() if agreement.step is not None}
         return 0
 
 
-cdef class Agreement(Ballot):
+@cython.final
+cdef class Agreement(Request):
     """The agreements about one key that this node leads, one after the other."""
 
-    cdef Phase phase
+    cdef Proposer proposer
+    cdef Py_ssize_t partition
     cdef Promise promise
     cdef Queue queue
     cdef Contention contention
-    cdef Record proposal            # while ACCEPTING: the record that the seats are to accept
+    cdef Request step               # its latest `Prepare`, `Accept` or `Pause`; None: no request waits
+    cdef int64_t started_ns         # when this attempt began
     cdef list preparation           # the timeline of this attempt's PREPARE; None: it was short, or not needed
 
     def __cinit__(self):
@@ -211,189 +223,112 @@ cdef class Agreement(Ballot):
         self.queue = Queue.__new__(Queue)
         self.contention = Contention.__new__(Contention)
 
-    cdef int set_phase(self, Phase phase) except -1:
-        if not _may_follow(self.phase, phase):
-            violated(f"an agreement would go from phase {self.phase} to phase {phase}")
-        self.phase = phase
-        return 0
-
     cdef list timeline(self, bint failed):
         """Until this attempt began, a request has waited for other changes of its key, here or at a rival leader."""
-        if self.phase == PAUSING:
+        if not isinstance(self.step, Ballot):
             return [waited(CONTENTION, self.table.now_ns)]
-        return [waited(CONTENTION, self.started_ns), *(self.preparation or ()), *Ballot.timeline(self, failed)]
+        failed = not (<Ballot>self.step).majority(pending=False, same=False, digest=0)
+        return [waited(CONTENTION, self.started_ns), *(self.preparation or ()), *self.step.timeline(failed)]
+
+    # ---- an attempt
 
     cdef int advance(self) except -1:
-        """Begin the next agreement, if anybody waits for one."""
-        self.preparation = None
-        self.started_ns = self.table.now_ns
+        """Begin the next attempt, if any request waits for one."""
+        cdef Accept ballot
+        self.preparation, self.started_ns = None, self.table.now_ns
         self.queue.rewind()
-        self.promise.is_implied = False
-        self.finish()
         if not self.queue.waiting:
             return self.rest()
         if self.promise.status == SHED:
             self.promise.recall(self.table, self.object_key)
-        if self.promise.status == HELD and self.may_step() and self.expects_majority(from_reserve=False):
-            return self.propose(self.promise.register, self.promise.ballot + 1)
-        return self.prepare()
+        if self.promise.status == HELD and self.promise.allows_step(self.table):
+            ballot = Accept.__new__(Accept)
+            if not self.open(ballot):
+                return 0
+            if ballot.could_win(ballot.writers()):      # a failed ACCEPT would leave the outcome unknown
+                return self.propose(ballot, self.promise.register)
+        return self.prepare(read_ns=0)
 
-    cdef bint may_step(self) noexcept:
-        """Whether the promise allows another proposal: no GC has begun since, and its ballots are not used up."""
-        return self.round == self.table.replica.round and (self.promise.ballot + 1) % STEPS != 0
-
-    cdef bint expects_majority(self, bint from_reserve) except -1:
-        """Whether a majority of the replicas is up and takes writes, as far as this node knows.
-
-        If not, nothing is sent. A failed ACCEPT leaves the outcome unknown, and a failed PREPARE leaves promises that
-        keep the key from being read. Peers that cannot write are marked as failed, unless they may vote
-        *from_reserve*.
-        """
-        cdef Peer peer
-        cdef int i
-        self.enter_holders()
-        for i in range(self.count):
-            peer = <Peer>self.slots[i].peer
-            if peer.full and not (peer.me or from_reserve):
-                self.slots[i].state = FAILED
-        return self.majority(pending=True, same=False, digest=0)
-
-    cdef bint reads_garbage(self, Record own) except -1:
-        """Whether only reads wait, and this node has no valid value. Full disks can vote in such an agreement."""
-        if injected("full-disk-refuses-reads"): return False
-        return own is not None and (own.entry_count == 0 or is_garbage(own, self.table.clock)) and self.only_reads()
-
-    cdef bint only_reads(self) except -1:
-        cdef ChangeRequest request
-        cdef Change change
-        for request in self.queue.waiting:
-            change = request.change
-            if change.name or (change.action != READ and change.argument is None):  # see `settle`
-                return False
-        return True
-
-    cdef uint64_t timestamp(self) except? 0:
-        """Return a new timestamp. Raises StoreError if it cannot be saved, unless no change is to get it."""
-        try:
-            return self.table.clock.tick()
-        except StoreError:
-            if not (self.table.replica.disk.full and self.only_reads()):
-                raise
-            self.table.me.full = True
-            return self.table.clock.now()
-
-    cdef int rest(self) except -1:
-        """Wait for the next change, without large values in memory."""
-        self.set_phase(RESTING)
-        self.contention.tries = self.contention.yielding_ns = 0
-        self.proposal = None
-        self.records = None
-        return self.promise.shed()
-
-    cdef int prepare(self) except -1:
-        """Ask for a promise that is above all ballots heard of."""
+    cdef int prepare(self, int64_t read_ns) except -1:
+        """Read this node's record, and ask for a promise unless another leader comes first."""
         cdef RequestTable table = self.table
+        cdef Prepare ballot = Prepare.__new__(Prepare)
         cdef Local local
         cdef Record own = None
-        cdef int64_t rival_ns
-        cdef bint alone
+        cdef int64_t rival_ns = 0
         self.promise.drop()
-        self.set_phase(PREPARING)
+        ballot.read_ns = read_ns
+        if not self.open(ballot):
+            return 0
         try:
-            self.open(deadline_of(table.now_ns, AGREE_MS))
             own = table.peek(self.object_key, &local)
             if own is None:
                 table.backlog.check_deferred(0)
-                return table.backlog.await_read(self)
-            self.contention.hear(max(promised(own), accepted(own)))
-        except RequestError as error:
-            return self.abandon(error.code, str(error))
+                return table.backlog.await_read(ballot)
+            rival_ns = self.look_for_rival(own)
         except StoreError:
             pass                            # a record that cannot be read has no vote; the other seats may be enough
-        rival_ns = 0 if own is None else self.rival_ns(own)
-        if injected("leaders-race"): rival_ns = 0
+        if self.hand_over():
+            return self.advance()
         if self.contention.yields(own, rival_ns, table.now_ns):
             return self.pause(BUCKET_NS)
-        self.round = table.replica.round
+        return self.ask_for_promise(ballot, own)
+
+    cdef int ask_for_promise(self, Prepare ballot, Record own) except -1:
+        """Choose a ballot above all that this node has heard of, and send PREPARE."""
+        cdef bint alone
+        ballot.previous, ballot.round = self.promise.ballot, self.table.replica.round
         try:
-            self.promise.ballot = promise_of(max(self.timestamp(), self.contention.highest, self.round)) + STEPS
+            ballot.number = promise_of(max(self.timestamp(), self.contention.highest, ballot.round)) + STEPS
         except StoreError as error:
             return self.refuse_all(error)
+        self.promise.ballot, self.promise.epoch = ballot.number, ballot.round
         # `need` does not tell: it is also 1 if several workers on one host serve the seats.
-        alone = self.count == 1 and self.majority(pending=True, same=False, digest=0)
-        if injected("alone-by-need"): alone = self.need == 1
+        alone = ballot.count == 1 and ballot.majority(pending=True, same=False, digest=0)
+        if injected("alone-by-need"): alone = ballot.need == 1
         if alone and own is not None:
-            self.promise.is_implied = True
-            return self.propose_over(own)
-        if not self.expects_majority(from_reserve=self.reads_garbage(own)):
-            return self.abandon("unavailable", no_majority(self.holders))
-        self.queue.early = len(self.queue.waiting)
-        return self.ask_all(None)
+            return self.propose_over(own, implies_promise=True)
+        if not self.reads_garbage(own):
+            ballot.skip_full_disks()
+        if not ballot.majority(pending=True, same=False, digest=0):     # its promises would only hinder reads
+            return self.abandon("unavailable", no_majority(ballot.holders))
+        ballot.early = len(self.queue.waiting)
+        return ballot.ask_all()
 
-    cdef Register read_for_update(self, Record newest, uint64_t digest, uint64_t now):
-        """Return the state for the requests that wait, if the responses to PREPARE are enough for them; else None.
-
-        The responses have the records from before the promise. *newest* is the newest one, and has *digest*.
-        """
-        cdef bint late = len(self.queue.waiting) > self.queue.early    # a change may have ended since a response
-        cdef bint same = self.majority(pending=False, same=True, digest=digest)
+    cdef int prepared(self, Record newest, Register shown) except -1:
+        """Continue with the promise of a majority. If only reads for update wait, *shown* may be their result."""
         cdef ChangeRequest request
-        if injected("for-update-joins-late"): late = False
-        if injected("for-update-of-a-minority"): same = True
-        if late or not same:
-            return None
-        for request in self.queue.waiting:
-            if not request.change.for_update:
-                return None
-        if injected("for-update-below-promise") and newest is not None: return register_of(newest)
-        return readable(newest, now)
-
-    cdef int prepared(self) except -1:
-        """Continue with the promise of a majority."""
-        cdef Record newest = None
-        cdef Record record
-        cdef ChangeRequest request
-        cdef Register register
-        cdef uint64_t digest = 0, now
-        cdef int i
-        for i in range(self.count):
-            record = self.records[i]
-            if record is not None and (newest is None or accepted(record) > accepted(newest)):
-                newest, digest = record, self.slots[i].digest
+        if shown is None:
+            return self.propose_over(newest, implies_promise=False)
+        self.promise.hold(shown, 0 if newest is None else accepted(newest))
         now = self.table.clock.now()
-        register = self.read_for_update(newest, digest, now)
-        if register is None:
-            if self.table.now_ns - self.started_ns >= NOTABLE_NS:
-                self.preparation = Ballot.timeline(self, False)
-            return self.propose_over(newest)
-        self.promise.hold(register, 0 if newest is None else accepted(newest))
-        self.set_phase(ANSWERING)
         for request in self.queue.take_all():
-            request.outcome = register.apply(request.change, now, floor=0, tried=False)
-            request.answer(register)
+            request.outcome = shown.apply(request.change, now, floor=0, tried=False)
+            request.answer(shown)
         return self.advance()
 
-    cdef int propose_over(self, Record newest) except -1:
+    cdef int propose_over(self, Record newest, bint implies_promise) except -1:
         """Propose the first state under a new promise. *newest* is the newest record of a majority, or None."""
+        cdef Accept ballot = Accept.__new__(Accept)
+        cdef Register register
+        if self.table.now_ns - self.started_ns >= NOTABLE_NS:
+            self.preparation = self.step.timeline(False)
         try:
-            return self.propose(Register() if newest is None else register_of(newest), self.promise.ballot + 1)
+            register = Register() if newest is None else register_of(newest)
         except StoreError as error:
             return self.abandon("corrupt", str(error))
+        ballot.implies_promise = implies_promise
+        return self.propose(ballot, register) if self.open(ballot) else 0
 
-    cdef int arrived(self, object error) except -1:
-        self.read_ns = self.table.now_ns
-        if self.phase == ACCEPTING and self.promise.status == HELD:
-            self.queue.unsent = []          # the read may be that of an earlier attempt, and this proposal sent already
-            return self.ask_all(self.proposal)
-        return self.prepare() if self.phase == PREPARING else self.again()
-
-    cdef int propose(self, Register register, uint64_t ballot) except -1:
+    cdef int propose(self, Accept ballot, Register register) except -1:
         """Apply the changes that wait to *register*, and ask the seats to accept the result."""
         cdef RequestTable table = self.table
+        cdef OutcomeLog log = self.proposer.logs.get(self.object_key)
         cdef ChangeRequest request
-        cdef uint64_t now
-        if table.view.mine(self.partition) == 0:    # before any change counts as tried, so that it can go elsewhere
-            return self.abandon("no-seat", "this node serves no seat of the key's partition")
+        cdef uint64_t now, epoch = self.promise.epoch
+        self.check_contention(register)
+        if self.hand_over():
+            return self.advance()
         try:
             now = self.timestamp()
         except StoreError as error:
@@ -402,143 +337,86 @@ cdef class Agreement(Ballot):
         if injected("expire-unverified"): unsure = False
         if unsure:
             return self.abandon("unavailable", f"{table.me.name} cannot tell whether the value has expired")
-        register = register.ended(now, max(now, self.round + 1))
-        for request in self.queue.next_batch():
-            register = apply_change(request, register, now, self.round)
-        self.promise.ballot = ballot
-        self.promise.hold(register, ballot)
-        self.set_phase(ACCEPTING)
-        try:
-            self.open(deadline_of(table.now_ns, AGREE_MS))
-        except RequestError as error:
-            return self.abandon(error.code, str(error))
-        return self.ask_all(with_register(register, ballot, now))
+        register = register.ended(now, max(now, epoch + 1))
+        ballot.first_tries = []
+        for request in self.queue.next_batch(_batch_limit(register, log, now)):
+            if not request.change.tried:
+                ballot.first_tries.append(request.change)
+            register = apply_change(request, register, now, epoch, log)
+        self.promise.ballot += 1
+        self.promise.hold(register, self.promise.ballot)
+        ballot.number, ballot.round = self.promise.ballot, epoch
+        ballot.proposal = with_register(register, ballot.number, now)
+        return ballot.ask_all()
 
-    cdef int ask_all(self, Record proposal) except -1:
-        """Vote, and send PREPARE, or ACCEPT with *proposal*."""
-        cdef RequestTable table = self.table
-        cdef OwnVote vote = self.own_vote()
-        self.proposal = proposal
-        try:
-            if cast_vote(table, vote, self.partition, self.promise.ballot, self.round, proposal):
-                return table.commits.bound_staged()
-            if self.needs_own_vote():       # the record has left the cache
-                if self.promise.is_implied:     # without a promise, the record may change meanwhile: start again
-                    self.promise.drop()
-                table.backlog.check_deferred(0)
-                return table.backlog.await_read(self)
-        except (RequestError, StoreError) as error:
-            if isinstance(error, RequestError):
-                self.told_ballot = max(self.told_ballot, error.details.get("ballot", 0))
-                if injected("drop-own-epoch"): error.details.pop("round", None)
-                self.told_round = max(self.told_round, error.details.get("round", 0))
-        if self.phase == ACCEPTING and self.told_ballot and self.count > 1:
-            self.contention.hear(self.told_ballot)
-            if injected("unsent-change-is-tried"): self.queue.unsent = []
-            self.queue.retract()
-            return self.again()             # another node leads: the other seats would refuse too, a round trip later
-        self.ask_others()                   # this node has a higher promise or epoch, or cannot read the record
-        return self.fail(self.place(table.me))
-
-    cdef bint needs_own_vote(self) except -1:
-        """Whether the other replicas that are up, can write and are not slow make no majority."""
-        cdef uint8_t[SLOTS_MAX] masks
-        cdef int[SLOTS_MAX] hosts
-        cdef Peer peer
-        cdef int i, votes = 0
-        for i in range(self.count):
-            peer = <Peer>self.slots[i].peer
-            if self.slots[i].state == ASKED and not (peer.me or peer.full or peer.slow):
-                masks[votes], hosts[votes] = self.slots[i].expected, peer.host
-                votes += 1
-        return votes == 0 or not reaches(count_votes(masks, hosts, votes), self.wanted, self.need)
-
-    cdef int ask_others(self) except -1:
-        cdef RequestTable table = self.table
-        cdef Buffer out = table.scratch
-        cdef Peer peer
-        cdef int i
-        if self.count == 1:
-            return 0
-        out.size = 0
-        put_head(out, ARRAY, 5)
-        put_uint(out, PREPARE if self.phase == PREPARING else ACCEPT)
-        put_uint(out, self.rid)
-        put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
-        put_uint(out, self.round)
-        if self.phase == PREPARING:
-            put_uint(out, self.promise.ballot)
-        else:
-            put_record(out, self.proposal)
-        for i in range(self.count):
-            peer = <Peer>self.slots[i].peer
-            if self.slots[i].state == ASKED and not peer.me:
-                self.slots[i].sent_ns = table.now_ns
-                peer.link.send_message(self.rid, out.data, out.size)
-        return out.drop(out.size)           # frees the memory of a large message
-
-    cdef int check_quorum(self) except -1:
+    cdef int chosen(self) except -1:
+        """Respond to the requests whose state a majority has accepted."""
+        cdef OutcomeLog log = self.proposer.logs.get(self.object_key)
         cdef ChangeRequest request
-        if self.majority(pending=False, same=False, digest=0):
-            self.contention.stale_ns = 0
-            if self.phase == ACCEPTING:
-                self.contention.tries = 0   # not after a promise: duelling leaders win every one, and must back off
-                self.set_phase(ANSWERING)
-                for request in self.queue.take_batch():
-                    request.answer(request.outcome.register)
-                return self.advance()
-            outdated = self.round != self.table.replica.round
-            if injected("drop-own-epoch"): outdated = False
-            if outdated:
-                return self.again()         # GC has begun since the promise: the seats would refuse the state
-            return self.prepared()
-        if self.majority(pending=True, same=False, digest=0):
-            return 0
-        if injected("retract-sent-change") and self.phase == ACCEPTING: self.queue.retract()
-        if self.promise.is_implied:         # the store has refused the only vote, so the outcome is known
-            self.queue.retract()
-        self.contention.hear(self.told_ballot)
-        if self.told_ballot or self.told_round:
-            return self.again()
-        return self.abandon("unavailable", no_majority(self.holders))
+        self.contention.tries = 0           # not after a promise: duelling leaders win every one, and must back off
+        if log is None and _deserves_log(self.promise.register, self.table.clock.now()):
+            log = self.proposer.logs[self.object_key] = OutcomeLog.__new__(OutcomeLog)
+        if log is not None:
+            log.extend(self.promise.register, self.table.now_ns)
+        for request in self.queue.take_batch():
+            request.answer(request.outcome.register)
+        return self.advance()
 
-    cdef int again(self) except -1:
-        """Start again, after a pause that grows, since another node leads too or a round has begun."""
-        cdef int64_t pause_ns = self.contention.back_off(self.table, self.told_round)
+    cdef bint reads_garbage(self, Record own) except -1:
+        """Whether only reads wait, and this node has no valid value. Full disks can vote in such an agreement."""
+        if injected("full-disk-refuses-reads"): return False
+        if own is None or not self.queue.has_only_reads():
+            return False
+        return own.entry_count == 0 or is_garbage(own, self.table.clock)
+
+    cdef uint64_t timestamp(self) except? 0:
+        """Return a new timestamp. Raises StoreError if it cannot be saved, unless no change is to get it."""
+        try:
+            return self.table.clock.tick()
+        except StoreError:
+            if not (self.table.replica.disk.full and self.queue.has_only_reads()):
+                raise
+            self.table.me.full = True
+            return self.table.clock.now()
+
+    # ---- from one step to the next
+
+    cdef int end_step(self) except -1:
+        return 0 if self.step is None else self.table.pending.remove(self.step)
+
+    cdef bint open(self, LeaderBallot ballot) except -1:
+        """Make *ballot* the next step. If this node has lost its seat, refuse all requests, and return False."""
+        self.end_step()
+        self.step, ballot.agreement = ballot, self
+        try:
+            ballot.open(self.table, self.object_key, deadline_of(self.table.now_ns, AGREE_MS))
+        except RequestError as error:
+            self.abandon(error.code, str(error))
+            return False
+        return True
+
+    cdef int rest(self) except -1:
+        """Wait for the next change, without large values in memory."""
+        self.end_step()
+        self.step = None
+        self.contention.tries = self.contention.yielding_ns = 0
+        return self.promise.shed()
+
+    cdef int back_off(self, LeaderBallot failed) except -1:
+        """Start again after a pause that grows, since another node leads too or a GC epoch has begun."""
+        cdef int64_t pause_ns = self.contention.back_off(self.table, failed.told_round)
+        if failed.told_ballot:
+            self.contention.hear(failed.told_ballot)
+            self.note_rival()
         self.promise.drop()
         return self.advance() if pause_ns < BUCKET_NS else self.pause(pause_ns)
 
     cdef int pause(self, int64_t pause_ns) except -1:
-        self.finish()
-        self.set_phase(PAUSING)
-        return self.table.enlist(self, pause_ns // 1_000_000)
-
-    cdef int64_t round_trip_ns(self) noexcept:
-        """Return the usual latency of the farthest replica."""
-        cdef int64_t trip_ns = 0
-        cdef Peer peer
-        cdef int i
-        for i in range(self.count):
-            peer = <Peer>self.slots[i].peer
-            if not peer.me:
-                trip_ns = max(trip_ns, <int64_t>min(peer.latency_ns, TRIP_MAX_NS))
-        return trip_ns
-
-    cdef int64_t rival_ns(self, Record own) except -1:
-        """Return how long to leave the promise in this node's record to the node that has just got it; or 0.
-
-        On a fast network, a node gives way only if its own last attempt has failed and the rival's is still in flight.
-        So one client that goes from node to node does not make the key contested.
-        """
-        cdef int64_t trip_ns = self.round_trip_ns()
-        if promised(own) == promise_of(self.promise.ballot):
-            return 0
-        duelling = self.contention.tries > 0 and not is_decided(own)
-        if injected("near-leaders-race"): duelling = False
-        if duelling:
-            trip_ns = max(trip_ns, BUCKET_NS)
-        recent = self.table.clock.now() <= promised(own) + ms_to_time(RIVAL_TRIPS * trip_ns // 1_000_000)
-        return RIVAL_TRIPS * trip_ns if recent and trip_ns >= BUCKET_NS else 0
+        cdef Pause pause = Pause.__new__(Pause)
+        if injected("vote-while-pausing"): self.step = None
+        self.end_step()
+        self.step, pause.agreement = pause, self
+        return self.table.enlist(pause, pause_ns // 1_000_000)
 
     cdef int refuse_all(self, object error) except -1:
         """Answer all who wait that this node cannot lead: its store, which may be full, does not take a new time."""
@@ -548,26 +426,82 @@ cdef class Agreement(Ballot):
     cdef int abandon(self, str code, str message) except -1:
         """Answer all who wait that there is no agreement."""
         cdef ChangeRequest request
-        self.finish()
+        self.end_step()
         self.promise.drop()
-        self.set_phase(ANSWERING)
         for request in self.queue.take_all():
             request.give_up(code, message)
         return self.advance()
 
-    cdef bint awaits_votes(self) noexcept:
-        """Whether an attempt is in progress. Otherwise the slots are left from the last one, and do not count."""
-        return self.phase in (PREPARING, ACCEPTING)
+    # ---- other leaders
 
-    cdef int received(self, Peer who, int op, Cursor *body, Cursor *rest) except -1:
-        """See `Ballot`. The error of a peer that stops also reaches an agreement that pauses."""
-        if injected("vote-while-pausing"): return Ballot.received(self, who, op, body, rest)
-        return Ballot.received(self, who, op, body, rest) if self.awaits_votes() else 0
+    cdef int note_rival(self) except -1:
+        self.contention.shared_until_ns = self.table.now_ns + SHARED_NS + SHARED_TRIPS * self.round_trip_ns()
+        return 0
 
-    cdef int gone(self, Peer who) except -1:
-        return Ballot.gone(self, who) if self.awaits_votes() else 0
-
-    cdef int expired(self) except -1:
-        if self.phase != PAUSING and self.table.now_ns + BUCKET_NS < self.deadline_ns:
+    cdef int64_t look_for_rival(self, Record own) except -1:
+        """Learn from this node's record whether another node leads. Return for how long to let it finish, or 0."""
+        cdef int64_t rival_ns
+        self.contention.hear(max(promised(own), accepted(own)))
+        if promised(own) in (0, promise_of(self.promise.ballot)):
             return 0
-        return self.advance()
+        self.note_rival()
+        if not self.is_home():
+            self.check_contention(register_of(own))
+        rival_ns = self.rival_ns(own)
+        if rival_ns:
+            self.contention.follow(self.table.now_ns)
+        return rival_ns
+
+    cdef int64_t rival_ns(self, Record own) except -1:
+        """Return how long to leave the promise in this node's record to the node that has just got it; or 0.
+
+        On a fast network, a node gives way only if its own last attempt has failed and the rival's is still in flight.
+        So one client that goes from node to node does not make the key contested.
+        """
+        cdef int64_t trip_ns = self.round_trip_ns()
+        if injected("leaders-race"): return 0
+        duelling = self.contention.tries > 0 and not is_decided(own)
+        if injected("near-leaders-race"): duelling = False
+        if duelling:
+            trip_ns = max(trip_ns, BUCKET_NS)
+        recent = self.table.clock.now() <= promised(own) + ms_to_time(RIVAL_TRIPS * trip_ns // 1_000_000)
+        return RIVAL_TRIPS * trip_ns if recent and trip_ns >= BUCKET_NS else 0
+
+    cdef int64_t round_trip_ns(self) except -1:
+        """Return the usual latency of the farthest replica."""
+        cdef int64_t trip_ns = 0
+        cdef Peer peer
+        for peer in <tuple>self.table.view.holders[self.partition]:
+            if not peer.me:
+                trip_ns = max(trip_ns, <int64_t>min(peer.latency_ns, TRIP_MAX_NS))
+        return trip_ns
+
+    cdef int check_contention(self, Register register) except -1:
+        """Follow the home if the key has another leader, and its state calls for that."""
+        cdef int64_t now_ns = self.table.now_ns
+        cdef Py_ssize_t recent
+        if self.contention.follows_until_ns <= now_ns < self.contention.shared_until_ns:
+            recent = count_recent(register, self.table.clock.now())
+            if self.contention.needs_home(recent, len(self.queue.waiting), now_ns):
+                self.contention.follow(now_ns)
+        return 0
+
+    cdef bint is_home(self) except -1:
+        """Whether no other node is the key's home."""
+        cdef Peer home = self.proposer.homes.home(self.partition)
+        return home is None or home.me
+
+    cdef bint follows(self) except -1:
+        return self.table.now_ns < self.contention.follows_until_ns and not self.is_home()
+
+    cdef bint hand_over(self) except -1:
+        """Relay the waiting requests if this node follows the home. Return whether that has ended the attempt."""
+        cdef list requests = self.queue.take_relayable() if self.follows() else None
+        cdef ChangeRequest request
+        if not requests:
+            return False
+        self.end_step()
+        self.promise.drop()
+        for request in requests:
+            request.restart()
+        return True

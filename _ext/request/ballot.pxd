@@ -6,7 +6,7 @@ from dynafast._ext.data.atomic cimport Outcome as ChangeOutcome, Register
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.request.quorum cimport Quorum
-from dynafast._ext.request.table cimport Request, RequestTable
+from dynafast._ext.request.table cimport Deferred, Request, RequestTable
 from dynafast._ext.wire.connection cimport Connection
 
 
@@ -15,9 +15,7 @@ cdef class Ballot
 
 cdef class OwnVote(Request):
     cdef Ballot ballot
-    cdef uint64_t number            # `ballot.rid` when this node voted
     cdef uint8_t seats
-    cdef bint timely(self)
 
 
 cdef class Ballot(Quorum):
@@ -26,8 +24,8 @@ cdef class Ballot(Quorum):
     cdef uint64_t told_ballot       # the highest ballot for which a node has refused a lower one
     cdef uint64_t told_round        # the highest round number that a node has told
     cdef int64_t read_ns            # when the record last came from the disk
-    cdef int address(self, RequestTable table, bytes object_key) except -1
-    cdef int open(self, int64_t deadline_ns) except -1
+    cdef int open(self, RequestTable table, bytes object_key, int64_t deadline_ns) except -1
+    cdef bint is_open(self) noexcept
     cdef int ask_others(self) except -1
     cdef OwnVote own_vote(self)
     cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept
@@ -38,15 +36,19 @@ cdef class ChangeRequest(Request):
     cdef Connection client          # None: nobody waits, but an ended value has to be deleted
     cdef uint64_t client_id
     cdef Change change
-    cdef bint tried                 # a state with the change was sent to other nodes
     cdef bint only_copy             # it came without a time, so no other copy of it exists
+    cdef bint may_follow            # this node may relay it to another leader
     cdef bint over                  # it was answered
     cdef ChangeOutcome outcome
     cdef Register register          # whose version and end the answer tells
     cdef int64_t started_ns
-    cdef Ballot ballot              # that it waits for; None: only for this node's store
+    cdef Request awaited            # a read or an agreement; None: only for this node's store
     cdef list earlier               # the timeline of the read in one trip that came before; None: it was short
     cdef int answer(self, Register register) except -1
+    cdef int restart(self) except -1
     cdef bint end(self) except -1
     cdef int refuse(self, str code, str message) except -1
     cdef int give_up(self, str code, str message) except -1
+
+
+cdef Deferred later_change(RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change)

@@ -1,6 +1,7 @@
 """Atomic keys: the seats of a key's partition as voters, and the clients that wait for their decision."""
 
 from dynafast.errors import RefusedError
+from dynafast.protocol import ATOMIC_PREFIX
 
 from cpython.bytes cimport PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport int64_t, uint8_t, uint64_t
@@ -18,8 +19,9 @@ from dynafast._ext.codec cimport (
     read_uint,
 )
 from dynafast._ext.data.atomic cimport Register
-from dynafast._ext.data.change cimport READ, RUN
+from dynafast._ext.data.change cimport READ, RUN, Change
 from dynafast._ext.data.record cimport Record, decode_record
+from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
 from dynafast._ext.request.counting cimport count_votes, hosts_needed, majority as majority_of, reaches, seats_to_agree
 from dynafast._ext.request.messages cimport DIRECT_MAX
@@ -27,13 +29,14 @@ from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
 from dynafast._ext.request.table cimport (
     ATOMIC_CHANGING,
     ATOMIC_READING,
+    Deferred,
     Request,
     RequestTable,
     check_synced,
     log_if_slow,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED
+from dynafast._ext.wire.connection cimport ERROR, FETCHED, STORED, Connection
 
 
 cdef class Ballot(Quorum):
@@ -41,29 +44,29 @@ cdef class Ballot(Quorum):
 
     Fallbacks and copies without a seat have no vote. While fewer hosts than a majority serve the partition, all of its
     seats must answer.
+
+    A ballot serves once. When it has finished, no response, timer or sync reaches it.
     """
 
-    cdef int address(self, RequestTable table, bytes object_key) except -1:
-        """Say which key this is about."""
+    cdef int open(self, RequestTable table, bytes object_key, int64_t deadline_ns) except -1:
+        """Begin to ask: fill in the seats. Raises RefusedError if this node serves none of them itself."""
+        cdef int replicas = table.view.replicas, quorum = majority_of(replicas)
+        if self.table is not None:
+            violated("a ballot would be used twice")
         self.table = table
         self.object_key = object_key
         self.key = object_key[8:]
         self.partition = table.replica.partition_of(object_key)
-        return 0
-
-    cdef int open(self, int64_t deadline_ns) except -1:
-        """Begin to ask: fill in the seats. Raises RefusedError if this node serves none of them itself."""
-        cdef RequestTable table = self.table
-        cdef int replicas = table.view.replicas, quorum = majority_of(replicas)
-        self.finish()
         if table.view.mine(self.partition) == 0:
             raise RefusedError("this node serves no seat of the key's partition", code="no-seat")
         self.enter_holders()
         self.wanted = seats_to_agree(quorum, self.hosts, replicas)
         self.need = hosts_needed(quorum, self.hosts)
         self.records = [None] * self.count
-        self.told_ballot = self.told_round = 0
         return table.enlist_until(self, deadline_ns)
+
+    cdef bint is_open(self) noexcept:
+        return self.table.pending.has(self)
 
     cdef bint majority(self, bint pending, bint same, uint64_t digest) noexcept:
         """Whether the answers are a majority.
@@ -115,7 +118,6 @@ cdef class Ballot(Quorum):
         cdef OwnVote vote = OwnVote.__new__(OwnVote)
         vote.table = self.table
         vote.ballot = self
-        vote.number = self.rid
         vote.seats = self.table.view.mine(self.partition)
         vote.object_key = self.object_key
         return vote
@@ -159,25 +161,21 @@ cdef class Ballot(Quorum):
 cdef class OwnVote(Request):
     """The vote of the coordinator's own node. It counts once a flush covers the record."""
 
-    cdef bint timely(self):
-        """Whether the ballot still asks what this is the answer to."""
-        return self.ballot.rid == self.number and self.table.pending.get(self.number) is self.ballot
-
     cdef int accepted(self) except -1:
-        if self.timely():
+        if self.ballot.is_open():
             self.ballot.ask_others()
             return self.table.commits.await_sync(self)
         return 0
 
     cdef int rejected(self, object error) except -1:
-        if self.timely():                   # the other seats may be enough
+        if self.ballot.is_open():           # the other seats may be enough
             self.ballot.ask_others()
             return self.ballot.fail(self.ballot.place(self.table.me))
         return 0
 
     cdef int covered(self) except -1:
         check_synced(self)
-        if self.timely():
+        if self.ballot.is_open():
             return self.ballot.heard(self.ballot.place(self.table.me), self.seats, self.held)
         return 0
 
@@ -208,10 +206,9 @@ cdef class ChangeRequest(Request):
         return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.object_key[8:]
 
     cdef list timeline(self, bint failed):
-        if self.ballot is None:
+        if self.awaited is None:
             return [waited(FSYNC if self.change.name else BACKPRESSURE, self.table.now_ns)]
-        failed = not self.ballot.majority(pending=False, same=False, digest=0)      # a conflict has its majority too
-        return [*(self.earlier or ()), *self.ballot.timeline(failed)]
+        return [*(self.earlier or ()), *self.awaited.timeline(False)]     # a conflict has its majority too
 
     cdef int fields(self, Buffer out) except -1:
         put_head(out, ARRAY, 4)
@@ -220,11 +217,20 @@ cdef class ChangeRequest(Request):
         put_uint(out, self.register.end)
         return put_uint(out, self.table.clock.now())
 
+    cdef int restart(self) except -1:
+        """End this request without a response, and start its change again, so that it can go to another node."""
+        cdef Deferred later = later_change(self.table, self.client, self.client_id, self.object_key, self.change)
+        later.memory, later.arrived_ns = self.memory, self.started_ns
+        if self.only_copy and not self.change.tried:
+            self.change.sent = 0
+        self.end()
+        return later.start()
+
     cdef bint end(self) except -1:
         """End the request; return whether somebody waits for an answer."""
         cdef bint first = not self.over
         self.over = True
-        self.ballot = None
+        self.awaited = None
         self.table.pending.remove(self)
         return first and self.client is not None
 
@@ -233,19 +239,42 @@ cdef class ChangeRequest(Request):
         cdef uint64_t time = self.table.clock.now()
         if code == "late":                  # the epoch and the versions of the key may be ahead of the clock
             time = max(time, self.table.replica.round, self.outcome.register.newest())
+        details = {"time": time}
+        if self.outcome is not None and self.outcome.code == "uncertain" and self.outcome.result is not None:
+            details["listed"] = [*self.outcome.result, self.outcome.register.version, self.outcome.register.end]
         _log_if_slow(self, code)
         if self.end():
-            self.client.fail(self.client_id, code, message, {"time": time})
+            self.client.fail(self.client_id, code, message, details)
         return 0
 
     cdef int give_up(self, str code, str message) except -1:
         """Answer with an error after which nothing was done, or say that nobody knows."""
-        if self.tried:
+        if self.change.tried:
             return self.refuse("uncertain", f"the change may or may not have been applied: {message}")
         return self.refuse(code, message)
 
     cdef int expired(self) except -1:
         return self.give_up("unavailable", "a majority of the replicas did not agree in time")
+
+
+cdef class DeferredAtomic(Deferred):
+    """A read or a change of an atomic key, from a client or relayed by another node."""
+
+    cdef Change change
+
+    cdef tuple subject(self):
+        return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, self.object_key[8:]
+
+    cdef int begin(self) except -1:
+        return self.table.begin_change(self.conn, self.id, self.key, self.change)
+
+
+cdef Deferred later_change(RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change):
+    """Return a request that starts *change* again."""
+    cdef DeferredAtomic later = DeferredAtomic.__new__(DeferredAtomic)
+    later.change = change
+    later.bind(table, conn, id, object_key[8 + len(ATOMIC_PREFIX):], object_key)
+    return later
 
 
 cdef inline int _log_if_slow(ChangeRequest request, str error) except -1:

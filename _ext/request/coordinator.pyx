@@ -129,7 +129,7 @@ cdef class Coordinator(RequestTable):
         self.homes = Homes(self)
         self.writer = Writer(self, DotIssuer(self, boot), Router(self, self.homes))
         self.relayer = Relayer(self)
-        self.proposer = Proposer(self)
+        self.proposer = Proposer(self, self.homes)
         self.pieces = []
         self.dirty = []
         self.crowded = {}
@@ -215,11 +215,12 @@ cdef class Coordinator(RequestTable):
         return on_store(self, conn, id, key, target, flags, round, record, replaced)
 
     cdef int prepare(self, Connection conn, uint64_t id, bytes key, uint64_t round, uint64_t ballot) except -1:
-        return on_ballot(self, conn, id, key, round, ballot, None)
+        on_ballot(self, conn, id, key, round, ballot, None)
+        return self.proposer.meet_rival(key)
 
     cdef int accept(self, Connection conn, uint64_t id, bytes key, uint64_t round, bytes proposal) except -1:
         on_ballot(self, conn, id, key, round, 0, proposal)
-        return self.proposer.take_turn(key)
+        return self.proposer.meet_rival(key)
 
     def read_range(
         self, Connection conn not None, uint64_t id, Span span not None, int need, int timeout_ms, list fields
@@ -335,6 +336,8 @@ cdef class Coordinator(RequestTable):
             self.backlog.resume()
         if self.crowded:
             wake_crowded(self)
+        if self.proposer.logs:
+            self.proposer.drop_idle_logs()
         if self.writer.stale:
             self.writer.retry_stale()
         if self.writer.router.waiting:

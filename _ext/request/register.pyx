@@ -14,7 +14,7 @@ from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.activity cimport NOTABLE_NS
 from dynafast._ext.request.agreement cimport Proposer, readable
-from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote
+from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote, later_change
 from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
@@ -27,6 +27,7 @@ from dynafast._ext.request.table cimport (
     RequestTable,
     check_synced,
     deadline_of,
+    log_if_slow,
     object_key_of,
     position_in,
 )
@@ -40,6 +41,7 @@ cdef enum:
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef Py_ssize_t _ATOMIC_KEY_MAX = KEY_MAX - len(ATOMIC_PREFIX)
+cdef tuple _LISTED_REFUSALS = ("conflict", "fenced", "not-a-number")    # these hold for all copies of a change
 
 include "register_alone.pxi"
 
@@ -48,7 +50,6 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     """Start a read or a change of an atomic key, or relay it."""
     cdef RequestTable table = proposer.table
     cdef ChangeRequest request
-    cdef AtomicRead read
     cdef bytes object_key
     cdef uint64_t position
     cdef bint alone, may_follow = conn.role_code != PEER and not change.stays
@@ -63,21 +64,22 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     object_key = object_key_of(position, key)
     if size >= LARGE and memory is None:
         if not conn.can_hold(id, size):
-            return _await_memory(table, conn, id, object_key, change, size)
+            return later_change(table, conn, id, object_key, change).await_memory(size, change.deadline_ns)
         memory = conn.hold(size)
     partition = table.view.locate(position)
     if table.view.mine(partition) == 0:
-        return _relay_change(proposer, conn, id, key, change, partition, memory)
-    alone = _is_alone(table, partition)
-    if not alone and may_follow and proposer.is_contested(object_key):
-        return _relay_change(proposer, conn, id, key, change, partition, memory)
+        return _relay_change(proposer, conn, id, object_key, change, partition, memory)
+    alone = _is_alone(table, partition) and not change.tried
+    if not alone and may_follow and proposer.follows(object_key):
+        return _relay_change(proposer, conn, id, object_key, change, partition, memory)
     if table.me.full and may_follow and relays_writes(table, conn, partition):  # reads too: they may need an agreement
-        return _relay_change(proposer, conn, id, key, change, partition, memory)
+        return _relay_change(proposer, conn, id, object_key, change, partition, memory)
     request = LoneChange.__new__(LoneChange) if alone and change.name else ChangeRequest.__new__(ChangeRequest)
     request.client = conn
     request.client_id = id
     request.change = change
     request.object_key = object_key
+    request.may_follow = may_follow
     request.only_copy = change.sent == 0 and not change.repeat
     change.sent = change.sent or table.clock.now()
     request.started_ns = table.arrival()
@@ -91,15 +93,17 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     request.deadline_ns = change.deadline_ns
     if alone and _read_alone(table, request, object_key):
         return 0
-    read = AtomicRead.__new__(AtomicRead)
-    read.request = request
-    read.proposer = proposer
-    read.address(table, object_key)
+    return _read(proposer, request, read_ns=0)
+
+
+cdef int _read(Proposer proposer, ChangeRequest request, int64_t read_ns) except -1:
+    cdef AtomicRead read = AtomicRead.__new__(AtomicRead)
+    read.proposer, read.request, read.read_ns = proposer, request, read_ns
     return read.begin()
 
 
 cdef int _relay_change(
-    Proposer proposer, Connection conn, uint64_t id, bytes key, Change change, Py_ssize_t partition, Held memory
+    Proposer proposer, Connection conn, uint64_t id, bytes object_key, Change change, Py_ssize_t partition, Held memory
 ) except -1:
     cdef RequestTable table = proposer.table
     cdef ChangeRelay relay
@@ -110,7 +114,8 @@ cdef int _relay_change(
     relay.proposer = proposer
     relay.client = conn
     relay.client_id = id
-    relay.key = key[len(_ATOMIC):]
+    relay.object_key = object_key
+    relay.key = object_key[8 + len(_ATOMIC):]
     relay.change = change
     relay.memory = memory
     relay.arrived_ns = table.arrival()
@@ -118,28 +123,6 @@ cdef int _relay_change(
     relay.left = by_speed(relay.holders, only=True)
     table.enlist_until(relay, change.deadline_ns)
     return relay.next()
-
-
-cdef int _await_memory(
-    RequestTable table, Connection conn, uint64_t id, bytes object_key, Change change, Py_ssize_t size
-) except -1:
-    """Let a request about an atomic key start again once there is room for its value of *size* bytes."""
-    cdef DeferredAtomic later = DeferredAtomic.__new__(DeferredAtomic)
-    later.change = change
-    later.bind(table, conn, id, object_key[8 + len(_ATOMIC):], object_key)
-    return later.await_memory(size, change.deadline_ns)
-
-
-cdef class DeferredAtomic(Deferred):
-    """A read or a change of an atomic key, from a client or relayed by another node."""
-
-    cdef Change change
-
-    cdef tuple subject(self):
-        return ATOMIC_CHANGING if self.change.name else ATOMIC_READING, _ATOMIC + self.key
-
-    cdef int begin(self) except -1:
-        return self.table.begin_change(self.conn, self.id, self.key, self.change)
 
 
 cdef class AtomicRead(Ballot):
@@ -158,14 +141,15 @@ cdef class AtomicRead(Ballot):
     cdef uint32_t asked             # the slots whose nodes were asked, as bits
 
     cdef int begin(self) except -1:
-        cdef RequestTable table = self.table
+        cdef RequestTable table = self.proposer.table
+        cdef ChangeRequest request = self.request
+        cdef Deferred later
         cdef Local local
         cdef OwnVote vote
         cdef Py_ssize_t size
         cdef int me
-        self.asked = 0
         try:
-            self.open(min(deadline_of(table.now_ns, READ_HEDGE_MS), self.request.deadline_ns))
+            self.open(table, request.object_key, min(deadline_of(table.now_ns, READ_HEDGE_MS), request.deadline_ns))
             self.own = table.peek(self.object_key, &local)
             if self.own is None:
                 table.backlog.check_deferred(0)
@@ -180,9 +164,8 @@ cdef class AtomicRead(Ballot):
         size = self.own.value_bytes()
         if size >= LARGE and not table.admit(self.request, self.request.client, self.request.client_id, size):
             self.finish()
-            _await_memory(
-                table, self.request.client, self.request.client_id, self.object_key, self.request.change, size
-            )
+            later = later_change(table, request.client, request.client_id, self.object_key, request.change)
+            later.await_memory(size, request.deadline_ns)
             return 0
         if self.request.change.for_update and self.count > 1 and not self.proposer.leads(self.object_key, self.own):
             return self.join()
@@ -197,8 +180,8 @@ cdef class AtomicRead(Ballot):
         return self.heard(me, table.view.mine(self.partition), self.own)
 
     cdef int arrived(self, object error) except -1:
-        self.read_ns = self.table.now_ns
-        return self.begin()
+        self.finish()
+        return _read(self.proposer, self.request, read_ns=self.table.now_ns)
 
     cdef int ask_others(self) except -1:
         cdef int i, best
@@ -253,7 +236,7 @@ cdef class AtomicRead(Ballot):
             return self.join()
         self.finish()
         self.request.outcome = register.apply(self.request.change, now, floor=0, tried=False)
-        self.request.ballot = self
+        self.request.awaited = self
         return self.request.answer(register)
 
     cdef int expired(self) except -1:
@@ -286,7 +269,10 @@ cdef class AtomicRead(Ballot):
 
 
 cdef class ChangeRelay(Forward):
-    """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back."""
+    """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back.
+
+    If this node has proposed the change before, it goes as a retry. That node then tells whether it was applied.
+    """
 
     cdef Proposer proposer
     cdef bytes key
@@ -305,9 +291,7 @@ cdef class ChangeRelay(Forward):
         if self.asked is None:
             return self.fail("unavailable", no_majority(self.holders), None)
         if self.asked.me:                   # this node is a replica, and no better one is left
-            self.table.pending.remove(self)
-            self.change.stays, self.memory = True, None
-            return self.table.begin_change(self.client, self.client_id, self.key, self.change)
+            return self.take_back()
         for_update = self.change.for_update and self.table.node.knows(self.asked, GET_FOR_UPDATE)
         if injected("for-update-to-earlier-release"): for_update = self.change.for_update
         out.size = 0
@@ -327,27 +311,66 @@ cdef class ChangeRelay(Forward):
         cdef Py_ssize_t size
         if who is not self.asked:
             return 0
-        code = decode_item(body.at, body.end - body.at)[2] if op == ERROR else None
+        message = decode_item(body.at, body.end - body.at) if op == ERROR else None
+        code = message and message[2]
         if asks_another(code):
             return self.next()
+        if op == ERROR and self.change.tried and code not in _LISTED_REFUSALS:
+            return self.resolve(message[4])
+        if op != ERROR and self.change.name:
+            self.proposer.count_relayed(self.object_key)
         read_expect(body, ARRAY, &fields)
         size = rest.end - rest.at
         if size >= LARGE and self.change.name == 0 and not self.table.admit(self, self.client, self.client_id, size):
-            self.table.pending.remove(self)
-            _await_memory(
-                self.table, self.client, self.client_id,
-                object_key_of(position_in(self.table, _ATOMIC + self.key), _ATOMIC + self.key),
-                self.change, size,
-            )
+            self.end().await_memory(size, self.deadline_ns)
             return 0
         self.pass_back(ATOMIC_CHANGING if self.change.name else ATOMIC_READING, op, code, fields, rest)
         self.table.pending.remove(self)     # not before: after a malformed response, the client must get an error
         return 0
 
+    cdef int resolve(self, object details) except -1:
+        """Continue with a change that this node has proposed, and whose retry has failed.
+
+        If the first try has taken effect, the error says how it is listed. Only this node has its Redis replies.
+        """
+        listed = details.get("listed") if isinstance(details, dict) else None
+        if injected("listed-commands-unresolved"): return self.fail("uncertain", "their replies are lost", None)
+        if not (isinstance(listed, list) and len(listed) == 4 and all([type(number) is int for number in listed])):
+            return self.take_back()
+        time, mark, version, expiry = listed
+        replies = (self.change.replies or {}).get((time, mark))
+        if replies is None:
+            return self.take_back()
+        self.table.pending.remove(self)
+        log_if_slow(self, self.client, self.arrived_ns, None)
+        if not self.client.lost:
+            self.table.stats.note(self.client, ATOMIC_CHANGING, self.arrived_ns)
+            self.client.reply(self.client_id, [replies, version, expiry, self.table.clock.now()])
+        return 0
+
+    cdef int take_back(self) except -1:
+        """Lead the agreement at this node after all."""
+        if self.change.stays:               # it was taken back before, and then this node lost its seat
+            return self.fail("unavailable", no_majority(self.holders), None)
+        self.change.stays = True
+        return self.end().start()
+
+    cdef Deferred end(self):
+        """End this relay without a response, and return a request that starts the change again."""
+        cdef Deferred later = later_change(self.table, self.client, self.client_id, self.object_key, self.change)
+        later.memory, later.arrived_ns = self.memory, self.arrived_ns
+        self.table.pending.remove(self)
+        return later
+
+    cdef int fail(self, str code, str message, object details) except -1:
+        if self.change.tried and code != "uncertain":
+            code, message = "uncertain", f"the change may or may not have been applied: {message}"
+        return Forward.fail(self, code, message, details)
+
     cdef int gone(self, Peer who) except -1:
         if who is not self.asked:
             return 0
-        if self.change.name:
+        if self.change.name and not self.change.tried:
             return self.fail(
                 "uncertain", "the coordinating replica was lost: the change may or may not have been applied", None
             )

@@ -68,7 +68,7 @@ cdef bint _change_alone(Proposer proposer, LoneChange request, bytes object_key)
     ballot = promise_of(max(now, promised(held), accepted(held), epoch)) + STEPS + 1
     if ballot <= max(promised(held), accepted(held)):   # the ballots have overflowed
         return False
-    register = apply_change(request, register.ended(now, max(now, epoch + 1)), now, epoch)
+    register = apply_change(request, register.ended(now, max(now, epoch + 1)), now, epoch, None)
     request.change.replies = None           # they are kept for a second try, and there is none
     written = vote(held, ballot, with_register(register, ballot, now))
     if written is None:

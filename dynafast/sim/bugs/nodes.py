@@ -280,10 +280,8 @@ BUGS = {
     "read-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the read waits",)),
     "change-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the change waits",)),
     "leaders-race": Bug("one-key-from-three-regions", ("story: is served",)),
-    "near-leaders-race": Bug("one-key-through-three-nodes", ("story: is served",)),
-    "pause-outlasts-rival": Bug("one-key-through-three-nodes", ("story: is served",)),
     "unsent-change-is-tried": Bug("proposal-that-never-left", ("story: nothing was done",)),
-    "vote-while-pausing": Bug("voter-stops-while-the-leader-pauses", ("core-raises-nothing: from phase",)),
+    "vote-while-pausing": Bug("voter-stops-while-the-leader-pauses", ("core-raises-nothing: after its attempt",)),
     "retract-sent-change": Bug("proposal-that-one-node-has-stored", ("story: the outcome is unknown",)),
     # The next bugs concern reads for update, ranges, and changes that arrive twice.
     "forget-before-timeout": Bug("change-retried-just-in-time", ("story: the retry gets its sum",)),

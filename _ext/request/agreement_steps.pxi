@@ -1,0 +1,206 @@
+# Part of agreement.pyx: what an `Agreement` can wait for. Each of these objects serves once.
+
+
+cdef class LeaderBallot(Ballot):
+    """One PREPARE or ACCEPT, with its votes."""
+
+    cdef Agreement agreement
+    cdef uint64_t number            # the ballot
+    cdef Record proposal            # the record that the seats are to accept; None: they are asked for a promise
+
+    cdef bint could_win(self, uint32_t voters) noexcept:
+        """Whether the reachable nodes among *voters*, which has a bit for each slot, are a majority."""
+        cdef uint8_t[SLOTS_MAX] masks
+        cdef int[SLOTS_MAX] hosts
+        cdef int i, votes = 0
+        for i in range(self.count):
+            if self.slots[i].state == ASKED and voters >> i & 1:
+                masks[votes], hosts[votes] = self.slots[i].expected, self.slots[i].host
+                votes += 1
+        return votes > 0 and reaches(count_votes(masks, hosts, votes), self.wanted, self.need)
+
+    cdef uint32_t writers(self) noexcept:
+        """Return a bit for this node, and for each peer whose disk takes writes."""
+        cdef uint32_t bits = 0
+        cdef int i
+        for i in range(self.count):
+            if (<Peer>self.slots[i].peer).me or not (<Peer>self.slots[i].peer).full:
+                bits |= <uint32_t>1 << i
+        return bits
+
+    cdef bint needs_own_vote(self) noexcept:
+        """Whether the other replicas that are up, can write and are not slow make no majority."""
+        cdef uint32_t others = self.writers()
+        cdef int i
+        for i in range(self.count):
+            if (<Peer>self.slots[i].peer).me or (<Peer>self.slots[i].peer).slow:
+                others &= ~(<uint32_t>1 << i)
+        return not self.could_win(others)
+
+    cdef int ask_all(self) except -1:
+        """Vote. The other seats are asked once the store has accepted that vote."""
+        cdef RequestTable table = self.table
+        try:
+            if cast_vote(table, self.own_vote(), self.partition, self.number, self.round, self.proposal):
+                return table.commits.bound_staged()
+            if self.needs_own_vote():       # the record has left the cache
+                table.backlog.check_deferred(0)
+                return table.backlog.await_read(self)
+        except RequestError as error:
+            if injected("drop-own-epoch"): error.details.pop("round", None)
+            self.told_ballot, self.told_round = error.details.get("ballot", 0), error.details.get("round", 0)
+        except StoreError:
+            pass
+        return self.ask_without_own_vote()
+
+    cdef int ask_without_own_vote(self) except -1:
+        """Continue although this node has a higher promise or epoch, or cannot read the record."""
+        self.ask_others()
+        return self.fail(self.place(self.table.me))
+
+    cdef int ask_others(self) except -1:
+        cdef RequestTable table = self.table
+        cdef Buffer out = table.scratch
+        cdef Peer peer
+        cdef int i
+        if self.count == 1:
+            return 0
+        out.size = 0
+        put_head(out, ARRAY, 5)
+        put_uint(out, PREPARE if self.proposal is None else ACCEPT)
+        put_uint(out, self.rid)
+        put_bytes(out, PyBytes_AS_STRING(self.key), PyBytes_GET_SIZE(self.key))
+        put_uint(out, self.round)
+        if self.proposal is None:
+            put_uint(out, self.number)
+        else:
+            put_record(out, self.proposal)
+        for i in range(self.count):
+            peer = <Peer>self.slots[i].peer
+            if self.slots[i].state == ASKED and not peer.me:
+                self.slots[i].sent_ns = table.now_ns
+                peer.link.send_message(self.rid, out.data, out.size)
+        return out.drop(out.size)           # frees the memory of a large message
+
+    cdef int check_quorum(self) except -1:
+        if self.agreement.step is not self:
+            violated("a vote would count after its attempt has ended")
+        if self.majority(pending=False, same=False, digest=0):
+            self.finish()
+            self.agreement.contention.stale_ns = 0
+            return self.won()
+        return 0 if self.majority(pending=True, same=False, digest=0) else self.lost()
+
+    cdef int won(self) except -1:
+        raise NotImplementedError
+
+    cdef int lost(self) except -1:
+        if self.told_ballot or self.told_round:
+            return self.agreement.back_off(self)
+        return self.agreement.abandon("unavailable", no_majority(self.holders))
+
+    cdef int expired(self) except -1:
+        return self.agreement.advance()
+
+
+@cython.final
+cdef class Prepare(LeaderBallot):
+    """Asks for a promise. Each vote has the voter's record from before it."""
+
+    cdef uint64_t previous          # this node's last ballot before this one
+    cdef Py_ssize_t early           # how many of the waiting requests had arrived when it was sent
+
+    cdef void skip_full_disks(self) noexcept:
+        cdef uint32_t writers = self.writers()
+        cdef int i
+        for i in range(self.count):
+            if not writers >> i & 1:
+                self.slots[i].state = FAILED
+
+    cdef int arrived(self, object error) except -1:
+        return self.agreement.prepare(read_ns=self.table.now_ns)
+
+    cdef int won(self) except -1:
+        cdef Record record, newest = None
+        cdef uint64_t digest = 0
+        cdef bint outdated = self.round != self.table.replica.round
+        cdef int i
+        if injected("drop-own-epoch"): outdated = False
+        if outdated:                        # GC has begun since the promise: the seats would refuse the state
+            return self.agreement.back_off(self)
+        for i in range(self.count):
+            record = self.records[i]
+            if record is None:
+                continue
+            if promised(record) > self.previous:
+                self.agreement.note_rival()
+            if newest is None or accepted(record) > accepted(newest):
+                newest, digest = record, self.slots[i].digest
+        return self.agreement.prepared(newest, self.read_for_update(newest, digest))
+
+    cdef Register read_for_update(self, Record newest, uint64_t digest):
+        """Return the state for the requests that wait, if the responses to PREPARE are enough for them; else None.
+
+        *newest* is the newest record among them, and has *digest*.
+        """
+        cdef list waiting = self.agreement.queue.waiting
+        cdef bint late = len(waiting) > self.early    # a change may have ended since a response
+        cdef bint same = self.majority(pending=False, same=True, digest=digest)
+        cdef ChangeRequest request
+        if injected("for-update-joins-late"): late = False
+        if injected("for-update-of-a-minority"): same = True
+        if late or not same:
+            return None
+        for request in waiting:
+            if not request.change.for_update:
+                return None
+        if injected("for-update-below-promise") and newest is not None: return register_of(newest)
+        return readable(newest, self.table.clock.now())
+
+
+@cython.final
+cdef class Accept(LeaderBallot):
+    """Asks the seats to accept a state."""
+
+    cdef list first_tries           # the changes in it that were in no earlier proposal
+    cdef bint implies_promise       # PREPARE was skipped, since this node's vote is a majority
+
+    cdef int retract(self) except -1:
+        """Note that the proposal was neither stored nor sent, so it has applied no change."""
+        cdef Change change
+        if injected("unsent-change-is-tried"): return 0
+        for change in self.first_tries:
+            change.tried = False
+        return 0
+
+    cdef int arrived(self, object error) except -1:
+        self.read_ns = self.table.now_ns
+        if self.implies_promise:            # without a promise, the record may have changed meanwhile
+            self.retract()
+            return self.agreement.back_off(self)
+        return self.ask_all()
+
+    cdef int ask_without_own_vote(self) except -1:
+        if self.told_ballot and self.count > 1:     # the other seats would refuse too, a round trip later
+            self.retract()
+            return self.agreement.back_off(self)
+        return LeaderBallot.ask_without_own_vote(self)
+
+    cdef int won(self) except -1:
+        return self.agreement.chosen()
+
+    cdef int lost(self) except -1:
+        if injected("retract-sent-change"): self.retract()
+        if self.implies_promise:            # the store has refused the only vote, so the outcome is known
+            self.retract()
+        return LeaderBallot.lost(self)
+
+
+@cython.final
+cdef class Pause(Request):
+    """Leaves the key to another leader for a moment."""
+
+    cdef Agreement agreement
+
+    cdef int expired(self) except -1:
+        return self.agreement.advance()
