@@ -16,12 +16,24 @@ from dynafast._ext.codec cimport Cursor
 from dynafast._ext.data.atomic cimport accepted
 from dynafast._ext.data.hints cimport node_id
 from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, look_up
-from dynafast._ext.data.record cimport SOON_MS, Local, gc_due, gone_at, load_stored, stored_bytes
+from dynafast._ext.data.record cimport (
+    RETRY_EXPIRING_MS,
+    RETRY_MS,
+    SOON_MS,
+    Local,
+    floor_of,
+    gc_due,
+    gone_at,
+    load_stored,
+    stored_bytes,
+    without_expired_values,
+)
 from dynafast._ext.data.records cimport COST_SIZE, NONE
 
 cdef enum:
     COST_MAX = 192                  # of one step, in records; a page of large values takes several steps
     REAPED_MAX = 16384              # remembered records of those that agreed rounds took away
+    MARKER_REVIEW_MS = 86_400_000   # how often the sweep looks at a rank marker
 
 HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = NOTHING, SAME, OTHER, HINT
 
@@ -42,6 +54,27 @@ cdef bint _is_expiry_step(bytes object_key, Record held, Record record) except -
     if not (held.dot_count and has_atomic_value(object_key, held)):
         return False
     return accepted(record) == accepted(held) or not has_atomic_value(object_key, record)
+
+
+cdef inline bint _is_marker(Record record, uint64_t now) noexcept:
+    """Whether a record has no value left, but must stay for long, because a wrong clock has ranked it in the future."""
+    return record.expiry() <= now and record.top_stamp() > now + ms_to_time(RETRY_MS)
+
+
+cdef uint64_t _next_review(Record marker, uint64_t now) noexcept:
+    """Return when to look at a marker again. Each write of its key adds an index item, and a review merges them."""
+    cdef uint64_t period = ms_to_time(MARKER_REVIEW_MS)
+    return min(marker.top_stamp(), now - now % period + period)
+
+
+cdef int _put_marker(object batch, bytes object_key, Record record, const Local *local, uint64_t now) except -1:
+    """Add to *batch* that a record loses its expired values. The deletion makes the store erase their bytes."""
+    cdef Record marker = without_expired_values(record, now)
+    if injected("marker-keeps-value"): return 0
+    if marker.expiry() != record.expiry() and marker.hash() == record.hash():
+        batch.delete(_OBJECTS, object_key)
+        batch.put(_OBJECTS, object_key, stored_bytes(marker, local))
+    return 0
 
 
 @cython.final
@@ -94,6 +127,8 @@ cdef class GarbageCollector:
 
     def _due_page(self, uint64_t now):
         """Bring the index up to the timestamp *now*. Return key and items of its first due page, or None."""
+        if self.over == 0 and self.disk.boot > 1 and now > ms_to_time(RETRY_EXPIRING_MS):   # for earlier starts
+            self.swept_floor = now - ms_to_time(RETRY_EXPIRING_MS)
         self.over = max(self.over, now)
         self.index.store(now, is_needless=self._is_needless)
         return self.index.next_due(now)
@@ -169,12 +204,17 @@ cdef class GarbageCollector:
             if injected("end-of-newest"): last = time = gone_at(record.expiry())
             if last <= now:                 # its hints go too, since their targets no longer need it
                 expired.append((key, record))
+                self.swept_floor = max(self.swept_floor, floor_of(record).stamp)
                 batch.delete(_OBJECTS, key)
                 if local.hint_count:
                     targets = [node_id(local.hints[i]) for i in range(local.hint_count)]
                     hints += self.hints.put_removal(batch, key, targets)
                 continue
-            if last < now + ms_to_time(SOON_MS):
+            if _is_marker(record, now):
+                _put_marker(batch, key, record, &local, now)
+                self.records.hot.forget(key)
+                time = _next_review(record, now)
+            elif last < now + ms_to_time(SOON_MS):
                 time = last
             elif time <= now:
                 time = offer(key, record, filed if timed else UINT64_MAX)

@@ -97,6 +97,7 @@ cdef class Record:
     cdef Py_ssize_t live_count(self, uint64_t now) noexcept
     cdef Py_ssize_t value_bytes(self) noexcept
     cdef uint64_t newest(self) noexcept
+    cpdef uint64_t top_stamp(self) noexcept
     cpdef uint64_t expiry(self) noexcept
     cdef bint hidden(self, Py_ssize_t index) noexcept
     cdef bint shown(self, Py_ssize_t index, uint64_t now) noexcept
@@ -143,6 +144,7 @@ cdef uint64_t name_by_value(Record record, const Version *touch, Record seen, ui
 
 # record_expiry.pxi
 cdef uint64_t last_of(const Version *version) noexcept
+cdef Record without_expired_values(Record record, uint64_t now)
 cdef uint64_t gone_at(uint64_t last) noexcept
 cdef uint64_t gc_due(Record record) noexcept
 

@@ -249,6 +249,15 @@ cdef class Record:
                 time = self.dots[i].time
         return time
 
+    cpdef uint64_t top_stamp(self) noexcept:
+        """Return the timestamp of the highest rank. GC keeps the record until then. Atomic keys have none, so 0."""
+        cdef Py_ssize_t i
+        cdef uint64_t stamp = 0
+        if injected("gc-forgets-rank"): return 0
+        for i in range(self.dot_count):
+            stamp = max(stamp, self.dots[i].rank)
+        return stamp
+
     # ---- for Python
 
     @staticmethod

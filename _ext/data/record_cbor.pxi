@@ -224,4 +224,5 @@ cdef bint _read_into(Record record, Cursor *c, bytes owner) except -1:
             return False
         version.owner = NULL if version.size < 0 else <PyObject *>owner
         record.keep(&version)
+        record.last = max(record.last, _outranked_at(&version))     # releases up to 0.2 leave ranks out of it
     return True

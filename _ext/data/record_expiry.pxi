@@ -12,15 +12,40 @@ cdef inline bint _is_live(const Version *version, uint64_t now) noexcept:
 
 
 cdef uint64_t last_of(const Version *version) noexcept:
-    """Return when a write is over: it is invisible, and no retry of it can take effect. NEVER for a value without TTL.
+    """Return when a write is over: it is invisible, no retry of it can take effect, and new writes rank above it.
 
-    The coordinator refuses later retries (`DotIssuer.is_late`).
+    That is NEVER for a value without TTL. The coordinator refuses later retries (`DotIssuer.is_late`).
     """
     if version.size < 0:
-        return version.time + ms_to_time(RETRY_MS)
+        return max(version.time + ms_to_time(RETRY_MS), _outranked_at(version))
     if version.expiry == 0:
         return UINT64_MAX
-    return max(version.expiry, version.time + ms_to_time(RETRY_EXPIRING_MS))
+    return max(version.expiry, version.time + ms_to_time(RETRY_EXPIRING_MS), _outranked_at(version))
+
+
+cdef inline uint64_t _outranked_at(const Version *version) noexcept:
+    """Return from when on new writes rank above a version without knowing it; 0 if its rank is not ahead of its time.
+
+    Until then a replica must keep the version, so that a new write learns of it and takes a higher rank. Otherwise a
+    copy on another replica, or its floor in a client's context, would later drop that write.
+    """
+    if version.rank <= version.time:
+        return 0
+    if injected("sweep-forgets-rank"): return 0
+    return min(version.rank, _MARK_MAX) + ms_to_time(RETRY_EXPIRING_MS)
+
+
+cdef Record without_expired_values(Record record, uint64_t now):
+    """Return a record whose values that have expired by *now* are tombstones. Dots, ranks and digest stay."""
+    cdef Record marker = record.merged(record)
+    cdef Version *dot
+    cdef Py_ssize_t i
+    for i in range(marker.dot_count):
+        dot = &marker.dots[i]
+        if not _is_live(dot, now):
+            Py_XDECREF(dot.owner)
+            dot.value, dot.size, dot.owner = NULL, -1, NULL
+    return marker
 
 
 cdef uint64_t gone_at(uint64_t last) noexcept:

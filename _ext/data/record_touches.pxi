@@ -58,6 +58,10 @@ cdef inline void _join_marks(Version *version, const Version *other) noexcept:
     version.rank, version.floor = max(version.rank, other.rank), max(version.floor, other.floor)
     if _is_touched_later(other, version):
         version.touched, version.expiry = other.touched, other.expiry
+        if injected("marker-hides-touch"): return
+        if version.size < 0:                # this replica took the value for expired, and has kept only its rank
+            Py_XINCREF(other.owner)
+            version.value, version.size, version.owner = other.value, other.size, other.owner
 
 
 cdef uint64_t _hash_marks(const Version *version, uint64_t digest) except? 0:

@@ -157,6 +157,7 @@ cdef class Put(Replication):
         cdef Write write = self.write
         cdef Record record, found
         cdef Attempt attempt
+        cdef uint64_t stamp
         if self.is_touch(known, seen):
             self.verdict = SURE
             self.record = writer.dots.touched(&self.version, known, seen, &write.options, shown_name(seen))
@@ -165,7 +166,8 @@ cdef class Put(Replication):
             if writer.router.sends_home(write):
                 return SENT_HOME
         found = _describe(&attempt, self, known)
-        rank_once(&self.version, writer.stamps.stamp_of(write, known, &attempt), seen, write.options.overwrite)
+        stamp = writer.stamps.stamp_of(write, known, self.table.replica.gc.swept_floor, &attempt)
+        rank_once(&self.version, stamp, seen, write.options.overwrite)
         record = writer.dots.settled(&self.version, known, &write.options)
         if record is None and write.options.only:
             check_only(known, seen)

@@ -28,13 +28,19 @@ cdef uint64_t lag_of(Clock clock) noexcept:
     return 0 if clock.verified else max(ms_to_time(clock.system_ms), clock.now()) - clock.now()
 
 
+cdef inline bint _is_stale(uint64_t stamp, uint64_t swept_floor) noexcept:
+    """Whether a stamp may lie below a floor that the sweep has forgotten here, although another replica still has it."""
+    if injected("stale-stamp-accepted"): return False
+    return stamp <= swept_floor
+
+
 cdef class Stamps:
     """Remembers the latest refusals of one node. Forgetting one is safe: that write may only be refused again."""
 
     def __init__(self, Clock clock not None):
         self.clock = clock
 
-    cdef uint64_t stamp_of(self, Write write, Record known, Attempt *attempt) except? 0:
+    cdef uint64_t stamp_of(self, Write write, Record known, uint64_t swept_floor, Attempt *attempt) except? 0:
         """Return the stamp of a write, and add to *attempt* what follows from earlier refusals."""
         cdef uint64_t stamp = max(write.options.sent, write.options.rank), lag = lag_of(self.clock)
         cdef const Refusal *refusal
@@ -55,7 +61,7 @@ cdef class Stamps:
             return stamp if attempt.is_retry and write.options.sent < refusal.time else max(stamp, refusal.stamp)
         if write.options.rank:
             return stamp
-        if lag > ms_to_time(DRIFT_MS):
+        if lag > ms_to_time(DRIFT_MS) or _is_stale(stamp, swept_floor):
             attempt.least_stamp = self.clock.now() + lag
         # Earlier clients give a whole pipeline one timestamp. Its later writes must not overtake a refused one.
         refusal = _find(self, _tag_of_time(write)) if self.has_refused else NULL

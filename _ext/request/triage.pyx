@@ -133,7 +133,7 @@ cdef class PageQueue:
             size += PAGE_OVERHEAD
         self.queued[key], page.digests[key] = page, digest
         page.partitions.setdefault(partition, route)
-        page.newest, page.found_ns = max(page.newest, newest_time(record)), now_ns
+        page.newest, page.found_ns = max(page.newest, newest_time(record), record.top_stamp()), now_ns
         page.stored_bytes += len(key) + record.value_bytes()
         page.memory_bytes += size
         self.size += size
@@ -236,7 +236,8 @@ cdef class Triage:
         """Return the timestamp from which on *record* may be collected.
 
         The epoch rises to the newest time in it, and puts that were first sent before that are refused as late. So no
-        client may wait for one any more, and a time from the far future must wait until it has come.
+        client may wait for one any more, and a time from the far future must wait until it has come. A record
+        that goes as a whole takes its ranks along, so they count as times too.
 
         If the epoch itself is from the far future, only their age makes puts late, and the ballots of all atomic keys
         lie just above the epoch.
@@ -247,6 +248,8 @@ cdef class Triage:
             if is_atomic(key) and clock.is_future(newest) and newest <= epoch + ms_to_time(BALLOTS_MS):
                 return 0
             rest = max(rest, ms_to_time(RETRY_MS))
-        if rest == 0 and not clock.is_future(newest):
+        if record.top_stamp() > newest and record.expiry() <= self.table.replica.gc.over:
+            newest = record.top_stamp()
+        elif rest == 0 and not clock.is_future(newest):
             return 0
         return min(newest, UINT64_MAX - rest) + rest

@@ -85,6 +85,11 @@ def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
         assert replay(schedule) == []
 
 
+def test_a_forgotten_rank_is_found():
+    found = explore(range(25), ["ahead"], ["sweep-forgets-rank"])
+    assert replay(found.examples["lost"].schedule) == []
+
+
 def test_the_result_does_not_depend_on_the_number_of_jobs(monkeypatch):
     monkeypatch.setenv("PYTHONSAFEPATH", "1")
     work = [range(10), range(10, 20), range(20, 30)]

@@ -264,8 +264,8 @@ class TombstoneCollection(BackgroundTask):
     def _due(self, now_ns: int) -> tuple[list[Item], int]:
         """Return the items of the next collection, and the newest time of anything that it would delete.
 
-        Forgets the waiting records with which nothing is to be done any more, or not by this node. So it does with
-        one that has changed: that may have a value again, or not be ripe. The index offers it when it is.
+        Drops a record from the queue if this node has nothing to do with it, if it has changed, or if its rank still
+        lies in the future. The index offers it again once it is ripe.
         """
         items: list[Item] = []
         newest = 0
@@ -275,11 +275,13 @@ class TombstoneCollection(BackgroundTask):
                 with suppress(CorruptRecordError):
                     record = self.cluster.replica.gc.read(key)
             actors = () if record is None else plan(record, self.cluster.replica.gc.over)
-            if record is None or actors == () or record.digest() != waiting.digest:
+            rank = record.top_stamp() if record is not None and actors is None else 0
+            if record is None or actors == () or record.digest() != waiting.digest or rank > self.cluster.clock.now():
                 del self._waiting[key]
             else:
                 items.append(Item(key, waiting.digest, actors))
-                newest = max(newest, *(time for actor, _, time in record.context if actors is None or actor in actors))
+                times = [time for actor, _, time in record.context if actors is None or actor in actors]
+                newest = max(newest, rank, *times)
         return items, newest
 
     def _ask(self, this: _Round) -> None:

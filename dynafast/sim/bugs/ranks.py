@@ -21,6 +21,11 @@ BUGS = {
     "ack-beaten-retry": Bug("put-that-races-the-first-overwrite", HIDDEN),
     "overwrite-beside-an-update": Bug("overwrite-among-updates", INEXACT),
     "new-home-does-not-ask": Bug("update-at-a-new-home-that-lags", INEXACT),
+    "sweep-forgets-rank": Bug("future-rank-on-a-replica-that-is-down", HIDDEN),
+    "gc-forgets-rank": Bug("future-rank-in-a-context", HIDDEN),
+    "marker-keeps-value": Bug("future-rank-outlasts-its-value", ("story: keeps only the rank",)),
+    "marker-hides-touch": Bug("future-rank-touched-beyond-a-partition", ("story: the touch brings",)),
+    "stale-stamp-accepted": Bug("stamp-below-a-forgotten-rank", ("story: the write ends as late",)),
     "home-without-handover": Bug(
         "updates-while-views-differ", INEXACT, instead(Handover, "_objections", lambda _: set())
     ),

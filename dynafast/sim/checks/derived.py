@@ -77,7 +77,7 @@ def _is_described(record: Record, *, expiring: bool) -> bool:
     """Whether a record's digest, with the mark *expiring*, tells all that a write needs to know about its expiry."""
     if not expiring:
         return not any(record.expiries) and record.expiry() == NEVER
-    retries_end = [version[2] + RETRY_EXPIRING for version in record.versions]
+    retries_end = [max(version[2], record.top_stamp()) + RETRY_EXPIRING for version in record.versions]
     return all(record.expiries) and record.last == max(*record.expiries, *retries_end)
 
 

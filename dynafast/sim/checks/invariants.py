@@ -131,7 +131,8 @@ def unrest_of_data(sim: SimulatedCluster) -> str | None:
             now = host.node.coordinator.time - from_ms(ENDED_MS)
             if any(data != DAMAGED and Record.decode(data).last < now for data in content.values()):
                 return f"{host.name} holds a record of partition {partition} that has expired"
-        if any(content != contents[0] and _plain(content) != _plain(contents[0]) for content in contents):
+        now = max(host.node.coordinator.time for host in holders)
+        if any(content != contents[0] and _plain(content, now) != _plain(contents[0], now) for content in contents):
             who = " ".join(host.name for host in holders)
             if len(set(roots)) == 1 and not _is_expiry_half_done(contents):
                 raise ViolationError("merkle-tells", f"equal roots of partition {partition}, unequal records: {who}")
@@ -146,7 +147,7 @@ def uncollected(sim: SimulatedCluster, before: int) -> str | None:
     for host in sim.running:
         for key in host.disk.object_keys():
             record = record_of(host.disk.present(key) or b"")
-            if record.expiry() == 0 and all(time < before for _, _, time in record.context):
+            if record.expiry() == 0 and max(record.top_stamp(), *(entry[2] for entry in record.context)) < before:
                 return f"{host.name} keeps the tombstone of {key[8:]!r}"
     return None
 
@@ -175,15 +176,18 @@ def _by_partition(disk: Disk, partitions: int) -> dict[int, dict[bytes, bytes]]:
     return result
 
 
-def _plain(content: dict[bytes, bytes]) -> dict[bytes, bytes]:
+def _plain(content: dict[bytes, bytes], now: int) -> dict[bytes, bytes]:
     """Return the records without the names of the writes that their versions replaced.
 
-    These names may differ between replicas if a write was repeated.
+    These names may differ between replicas if a write was retried. Values that have expired by *now* are left out too
+    if their rank was ahead, since each replica turns those into markers by itself.
     """
     result = dict(content)
     for key, record in ((key, Record.decode(data)) for key, data in content.items() if data != DAMAGED):
         rows = zip(record.versions, record.expiries, record.marks, strict=True)
-        result[key] = Record(record.context, [(*version, (), end, marks) for version, end, marks in rows]).encode()
+        due = min(now, record.top_stamp())
+        versions = [(*dot, None if 0 < end < due else value, (), end, marks) for (*dot, value), end, marks in rows]
+        result[key] = Record(record.context, versions).encode()
     return result
 
 

@@ -134,9 +134,10 @@ def check_final(history: KeyHistory, record: Record | None) -> None:
     # By now every write is there that has taken effect, whether it was acknowledged or not.
     reading = Reading(history.now, ALL, history.gone_at_last, history.buried)
     for (actor, counter, time, id, value), end in zip(record.versions, record.expiries, strict=True):
-        write = _written(history, id, value)
+        is_marker = value is None and 0 < end < record.top_stamp() and id in history.by_id
+        write = _written(history, id, history.by_id[id].value if is_marker else value)
         history.know(write, (actor, counter))
-        if value is not None and write not in shown:
+        if (is_marker or value is not None) and write not in shown:
             continue
         seen |= write.bit | write.seen
         write.time = time

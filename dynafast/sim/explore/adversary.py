@@ -17,7 +17,7 @@ from dynafast.sim.explore.schedule import BLIND_KINDS, READING_KINDS, REPLICAS, 
 from dynafast.sim.explore.trial import Trial
 
 # The share of schedules that draw each fault. One with GC costs as much as fifty others.
-FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004}
+FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004, "ahead": 0.004}
 CALL_COUNTS = (3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 8)
 PACES = (1, 30, 1000)
 CLIENT_PACES = (1, 1000, 9000, 9000)  # most requests reach their node at once
@@ -66,6 +66,9 @@ class Adversary:
         if "gc" in self.faults:
             self._kinds += ["atomic-delete"] * 3 if atomic else ["delete", "delete", "remove"]
         self._expiring_share = 0.5 if not atomic and random() < 0.15 else 0.0
+        self._wants_sweep = "ahead" in self.faults and not atomic
+        if self._wants_sweep:  # a swept value with an ordinary rank would need an exception of the guarantees
+            self._expiring_share = 0.0
         self._earlier_share = self._pick((0.0, 0.0, 0.0, 0.0, 0.5, 1.0))
         self._misrouted_share = self._pick((0.0, 0.5, 1.0, 1.0, 1.0))
         self._clients = list(ascii_uppercase[: self._pick(CALL_COUNTS)])  # those that have not begun
@@ -106,7 +109,7 @@ class Adversary:
 
     def _draw_pace(self, move: str) -> int:
         is_of_client = move[:3].isupper() and "." not in move
-        return self._pick(CLIENT_PACES if is_of_client or move == "gc" else PACES)
+        return self._pick(CLIENT_PACES if is_of_client or move in ("gc", "sweep") else PACES)
 
     def _moves(self, trial: Trial) -> list[str]:
         """Return what can happen next."""
@@ -121,6 +124,8 @@ class Adversary:
             moves.append("wait:10")
         if self._wants_gc and trial.has_garbage():
             moves.append("gc")
+        if self._wants_sweep and trial.history.outcomes:
+            moves.append("sweep")
         return moves
 
     def _make(self, move: str, trial: Trial) -> Step:
@@ -128,6 +133,9 @@ class Adversary:
         verb, _, argument = move.partition(":")
         if verb == "begin":
             return self._draw_call(is_written=bool(trial.cluster.stored))
+        if verb == "sweep":
+            self._wants_sweep = False
+            return "sweep:{}{}".format(*self._pick(PAIRS[REPLICAS]))
         if verb == "drop":
             self._drops.remove(argument)
         elif verb == "wait":
@@ -138,6 +146,8 @@ class Adversary:
 
     def _draw_call(self, *, is_written: bool) -> Begin:
         random, client, kind = self._random, self._clients.pop(0), self._pick(self._kinds)
+        if self._wants_sweep and client == "A":
+            return Begin(client, "overwrite", ttl_ms=TTL_MS, ahead=True)
         if kind in READING_KINDS and not is_written:
             kind = self._pick([one for one in self._kinds if one in BLIND_KINDS] or ("put", "overwrite"))
         if "drop" in self.faults or "gc" in self.faults:

@@ -14,11 +14,11 @@ from dynafast._ext.codec import FrameReader, frame
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.explore.cluster import Cluster
-from dynafast.sim.explore.schedule import Begin
+from dynafast.sim.explore.schedule import AHEAD_MS, Begin
 from dynafast.sim.explore.wires import Channel
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 
-# All that clients up to commit cb20809b send with a put.
+# All that clients before 0.2.0 send with a put.
 EARLIER_OPTIONS = frozenset(
     {"timeout", "time", "sloppy", "w", "pw", "dw", "ttl", "overwrite", "return", "repeat", "only", "touch"}
 )
@@ -59,6 +59,7 @@ class Client:
         self._links: dict[int, Link] = {}  # by node, as are the channels
         self._channels: dict[int, Channel] = {}
         self._is_earlier = False
+        self._rank = 0  # that its puts ask for; 0: none
         self._script: Generator[Any, None, None]
         self.wait: Wait | None = None
         self.core = _WatchedCore(self._addresses, timeout_s=1, clock=self._now_s, random=Random(0))  # noqa: S311 - must be repeatable
@@ -83,6 +84,7 @@ class Client:
         self._links = {self._nodes[link.address]: link for link in self._links.values()}
         core.random.seed(ids << 8 | ord(self._name))
         core.set_time(from_ms(EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS))
+        self._rank = from_ms(EPOCH_MS + self._cluster.now_ns // MS + AHEAD_MS) if begin.ahead else 0
         core.on_send, self._script, self._is_earlier = on_send, script, begin.earlier
         self._resume()
 
@@ -127,6 +129,8 @@ class Client:
     def _write(self, link: Link) -> None:
         if data := self.core.output(link):
             channel = self._channels[self._nodes[link.address]]
+            if self._rank:
+                data = _with_rank(data, self._rank)
             channel.requests.send(as_earlier_client(data) if self._is_earlier else data)
             if self.core.ring is None:
                 channel.flush()
@@ -146,4 +150,13 @@ def as_earlier_client(data: bytes) -> bytes:
     for message in messages:
         if message[0] == Op.PUT:
             message[-1] = {name: value for name, value in message[-1].items() if name in EARLIER_OPTIONS}
+    return b"".join(map(frame, messages))
+
+
+def _with_rank(data: bytes, rank: int) -> bytes:
+    """Return a client's frames with a *rank* for each put to which no node has given one."""
+    messages = FrameReader().feed(data)
+    for message in messages:
+        if message[0] == Op.PUT:
+            message[-1].setdefault("rank", rank)
     return b"".join(map(frame, messages))

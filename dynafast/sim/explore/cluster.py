@@ -9,6 +9,7 @@ from functools import cache, lru_cache, partial
 from itertools import permutations
 from random import Random
 
+from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
@@ -18,6 +19,7 @@ from dynafast.core.cluster.placement import place
 from dynafast.core.members.doubt import FOREVER_NS
 from dynafast.core.members.handover import Tenure
 from dynafast.core.node import Node
+from dynafast.core.repair.sweep import MARGIN_MS
 from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError
@@ -115,6 +117,11 @@ class Machine:
         if (work := self.node.computations.take()) is not None:
             self.turn(work.done, work.run())
         self.fire_timers()
+
+    def sweep(self) -> None:
+        """Delete the records that have expired. Those that need an agreement stay."""
+        while self.core.replica.gc.sweep(self.core.time - from_ms(MARGIN_MS), lambda *_offered: 0):
+            pass
 
     def record(self, object_key: bytes) -> Record:
         """Return the stored record of a key; an empty one if there is none."""

@@ -60,6 +60,7 @@ class History:
 
     Attributes:
         clock_error_ns: how far any two clocks can be apart.
+        rank_error_ns: how far a wrong system clock has pushed ranks ahead. That moves no expiry.
         atomic: the operations, if the key is atomic.
         outcomes: the kind of each call that has ended, with ``ok``, ``uncertain`` or ``refused``.
     """
@@ -69,6 +70,7 @@ class History:
     reads: list[Read] = field(default_factory=list)
     atomic: list[Operation] = field(default_factory=list)
     outcomes: list[tuple[str, str]] = field(default_factory=list)
+    rank_error_ns: int = 0
 
 
 def names(writes: "Shown | set[Write]") -> str:

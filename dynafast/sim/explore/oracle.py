@@ -62,6 +62,7 @@ class _Oracle:
 
     def __init__(self, history: History, exceptions: tuple[str, ...]) -> None:
         self.reads, self.error_ns, self.exceptions = history.reads, history.clock_error_ns, exceptions
+        self.rank_error_ns = history.clock_error_ns + history.rank_error_ns
         self.writes = [write for write in history.writes if not write.refused and not write.touch]
         self.touches = [write for write in history.writes if not write.refused and write.touch]
         self.ancestors: Order = {}  # what each write has replaced, directly or through others
@@ -74,7 +75,7 @@ class _Oracle:
 
     def _is_ordered(self, first: Write, second: Write) -> bool:
         """Whether *second*, which began after *first* was acknowledged, must count as the later one."""
-        if second.began - first.acked > self.error_ns:
+        if second.began - first.acked > self.rank_error_ns:
             return True
         if second.overwrite and second.retried and RETRIED_OVERWRITE in self.exceptions:
             return False

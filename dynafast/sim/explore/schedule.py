@@ -10,13 +10,15 @@ from typing import Any, NamedTuple, Self
 from dynafast.errors import ConfigError
 
 REPLICAS = 3
+AHEAD_MS = 7_200_000
 BLIND_KINDS = ("put", "overwrite", "put-twice")
 READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
 REDIS_KINDS = ("redis-set", "redis-del")
 ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add")
 
 _EVENT = re.compile(
-    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair):([0-3])(?!\3)[0-3]|wait:\d{1,5}|gc", re.ASCII
+    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]|wait:\d{1,5}|gc",
+    re.ASCII,
 )
 
 
@@ -49,6 +51,7 @@ class Begin(NamedTuple):
     r: int = 2
     ttl_ms: int = 0
     earlier: bool = False  # the client sends only the options that earlier releases know
+    ahead: bool = False  # its writes are ranked `AHEAD_MS` in the future, as a node with a wrong clock would ask
 
     def __str__(self) -> str:
         return ",".join([f"{self.client}:{self.kind}", *_options(self)])

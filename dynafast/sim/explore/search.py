@@ -70,7 +70,8 @@ def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collectio
         for seed in seeds:
             adversary = Adversary(seed, faults)
             nodes = adversary.setup.nodes
-            shares_rig = "gc" not in adversary.faults  # GC would work through the keys of all earlier trials
+            # GC and the sweep would work through the keys of all earlier trials.
+            shares_rig = {"gc", "ahead"}.isdisjoint(adversary.faults)
             rig = rigs.pop(nodes) if shares_rig and nodes in rigs else Rig(nodes)
             trial = Trial(rig, adversary.setup)
             try:

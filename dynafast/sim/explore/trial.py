@@ -17,7 +17,7 @@ from dynafast.sim.explore.history import History
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.narrator import Narrator
 from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, judge
-from dynafast.sim.explore.schedule import REDIS_KINDS, REPLICAS, Begin, Schedule, Setup, Step
+from dynafast.sim.explore.schedule import AHEAD_MS, REDIS_KINDS, REPLICAS, Begin, Schedule, Setup, Step
 from dynafast.sim.explore.wires import discard
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.world import MS, SECOND, US
@@ -26,6 +26,7 @@ from dynafast.sim.registry import injected
 STEPS_MAX = 20_000
 RECORDS_MAX = 16  # on which the laws are checked: the work grows with the cube of their number
 GC_NS = 15 * SECOND  # enough to collect a tombstone, or to sweep an expired value
+SWEEP_NS = 16 * SECOND  # after which a value with a short TTL is due for the sweep
 IDLE_MS = 20  # how long to wait at a time for the timers of nodes
 ROUNDING_MS = 2  # nodes and clients each round their time down to milliseconds
 STALE_READS = 30  # more than a schedule has otherwise
@@ -155,6 +156,8 @@ class Trial:
 
     def _begin(self, begin: Begin) -> None:
         self._begun.add(begin.client)
+        if begin.ahead:
+            self.history.rank_error_ns = AHEAD_MS * MS
         if begin.kind in REDIS_KINDS:
             RedisCall(self._scene, begin)
         else:
@@ -171,6 +174,10 @@ class Trial:
                 self._wait(int(ms) * MS)
             case ["gc"]:
                 self._collect()
+            case ["sweep", nodes]:
+                self._wait(SWEEP_NS)
+                for node in nodes:
+                    cluster.machines[int(node)].sweep()
             case ["repair", nodes]:
                 cluster.repair(int(nodes[0]), int(nodes[1]), self.object_key)
             case [verb, nodes]:
