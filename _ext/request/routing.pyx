@@ -42,7 +42,7 @@ from dynafast._ext.request.view cimport Peer
 from dynafast._ext.request.write cimport Write, size_of
 from dynafast._ext.wire.connection cimport ERROR, LARGE, PEER, PUT, WRITTEN, Options
 
-cdef str _LOST = "the coordinating replica was lost: the write may or may not have been applied"
+cdef str _UNKNOWN = "the write may or may not have been applied"
 
 
 cdef class Router:
@@ -187,7 +187,7 @@ cdef class PutRelay(Forward):
             if self.recover(message[2], message[4]):
                 return 0
             if self.is_retry:
-                return self.give_up("uncertain", f"{_LOST} ({message[3]})")
+                return self.give_up("uncertain", f"{_UNKNOWN}: {message[3]}")
         elif op != WRITTEN or fields != 8:
             raise ValueError("no response to the request")
         else:
@@ -225,7 +225,7 @@ cdef class PutRelay(Forward):
 
     cdef int gone(self, Peer who) except -1:
         if who is self.asked and not self.retry():
-            self.give_up("uncertain", _LOST)
+            self.give_up("uncertain", f"the coordinating replica was lost: {_UNKNOWN}")
         return 0
 
     cdef int suspected(self, Peer who) except -1:

@@ -170,20 +170,21 @@ cdef class Connection(MemoryAccount):
         self.closing = True
         self.touch()
 
-    def finish(self):
-        """Handle no more input, and let a client close the connection.
-
-        The other side is told that unanswered requests were not executed. That is not true of requests in flight. If
-        there are any, the connection closes at once: their outcome is unknown. Connections from nodes close in any
-        case, since nodes of release 0.1 do not understand what they are told.
-        """
-        if self.ending:
-            return
+    def ignore_input(self):
+        """Begin no more requests. Those in flight still get their responses."""
         self.ending = True
         self.full = False
+
+    def finish(self):
+        """Begin no more requests, and tell the caller that those without a response were not executed.
+
+        The caller then closes the connection. But if requests are in flight, it closes at once without that notice,
+        since their outcome is unknown.
+        """
+        self.ignore_input()
         if self.role_code != NEW and not self.outstanding:
             self.refuse(0, "stopping", "this node is stopping: unanswered requests were not executed", {})
-        if self.role_code != CLIENT or self.outstanding:
+        if self.role_code not in (CLIENT, PEER) or self.outstanding:
             self.close()
 
     def drop(self):

@@ -19,8 +19,10 @@ from collections import deque
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
-from libc.errno cimport EAGAIN, ECONNABORTED, EINTR, errno
+from libc.errno cimport EAGAIN, ECONNABORTED, ECONNRESET, EINTR, EPIPE, errno
 from libc.string cimport strerror
+
+from dynafast._ext.wire.connection cimport LINK
 
 
 cdef extern from "<sys/epoll.h>" nogil:
@@ -230,11 +232,17 @@ cdef class Channel(Watched):
         return True
 
     cdef Py_ssize_t send(self, const uint8_t *data, Py_ssize_t size) noexcept:
-        """Send without waiting; return how many bytes the socket took, or -1 if it is broken."""
+        """Send without waiting; return how many bytes the socket took, or -1 if it is broken.
+
+        Requests for a peer that has closed its end are dropped instead, and the link ends once all input is read. That
+        input may have responses, and the notice of a stopping peer that it has not executed the other requests.
+        """
         cdef Py_ssize_t sent = send(self.fd, data, size, MSG_NOSIGNAL)
         if sent >= 0:
             self.sent_ns = self.home.now_ns
             return sent
+        if errno in (EPIPE, ECONNRESET) and self.connection.role_code == LINK:
+            return size
         return 0 if errno in (EAGAIN, EINTR) else -1
 
     cdef int push(self) except -1:

@@ -242,6 +242,7 @@ class Node:
     def tick(self) -> None:
         """End the requests whose deadline has passed, and let the background tasks do what is due."""
         self.coordinator.sweep()
+        self._links.tick()
         self._access.tick(self.cluster.clock.system_ms)
         self._redis.tick(self.coordinator.now_ns)
         self.runner.tick(self.coordinator.now_ns)
@@ -324,8 +325,7 @@ class Node:
     def dismiss(self) -> None:
         """Handle nothing more that others send, and tell them so. They know then that it was not done."""
         self._dismissed = True
-        for connection in self._links.callers:
-            connection.finish()
+        self._links.dismiss()
 
     def close(self) -> None:
         """Prepare for a clean stop. After this the shell closes the store, and calls the node no more."""

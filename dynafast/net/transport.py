@@ -231,9 +231,11 @@ class Transport:
             sent = self._sock.send(self._rest)
         except BlockingIOError:
             return False
-        except OSError:
+        except OSError as error:
             self._rest = memoryview(b"")
-            if self._nursery is not None:
+            # A link ends only once all input is read, since a stopping peer says last what it has not executed.
+            reads_on = isinstance(error, ConnectionError) and self._connection.role == "link"
+            if self._nursery is not None and not reads_on:
                 self._nursery.cancel_scope.cancel()
             return True
         self._rest = self._rest[sent:]

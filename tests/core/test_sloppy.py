@@ -236,6 +236,31 @@ def test_a_relayed_write_goes_to_another_replica_when_the_first_stops_without_ha
     assert values(pipe(second).ask(Op.GET, b"k", {})) == [b"v"]
 
 
+def test_a_relayed_update_is_not_uncertain_if_its_home_stops_while_it_owes_the_relay_another_response():
+    cluster = Cluster(3)
+    home, relay, _ = holders(cluster, b"k")
+    other = next(key for key in (b"%d" % number for number in range(100)) if holders(cluster, key)[0] is relay)
+    client = pipe(relay)
+    home.flushing = False
+    assert client.ask(Op.PUT, other, b"v", None, bytes(16), {})[0] == Op.WRITTEN  # the home's STORED is in flight
+    cluster.enter(home)
+    home.node.dismiss()
+    home.flushing = True
+    stamped = {"only": True, "time": relay.node.coordinator.time}
+    assert client.ask(Op.PUT, b"k", b"v", None, W1, stamped)[0] == Op.WRITTEN
+
+
+def test_a_stopping_node_leaves_it_to_its_peers_to_close_their_links():
+    cluster = Cluster(2)
+    stopping, peer = cluster.members
+    cluster.hold(stopping, peer)
+    stopping.node.dismiss()
+    cluster.pump(stopping)
+    assert stopping.node.callers == 1
+    cluster.release(stopping, peer)
+    assert stopping.node.callers == 0
+
+
 def test_no_more_is_kept_for_one_node_than_the_cap() -> None:
     cluster = Cluster(2, replicas=2)
     member = cluster.members[0]

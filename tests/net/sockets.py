@@ -18,7 +18,7 @@ from dynafast.net.sockets import Sockets
 from dynafast.protocol import Op
 from dynafast.storage.flushing import ThreadFlusher
 from dynafast.storage.throttle import Throttle
-from tests.core.harness import Cluster, framed
+from tests.core.harness import Cluster, Member, framed
 
 PATIENCE_S = 20.0
 LIMIT_S = 60.0
@@ -28,8 +28,8 @@ MIB = 1024 * 1024
 class Server:
     """One node behind real sockets, on a free port of loopback."""
 
-    def __init__(self, kind: Kind) -> None:
-        member = Cluster(1, partitions=1, replicas=1, r=1, w=1).members[0]
+    def __init__(self, kind: Kind, member: Member | None = None) -> None:
+        member = member or Cluster(1, partitions=1, replicas=1, r=1, w=1).members[0]
         self.node, self.store = member.node, member.store
         self.syncs = 0
         self.may_read = threading.Event()  # a slow disk: reads of it hang until this is set
@@ -113,8 +113,8 @@ class Client:
 
 
 @asynccontextmanager
-async def serving(kind: Kind) -> AsyncIterator[Server]:
-    server = Server(kind)
+async def serving(kind: Kind, member: Member | None = None) -> AsyncIterator[Server]:
+    server = Server(kind, member)
     try:
         with trio.fail_after(LIMIT_S):
             async with trio.open_nursery() as nursery:

@@ -13,6 +13,7 @@ from typing import Any
 import cbor2
 import pytest
 import trio
+import trio.testing
 
 from dynafast._ext.wire import reading
 from dynafast._ext.wire.connection import Connection
@@ -22,7 +23,7 @@ from dynafast.net import sockets
 from dynafast.net.choice import Kind
 from dynafast.protocol import Op
 from dynafast.storage import throttle
-from tests.core.harness import framed
+from tests.core.harness import Cluster, framed
 from tests.core.stories import okey
 from tests.net.sockets import LIMIT_S, MIB, PATIENCE_S, Client, Server, put, serving
 
@@ -332,3 +333,23 @@ async def test_requests_that_arrived_are_executed_though_their_client_is_gone(ki
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         client.close()
         await until(lambda: server.store.get(okey(b"key")) is not None)
+
+
+async def test_the_notice_of_a_stopping_peer_is_read_although_a_request_to_it_fails_first(kind):
+    """Release 0.2.0 closes the connection right after that notice."""
+    cluster = Cluster(2)
+    member, stopping = cluster.members
+    peer = member.node.cluster.peers[stopping.node.cluster.own.id]
+    async with serving(kind, member) as server:
+        near, far = tcp_pair()
+        near.setblocking(False)
+        server.sockets.add(near, peer.link)
+        await trio.testing.wait_all_tasks_blocked()
+        far.sendall(framed(cbor2.dumps([int(Op.ERROR), 0, "stopping", "not executed", {}])))
+        far.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # closing resets it
+        far.close()
+        errors = []
+        member.node.runner.call(peer, Op.PING, [], 60_000, lambda _result, error: errors.append(error))
+        server.sockets.pump()
+        await until(lambda: errors)
+        assert errors[0].code == "stopping"

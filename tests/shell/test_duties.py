@@ -78,8 +78,9 @@ def test_stop_waits_for_requests_under_way_but_not_for_ever() -> None:
     shell.duties.stop(cluster.now_ns)
     assert not shell.tick(DRAIN_NS - 1)
     assert client.answers() == []
-    assert shell.tick(1)  # the disk does not answer
-    assert client.connection.lost
+    assert not shell.tick(1)
+    assert shell.tick(LEAVE_NS)  # the disk does not answer
+    assert client.answers() == [], "the outcome is unknown"
 
 
 def test_stop_answers_requests_under_way_and_then_says_that_nothing_more_is_done() -> None:

@@ -55,6 +55,7 @@ class Links:
         self._arrived: dict[bytes, None] = {}  # nodes that have connected since the last call of `arrived`
         self._denied: dict[bytes, int] = {}  # peer -> when to dial it again, after one side has not trusted the other
         self._only_peers: set[Connection] = set()  # connections for which there is room only if they are from peers
+        self._finishing: list[Connection] = []  # dismissed callers that still have requests in flight
 
     # ---- connections that this node opens
 
@@ -224,6 +225,28 @@ class Links:
                 older.close()
 
     # ---- the end of connections
+
+    def dismiss(self) -> None:
+        """Begin no more requests of any caller, because this node stops."""
+        self._finishing = list(self.callers)
+        for connection in self._finishing:
+            connection.ignore_input()
+        self.tick()
+
+    def tick(self) -> None:
+        """Once a dismissed caller has all its responses, tell it that its other requests were not executed.
+
+        Without that notice, a write that was on its way would end as uncertain. So the caller is the one to close the
+        connection: closing it here would reset it at the caller's next request, perhaps before the notice is read.
+        """
+        finishing, self._finishing = self._finishing, []
+        for connection in finishing:
+            if connection.outstanding:
+                self._finishing.append(connection)
+                continue
+            connection.finish()
+            if connection.role == "peer" and self._cluster.lacks(connection.peer, Op.UPGRADE):
+                connection.close()  # release 0.1 does not understand the notice
 
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""
