@@ -172,6 +172,9 @@ class Op(IntEnum):
     PREPARE = 40, "key round ballot", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "FETCHED"
     ACCEPT = 41, "key round record", Role.PEER, Level.ADMIN, Scope.ALL_KEYS, "STORED"
     PUBLISH = 42, "channel message", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    GOODBYE = 110, "", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SUBSCRIPTIONS = 111, "kind prefix names", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
+    SCRIPTS = 112, "action group items", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     SAME = 43, "partition root", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     PIECES = 44, "partition leaf after last kept", Role.PEER, Level.ADMIN, Scope.ALL_KEYS
     RANGE = 45, "key options", Role.CLIENT | Role.PEER, Level.READ, Scope.HANDLER

@@ -21,7 +21,7 @@ from dynafast.cli.main import exit_status
 from dynafast.config import Settings
 from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 
-GRACE_S = 20.0  # for a node to end in good order after its supervisor has died; it drains for at most 5 s of it
+GRACE_S = 20.0  # for a node to end in good order after its supervisor has died; it drains for at most 15 s of it
 
 
 @click.command(hidden=True)

@@ -24,7 +24,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
 May not: touch a socket, a clock, a file or a random source.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -46,9 +46,11 @@ from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.core.members.access import Access, Keys
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.health import Health
 from dynafast.core.members.links import Links
 from dynafast.core.members.starts import Starts
 from dynafast.core.redis.service import Redis, ScriptRunner
+from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.core.requests.feed_polls import FeedPolls
 from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
 from dynafast.core.tasks import TASKS
@@ -84,12 +86,14 @@ class Node:
         script_runner: runs the scripts of redis clients; None: the node refuses them.
         keys: checks tokens and certificates; None: every caller has all rights.
         seeds: addresses at which to look for members while no member answers at its own address.
+        redis_hosts: see `Health.redis_hosts`.
         feed: the limits of the change feed's log; None: the node keeps none.
 
     Attributes:
         cluster: who is a member, and who serves what.
         coordinator: the request path.
         runner: the background tasks.
+        awaits_redis_clients: whether the node is stopping, but still serves until its Redis connections are drained.
     """
 
     def __init__(
@@ -116,6 +120,7 @@ class Node:
         script_runner: ScriptRunner | None = None,
         keys: Keys | None = None,
         seeds: Sequence[str] = (),
+        redis_hosts: Mapping[str, str] | None = None,
         feed: FeedLimits | None = None,
     ) -> None:
         facts = identity.facts
@@ -175,7 +180,9 @@ class Node:
         self.runner.start(TASKS)
         self.runner.task(FeedPolls).log = log
         self._starts, self._gossip = self.runner.task(Starts), self.runner.task(Gossip)
-        self._dismissed = False
+        self.runner.task(Health).redis_hosts = dict(redis_hosts or {})
+        self._redis_shutdown = self.runner.task(RedisShutdown)
+        self.awaits_redis_clients = self._dismissed = False
         self._access = Access(keys)
         self._links = Links(self.cluster, self.runner, seeds, self._access)
         self._redis = Redis(self.cluster, self.runner, settings, script_runner, self._access)
@@ -246,6 +253,7 @@ class Node:
         self._access.tick(self.cluster.clock.system_ms)
         self._redis.tick(self.coordinator.now_ns)
         self.runner.tick(self.coordinator.now_ns)
+        self._continue_stop()
 
     def flushed(self, sequence: int) -> None:
         """Everything up to *sequence* is durable."""
@@ -294,7 +302,7 @@ class Node:
         if crowded:
             return None
         connection = self._redis.accept(all_atomic=all_atomic)
-        if self.coordinator.draining or self.coordinator.starting:
+        if self._redis_shutdown.has_begun or self.coordinator.draining or self.coordinator.starting:
             connection.finish()
         return connection
 
@@ -313,10 +321,16 @@ class Node:
         return connection
 
     def stop(self) -> None:
-        """Take no new requests. Those under way are still answered."""
+        """Drain the Redis connections, and then take no new requests. Those in flight still get their responses."""
+        self.awaits_redis_clients = True
+        self._redis_shutdown.begin()
+        self._continue_stop()
+
+    def _continue_stop(self) -> None:
+        if not (self.awaits_redis_clients and self._redis_shutdown.is_done):
+            return
+        self.awaits_redis_clients = False
         self.coordinator.draining = True
-        for connection in self._redis.connections:
-            connection.finish()  # redis clients go to another node when a connection ends, but not after an error
         if self.ended is None:
             with suppress(StoreError):  # the next start continues from an earlier time, until it hears its peers
                 self.cluster.clock.save()

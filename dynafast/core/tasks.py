@@ -19,6 +19,8 @@ from dynafast.core.members.storage import StorageAnswers
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.core.members.upgrade import Upgrade
 from dynafast.core.redis.channels import Channels
+from dynafast.core.redis.script_cache import ScriptCache
+from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.check import Checks
 from dynafast.core.repair.corruption import CorruptionRepair
@@ -96,6 +98,8 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     StatusAnswers,
     Top,
     Usage,
+    RedisShutdown,
     Channels,
+    ScriptCache,
     Upgrade,
 )

@@ -34,10 +34,12 @@ from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
 from dynafast.net.credentials import Credentials, load_credentials
 from dynafast.net.dialling import connect
+from dynafast.net.events import EventLog
 from dynafast.net.health import serve_health
 from dynafast.net.logs import configure_logging
 from dynafast.net.names import Names
 from dynafast.net.notify import notify
+from dynafast.net.redis_hosts import redis_host
 from dynafast.net.scripts import Scripts
 from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
@@ -74,21 +76,6 @@ _ENDS = {
 }
 
 _OLD = frozenset({"stale", "copy"})
-
-# Events of the core that somebody should look into.
-_WARNINGS = frozenset(
-    {
-        "file.corrupt",
-        "store.unwritable",
-        "store.full",
-        "transfer.paused",
-        "store.refused",
-        "actor.amnesia",
-        "clock.wrong",
-        "node.stepped-down",
-        "cluster.foreign-caller",
-    }
-)
 
 log = structlog.get_logger("dynafast")
 
@@ -139,12 +126,6 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
     return ended is not None
 
 
-def _trace(event: str, /, **fields: object) -> None:
-    """Log an event of the core, with bytes in hex."""
-    tell = log.warning if event in _WARNINGS else log.info
-    tell(event, **{name: value.hex() if isinstance(value, bytes) else value for name, value in fields.items()})
-
-
 def _random_numbers() -> Iterator[int]:
     """Yield random integers in 0..2**64-1. Each new key needs one; to ask the system for each by itself is slow."""
     while True:
@@ -187,6 +168,7 @@ class _Server:
         self._health = health
         self._keys = keys
         self._names = Names()
+        self._events = EventLog()
         self.supervision: Supervision | None = None
         self._redis_addresses = {
             name: str(Address(getattr(settings.node, name).host, each.getsockname()[1])) for name, each in redis.items()
@@ -213,7 +195,7 @@ class _Server:
             print(f"created cluster {start.identity.facts.cluster.hex()}", flush=True)  # noqa: T201
         elif remembered is not None:
             log.info("store.opened", boot=self._store.boot, clean=self._store.was_clean)
-        self._node = self._make_node(start, address)
+        self._node = self._make_node(start, address, await self._redis_hosts(address.host))
         use_huge_pages(self._store.budget.total)  # not earlier: the caches' empty tables would take memory at once
         self._store.sync()  # the node's new entry must be on disk before it tells others of it
         kind, flusher = self._settings.node.sockets, self._store.flusher()
@@ -278,6 +260,7 @@ class _Server:
                 continue
             log.info("stop.asked", signal=signal.Signals(number).name)
             notify("STOPPING=1")
+            self._turn()
             self._duties.stop(time.monotonic_ns())
             self._ticks.wake()
 
@@ -342,7 +325,21 @@ class _Server:
             )
             return
 
-    def _make_node(self, start: Start, address: Address) -> Node:
+    async def _redis_hosts(self, advertised: str) -> dict[str, str]:
+        """Return the host of each Redis port that does not listen at the *advertised* one."""
+        hosts = {
+            name: await redis_host(
+                self._names,
+                given=getattr(self._settings.node, name).host,
+                bound=listener.getsockname()[0],
+                advertised=advertised,
+                peers_bound=self._listener.getsockname()[0],
+            )
+            for name, listener in self._redis.items()
+        }
+        return {name: host for name, host in hosts.items() if host != advertised}
+
+    def _make_node(self, start: Start, address: Address, redis_hosts: dict[str, str]) -> Node:
         facts = start.identity.facts
         config = ClusterConfig(
             partitions=facts.partitions, replicas=facts.replicas, r=facts.read_quorum, w=facts.write_quorum
@@ -369,9 +366,10 @@ class _Server:
             rest_ms=TIMEOUT_MAX_MS,
             seeds=[str(seed) for seed in self._settings.node.join],
             random64=partial(next, _random_numbers()),
-            trace=_trace,
+            trace=self._events.trace,
             settings=told,
             script_runner=self._scripts,
+            redis_hosts=redis_hosts,
             keys=self._keys,
             feed=None if feed is None else FeedLimits(duration_s(feed) * 1000, feed_size),
         )
@@ -392,6 +390,7 @@ class _Server:
             pacing.tick(time.monotonic())
             self._store.tick()
             stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
+            self._events.tick(time.monotonic_ns())
             wait_ns = self._sleep.after_tick()
             self._sockets.pump()
             # Wait after the last tick too: a signal that came but is not read yet would end the process.

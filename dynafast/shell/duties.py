@@ -24,7 +24,7 @@ class Duties:
 
     Attributes:
         dialler: chooses the peers to dial.
-        stopping: whether the node takes no new requests.
+        stopping: whether the node has begun to stop.
     """
 
     def __init__(
@@ -67,6 +67,9 @@ class Duties:
         return False
 
     def _has_stopped(self, now_ns: int) -> bool:
+        if self._node.awaits_redis_clients:
+            self._drained_by_ns = now_ns + DRAIN_NS
+            return False
         if not self._left_by_ns:
             if self._node.busy and now_ns < self._drained_by_ns:
                 return False
@@ -78,7 +81,7 @@ class Duties:
         return not self._node.callers or now_ns >= self._left_by_ns
 
     def stop(self, now_ns: int) -> None:
-        """Take no new requests. Those under way are still answered, for `DRAIN_NS` at most."""
+        """Begin `Node.stop`. Once the Redis clients have gone, the requests in flight have `DRAIN_NS` to end."""
         if not self.stopping:
             self._node.stop()
             self.stopping = True

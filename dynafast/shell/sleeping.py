@@ -60,7 +60,8 @@ class Sleep:
     def after_tick(self) -> int:
         """Return how many nanoseconds to wait."""
         node, requests = self._node, self._requests
-        if self._has_work() or self._counters() != self._seen or requests.draining or not node.serves:
+        is_stopping = requests.draining or node.awaits_redis_clients
+        if self._has_work() or self._counters() != self._seen or is_stopping or not node.serves:
             self._stay_awake()
         in_step = self.is_asleep and requests.now_ns - self._ticked_ns >= PING_NS
         self.is_asleep = not (

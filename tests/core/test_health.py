@@ -245,6 +245,24 @@ def test_one_broken_link_moves_no_client():
     assert [master(member) for member in cluster.members] == [0, 1, 2]
 
 
+def test_sentinel_and_role_name_the_host_of_the_redis_port_but_not_the_loopback_of_another_machine():
+    cluster = with_ports(3)
+    sick, local, public = sorted(cluster.members, key=lambda member: member.node.cluster.own.id)
+    for member, host in [(sick, ""), (local, "127.0.0.1"), (public, "192.0.2.3")]:
+        member.node.runner.task(Health).redis_hosts = {"redis": host}
+
+    def named(member):
+        pipe = RedisPipe(member, all_atomic=True)
+        pipe.connection.origin.local_address = "192.0.2.1:6379"
+        return pipe.ask(b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"mymaster")[0], pipe.ask(b"ROLE")
+
+    assert named(sick) == (b"192.0.2.1", [b"master", 0, []])
+    assert named(local)[0] == b"127.0.0.1"
+    sick.node.runner.task(Health)._diagnose = lambda **_: Fault.SLOW
+    run_ms(cluster, 1_500)
+    assert named(sick) == (b"192.0.2.3", [b"slave", b"192.0.2.3", 6000 + master(public), b"connected", 0])
+
+
 @pytest.fixture
 def leaving():
     """A Sentinel client's connection to a node that steps down within half a second. A write takes 20 ms there."""

@@ -483,7 +483,7 @@ def test_a_node_that_shuts_down_answers_what_is_under_way_and_closes_the_connect
     assert idle.connection.closing
     assert not busy.connection.closing
     busy.send(b"SET", b"k", b"w")
-    assert busy.wait(1) == ["OK"]
+    assert busy.wait(2) == ["OK", "OK"]
     assert busy.connection.closing
     assert node.accept_redis().closing
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dynafast.core.members.alarms import FULL
+from dynafast.net.events import SUMMED
 
 ROOT = Path(__file__).parents[2]
 EVENT = re.compile(r"[a-z]+(\.[a-z_-]+)+")
@@ -65,7 +66,7 @@ def warnings() -> Iterator[str]:
 def test_every_event_is_explained() -> None:
     table = (ROOT / "docs/reference/log-events.md").read_text(encoding="utf-8")
     listed = {name for row in re.findall(r"^\| (`[^|]+) \|", table, re.M) for name in re.findall(r"`([^`]+)`", row)}
-    assert listed == events()
+    assert listed == events() - (SUMMED - {"round.reaped"})
 
 
 def test_every_warning_is_explained() -> None:

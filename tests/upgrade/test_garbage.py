@@ -1,5 +1,7 @@
 """Expiry and garbage collection continue while some nodes run a release without pages and fences."""
 
+import re
+
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.testing import COMMAND, Cluster
 from tests.cluster.load import eventually
@@ -37,4 +39,5 @@ def test_garbage_goes_halfway_through_a_rolling_upgrade(tmp_path):
             )
 
         eventually(is_gone, "all garbage is gone")
-        assert all("round.reaped" in node.log for node in cluster.nodes)
+        reaped = re.compile(r"round\.reaped .*keys=[1-9]")
+        eventually(lambda: all(reaped.search(node.log) for node in cluster.nodes), "every node has logged its part")

@@ -15,11 +15,13 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
+from dynafast.address import Address, is_loopback
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.membership import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.outliers import Outliers
+from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.protocol import Status, is_uint
 
 CHECK_NS = 500_000_000
@@ -45,6 +47,11 @@ class _Report(NamedTuple):
     hosts: int
     slow: frozenset[bytes]
     ports: dict[str, int]
+    redis_hosts: dict[str, str]
+
+
+def _host_of(entry: Entry) -> str:
+    return entry.address.rpartition(":")[0].strip("[]")
 
 
 class Health(BackgroundTask):
@@ -55,6 +62,8 @@ class Health(BackgroundTask):
         stepped_down: whether it has such a fault, or had one lately.
         reached_hosts: how many hosts it reaches, including its own.
         outliers: its own opinion of its peers.
+        redis_hosts: setting -> host, for the Redis ports that do not listen at the host of this node's address. It is
+            empty for a port on all interfaces of another IP version.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
@@ -63,6 +72,7 @@ class Health(BackgroundTask):
         self.stepped_down = False
         self.reached_hosts = 1
         self.outliers = Outliers()
+        self.redis_hosts: dict[str, str] = {}
         self._reports: dict[bytes, _Report] = {}
         self._check_ns = self._return_ns = 0
         self._faulty_since_ns: int | None = None
@@ -71,19 +81,30 @@ class Health(BackgroundTask):
     # ---- what peers exchange in responses to heartbeats
 
     def report(self) -> list[object]:
-        """Return this node's reached hosts, slow peers, ports that take Redis clients, and total time as busy."""
+        """Return this node's reached hosts, slow peers, ports for Redis clients, time as busy, and `redis_hosts`."""
         requests = self.runner.requests
         serves = self.cluster.own.status is Status.UP and not (requests.starting or requests.draining)
-        ports = self.redis_ports() if serves and not self.stepped_down else {}
-        return [self.reached_hosts, list(self.outliers.slow), ports, self.runner.admission.busy_ns]
+        ports = {}
+        if serves and not (self.stepped_down or self.runner.task(RedisShutdown).has_begun):
+            ports = {name: port for name, port in self.redis_ports().items() if self._can_peers_name(name)}
+        return [self.reached_hosts, list(self.outliers.slow), ports, self.runner.admission.busy_ns, self.redis_hosts]
+
+    def _can_peers_name(self, setting: str) -> bool:
+        """Whether the clients of other nodes could reach a port. On loopback they can only if the nodes are too."""
+        host = self.redis_hosts.get(setting)
+        if host is None:
+            return True
+        return bool(host) and (not is_loopback(host) or is_loopback(_host_of(self.cluster.own)))
 
     def hear(self, peer: Peer, report: Any, took_ns: int) -> None:
         """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
         tells_load = isinstance(report, list) and len(report) > 3 and is_uint(report[3])
         self.outliers.record(peer.id, took_ns, report[3] if tells_load else 0)
         match report:
-            case [int(hosts), list(slow), dict(ports), *_] if all(map(is_uint, ports.values())):
-                self._reports[peer.id] = _Report(hosts, frozenset(filter(is_node_id, slow)), ports)
+            case [int(hosts), list(slow), dict(ports), *later] if all(map(is_uint, ports.values())):
+                told = later[1] if len(later) > 1 and isinstance(later[1], dict) else {}
+                redis_hosts = {name: host for name, host in told.items() if isinstance(host, str)}
+                self._reports[peer.id] = _Report(hosts, frozenset(filter(is_node_id, slow)), ports, redis_hosts)
             case _:
                 self._reports.pop(peer.id, None)
 
@@ -96,12 +117,16 @@ class Health(BackgroundTask):
                 ports[name] = int(str(address).rpartition(":")[2])
         return ports
 
-    def successors(self, setting: str) -> Iterator[tuple[Entry, int]]:
-        """Yield the healthy members on other hosts that have the Redis port of *setting*, each with that port."""
+    def redis_address(self, setting: str) -> Address:
+        """Return where a Redis port of this node listens. The host may be empty: see `redis_hosts`."""
+        return Address(self.redis_hosts.get(setting, _host_of(self.cluster.own)), self.redis_ports().get(setting, 0))
+
+    def successors(self, setting: str) -> Iterator[tuple[Entry, Address]]:
+        """Yield the healthy members on other hosts that have the Redis port of *setting*, each with its address."""
         for id, report in self._reports.items():
             entry = self.cluster.membership.entries[id]
             if setting in report.ports and entry.host != self.cluster.own.host and self._is_usable(id):
-                yield entry, report.ports[setting]
+                yield entry, Address(report.redis_hosts.get(setting, _host_of(entry)), report.ports[setting])
 
     def _is_usable(self, id: bytes) -> bool:
         return id in self.cluster.peers and self.cluster.peers[id].usable

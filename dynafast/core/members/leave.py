@@ -17,6 +17,7 @@ from dynafast.core.background.conversation import Ask, Conversation, Conversatio
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.errors import DynafastError, PeerProtocolError
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
@@ -60,6 +61,10 @@ class Leave(BackgroundTask):
             self._empty_ns = None
             return
         self._drained = True
+        redis = self.runner.task(RedisShutdown)
+        redis.begin()
+        if not redis.is_done:
+            return
         self.runner.requests.draining = True  # refuses requests of clients, and records for other nodes
         self._empty_ns = now_ns if self._empty_ns is None else self._empty_ns
         quiet_ns = now_ns - self._empty_ns

@@ -3,7 +3,8 @@
 The node that is told a message passes it on to every other member. No message is kept or repeated. Redis clients read
 again what they have missed only when they connect anew. So the connections of subscribers are closed wherever messages
 may be lost: when a subscriber does not take them, when a node could not pass one on to this node, and when a node is
-lost that may have had some to pass on.
+lost that may have had some to pass on. A node that stops cleanly has none left, and says so with GOODBYE. A node that
+only stalls loses none either, as long as its connections last.
 
 May not: touch keys.
 """
@@ -12,6 +13,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+from dynafast._ext.data.values import CommandError
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.resp import RespConnection
@@ -19,11 +21,14 @@ from dynafast.access import Pass
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.redis.patterns import glob
+from dynafast.core.redis.surveys import are_words
 from dynafast.errors import BadRequestError, DynafastError, PeerProtocolError
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import Op
 
 ANSWER_MS = 3000
+GOODBYE_MS = 1000
+LISTED_MAX = 4 * 1024 * 1024  # bytes of the names that one node reports for PUBSUB
 UNDER_WAY_MAX = 4 * 1024 * 1024  # bytes of messages that a member has not confirmed
 MESSAGE = 64  # bytes that each of them costs at least
 CHANNELS_MAX = 1000  # channels and patterns of one connection
@@ -42,23 +47,53 @@ class Channels(BackgroundTask):
         self._wishes: dict[RespConnection, dict[tuple[bytes, bool], Pass | None]] = {}
         self._under_way: dict[bytes, int] = {}  # member -> bytes that it has not confirmed
         self._untold: set[bytes] = set()  # members that have missed a message, and do not know it
-        self._linked: set[bytes] = set()  # members that this node heard at its last tick
+        self._linked: set[bytes] = set()  # members whose link was open at the last tick, or has opened since
+        self._departed: set[bytes] = set()  # members that have said GOODBYE, and have not been linked again
+        self._owed_goodbye: set[bytes] = set()  # members to which this node has yet to say it
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
-        return {Op.PUBLISH: self._answer}
+        return {Op.PUBLISH: self._answer, Op.GOODBYE: self._hear_goodbye, Op.SUBSCRIPTIONS: self._report}
 
     def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
-        """Tell the members that have missed a message, and notice which members are lost."""
-        linked = {peer.id for peer in self.cluster.linked_peers() if not peer.suspected}
-        if self._linked - linked:
+        """Notice which members are lost, and send the notices that are due."""
+        linked = {peer.id for peer in self.cluster.linked_peers()}
+        if self._linked - linked - self._departed:
             self._close()
         self._linked = linked
-        if self._untold:
-            self._untold &= {entry.id for entry in self.cluster.members()}
-            for id in sorted(self._untold & linked):
-                self._untold.discard(id)
-                self._pass_on(self.cluster.peers[id], [None, None], MESSAGE)
+        self._send_notices()
+
+    def linked(self, peer: Peer) -> None:
+        """Tell a peer at once if it has missed messages: if it has just started, it has no subscribers to lose yet."""
+        if peer.id in self._linked and peer.id not in self._departed:  # its last link has ended since the last tick
+            self._close()
+        self._linked.add(peer.id)
+        self._departed.discard(peer.id)
+        self._send_notices()
+
+    def say_goodbye(self) -> None:
+        """Tell each peer, once it has confirmed all messages, that this node will publish no more."""
+        peers = self.cluster.linked_peers()
+        self._owed_goodbye = {peer.id for peer in peers if self.cluster.knows(peer, Op.GOODBYE)}
+        self._send_notices()
+
+    def _send_notices(self) -> None:
+        if not (self._untold or self._owed_goodbye):
+            return
+        self._untold &= {entry.id for entry in self.cluster.members()}
+        for peer in self.cluster.linked_peers():
+            if peer.id in self._untold:
+                if not peer.suspected:
+                    self._untold.discard(peer.id)
+                    self._pass_on(peer, [None, None], MESSAGE)
+            elif peer.id in self._owed_goodbye and not self._under_way.get(peer.id):
+                self._owed_goodbye.discard(peer.id)
+                self.runner.call(peer, Op.GOODBYE, [], GOODBYE_MS, lambda _result, _error: None)
+
+    def _hear_goodbye(self, connection: Connection, id: int, _fields: list[Any]) -> None:
+        """GOODBYE [] -> null."""
+        self._departed.add(connection.peer)
+        connection.reply(id, None)
 
     # ---- messages
 
@@ -71,7 +106,7 @@ class Channels(BackgroundTask):
             peer = self.cluster.peers[entry.id]
             if peer.me:
                 continue
-            if entry.id in self._linked and self._under_way.get(entry.id, 0) + size <= UNDER_WAY_MAX:
+            if peer.link is not None and self._under_way.get(entry.id, 0) + size <= UNDER_WAY_MAX:
                 self._pass_on(peer, [channel, message], size)
             else:
                 self._untold.add(entry.id)
@@ -90,6 +125,7 @@ class Channels(BackgroundTask):
         """PUBLISH [channel, message] -> null; [null, null]: this node has missed messages."""
         match fields:
             case [bytes(channel), bytes(message)]:
+                self._departed.discard(connection.peer)
                 self._deliver(channel, message)
             case [None, None]:
                 self._close()
@@ -158,6 +194,31 @@ class Channels(BackgroundTask):
     def count_patterns(self, connection: RespConnection) -> int:
         """Return how many of a connection's subscriptions are to patterns."""
         return sum(is_pattern for _, is_pattern in self._wishes.get(connection, ()))
+
+    def subscriptions(self, kind: str, prefix: bytes, names: list[bytes]) -> list[int] | list[bytes] | None:
+        """Describe the subscriptions at this node. Raises CommandError for a bad pattern.
+
+        The *kind* ``counts`` returns how many subscribers each of the channels *names* has. ``channels`` and
+        ``patterns`` return those that have subscribers, begin with *prefix* and match the pattern in *names*, if there
+        is one. They return None if that exceeds `LISTED_MAX`.
+        """
+        if kind == "counts":
+            return [len(self._channels.get(name, ())) for name in names]
+        matches = glob(names[0] if names else b"*").fullmatch
+        subscribed = self._patterns if kind == "patterns" else self._channels
+        found = [name for name in subscribed if name.startswith(prefix) and matches(name)]
+        return found if sum(map(len, found)) <= LISTED_MAX else None
+
+    def _report(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """SUBSCRIPTIONS [kind, prefix, names] -> see `subscriptions`."""
+        match fields:
+            case ["counts" | "channels" | "patterns" as kind, bytes(prefix), names] if are_words(names):
+                try:
+                    connection.reply(id, self.subscriptions(kind, prefix, names))
+                except CommandError as error:
+                    raise PeerProtocolError(str(error)) from error
+            case _:
+                raise PeerProtocolError("SUBSCRIPTIONS must have a known kind, a prefix and a list of names")
 
     def forget(self, connection: RespConnection) -> None:
         """A connection has ended."""

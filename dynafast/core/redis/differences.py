@@ -23,8 +23,9 @@ DIFFERENCES = {
         "several keys cannot be changed atomically|no other key",
     ),
     "transactions": Difference(
-        "`SELECT`, `AUTH`, `HELLO`, `SCRIPT`, subscriptions, and commands on all keys such as `KEYS` and `FLUSHDB`"
-        " cannot be queued after `MULTI`. Commands without keys, such as `PUBLISH`, run after those with keys.",
+        "`SELECT`, `AUTH`, `HELLO`, `SCRIPT`, `PUBSUB`, subscriptions, and commands on all keys such as `KEYS` and"
+        " `FLUSHDB` cannot be queued after `MULTI`. Commands without keys, such as `PUBLISH`, run after those with"
+        " keys.",
         "cannot be part of a transaction",
     ),
     "watch": Difference(
@@ -34,8 +35,7 @@ DIFFERENCES = {
     "scripts": Difference(
         "A script that raises an error changes nothing, whereas Redis keeps its earlier writes. Scripts get RESP2"
         " replies, have no `struct`, `cmsgpack` or `bit`, and can call only commands on their key, `TIME`, `PING` and"
-        " `ECHO`. A number beyond 64 bits is returned as the nearest integer that fits. Each node has its own script"
-        " cache.",
+        " `ECHO`. A number beyond 64 bits is returned as the nearest integer that fits.",
         "a script may use commands on its key",
     ),
     "sizes": Difference(
@@ -50,8 +50,8 @@ DIFFERENCES = {
     "far expiry": Difference("An expiry after the year 10889 is stored as that year."),
     "zero": Difference("A score of `-0` is stored as `0`."),
     "server": Difference(
-        "`INFO`, `CONFIG GET`, `COMMAND`, `HELLO`, `CLIENT` and `SENTINEL` describe dynafast. `AUTH` takes a token, and"
-        " succeeds on a node without access control. `PUBLISH` counts the subscribers of its own node."
+        "`INFO`, `CONFIG GET`, `COMMAND`, `HELLO`, `CLIENT`, `ROLE` and `SENTINEL` describe dynafast. `AUTH` takes a"
+        " token, and succeeds on a node without access control. `PUBLISH` counts the subscribers of its own node."
         " `SLOWLOG` lists the operations on single keys that commands consist of, with their waits in place of values."
     ),
 }

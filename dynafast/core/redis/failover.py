@@ -11,6 +11,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from dynafast._ext.wire.resp import RespConnection
+from dynafast.address import Address
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.health import REDIS_SETTINGS, Fault, Health
@@ -24,12 +25,13 @@ class Master(NamedTuple):
     """The node that the clients of a port should use. If it is *down*, they should ask another sentinel."""
 
     node: Entry
-    port: int
+    listens_at: Address
     down: bool = False
 
-    def address(self) -> list[bytes]:
-        """Return the host and the port. The host is that of the node, since the port may be on all interfaces."""
-        return [self.node.address.rpartition(":")[0].strip("[]").encode(), b"%d" % self.port]
+    def address(self, client: RespConnection) -> list[bytes]:
+        """Return the host and the port. If only the port is known, the host is the one that *client* has reached."""
+        host = self.listens_at.host or client.origin.local_address.rpartition(":")[0].strip("[]")
+        return [host.encode(), b"%d" % self.listens_at.port]
 
 
 class Failover:
@@ -45,18 +47,19 @@ class Failover:
         """Return the master to name to a Sentinel client."""
         if self.is_master(setting):
             self._named_ns[setting] = now_ns
-        return self._master(setting)
+        return self.master(setting)
 
     def is_master(self, setting: str) -> bool:
         """Whether clients of a port should use this node."""
-        master = self._master(setting)
+        master = self.master(setting)
         return master.node.id == self._cluster.own.id and not master.down
 
-    def _master(self, setting: str) -> Master:
+    def master(self, setting: str) -> Master:
+        """Return the node that the clients of a port should use."""
         own, health = self._cluster.own, self._health
         if health.stepped_down and (others := [Master(*successor) for successor in health.successors(setting)]):
             return min(others, key=lambda other: (other.node.zone != own.zone, other.node.id))
-        return Master(own, health.redis_ports().get(setting, 0), down=not self._can_serve(setting))
+        return Master(own, health.redis_address(setting), down=not self._can_serve(setting))
 
     def _can_serve(self, setting: str) -> bool:
         facts, health = self._cluster.facts, self._health

@@ -5,18 +5,20 @@ scripts of one node do not cause that for each other, they take turns (`dynafast
 """
 
 import re
-from hashlib import sha1
-from typing import NamedTuple
+from collections.abc import Generator
+from typing import Any, NamedTuple
 
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, run_one
 from dynafast._ext.wire.resp import BEATEN, TRIES_MAX
-from dynafast.core.redis.replies import Reply, is_error
+from dynafast.access import Level
+from dynafast.core.redis.replies import is_error
+from dynafast.core.redis.script_cache import DIGEST_SIZE, SCRIPT_SIZE_MAX, Group
 from dynafast.core.redis.session import Session
-from dynafast.core.redis.steps import Part, Run, Steps, Turn
+from dynafast.core.redis.steps import Part, Run, Steps, Survey, Turn
+from dynafast.core.redis.surveys import are_words
 from dynafast.core.redis.table import NO_MULTI, READ, WRITE, Kind, Positions, Words, command
+from dynafast.protocol import Op
 
-SCRIPTS_MAX = 1000  # that a node remembers; clients send a forgotten one again
-SCRIPT_SIZE_MAX = 64 * 1024
 KEYS = Positions(counted=2)
 ARGUMENTS = "numkeys [key] [arg ...]"
 CROWDED = "-OVERLOADED too many scripts are waiting for this key: nothing was done"
@@ -40,7 +42,7 @@ class Call(NamedTuple):
 def evaluate(args: Words, *, by_digest: bool, mode: str) -> Call:
     """Run a Lua script as one change of at most one key."""
     script, word, *rest = args
-    if by_digest and len(script) != 40:
+    if by_digest and len(script) != DIGEST_SIZE:
         raise _no_script()
     count = integer(word)
     if count > len(rest):
@@ -55,24 +57,34 @@ def evaluate(args: Words, *, by_digest: bool, mode: str) -> Call:
 
 @command("SCRIPT|LOAD script", 3, READ | NO_MULTI, kind=Kind.STEPS)
 def load(session: Session, args: Words) -> Steps:
-    """Compile a script, and remember it at this node."""
+    """Compile a script, and remember it at all nodes."""
     _check_size(args[0])
     _, reply = yield Run(args[0], [], [], mode="compile")
-    return reply if is_error(reply) else _remember(session, args[0])
+    if is_error(reply):
+        return reply
+    group = _group_of(session, is_loaded=True)
+    yield from session.node.surveys.ask(Op.SCRIPTS, ["add", list(group), args])
+    return session.node.scripts.add(group, args[0])
 
 
-@command("SCRIPT|EXISTS sha1 [sha1 ...]", -3, NO_MULTI, kind=Kind.NODE)
-def exists(session: Session, args: Words) -> Reply:
-    """Tell which scripts this node remembers."""
-    return [int(digest.lower() in session.node.scripts) for digest in args]
+@command("SCRIPT|EXISTS sha1 [sha1 ...]", -3, NO_MULTI, kind=Kind.STEPS)
+def exists(session: Session, args: Words) -> Steps:
+    """Tell which scripts any node remembers."""
+    digests = [digest.lower() for digest in args]
+    known = {digest for digest in digests if session.node.scripts.source(digest) is not None}
+    if missing := [digest for digest in digests if digest not in known and len(digest) == DIGEST_SIZE]:
+        known.update(*(yield from _find(session, missing)).values())
+    return [int(digest in known) for digest in digests]
 
 
-@command("SCRIPT|FLUSH [ASYNC|SYNC]", -2, WRITE | NO_MULTI, kind=Kind.NODE)
-def flush(session: Session, args: Words) -> Reply:
-    """Forget the scripts of this node."""
+@command("SCRIPT|FLUSH [ASYNC|SYNC]", -2, WRITE | NO_MULTI, kind=Kind.STEPS)
+def flush(session: Session, args: Words) -> Steps:
+    """Forget the scripts at all nodes."""
     if [word.upper() for word in args] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise CommandError("SCRIPT FLUSH only support SYNC|ASYNC option")
-    session.node.scripts.clear()
+    group = _group_of(session)
+    yield from session.node.surveys.ask(Op.SCRIPTS, ["flush", list(group), []])
+    session.node.scripts.flush(group.prefix)
     return "OK"
 
 
@@ -85,27 +97,42 @@ def _check_size(source: bytes) -> None:
         raise UnsupportedError(f"a script must have at most {SCRIPT_SIZE_MAX} bytes")
 
 
-def _remember(session: Session, source: bytes) -> bytes:
-    scripts, digest = session.node.scripts, sha1(source, usedforsecurity=False).hexdigest().encode()
-    scripts.pop(digest, None)
-    scripts[digest] = source
-    if len(scripts) > SCRIPTS_MAX:
-        del scripts[next(iter(scripts))]
-    return digest
+def _group_of(session: Session, *, is_loaded: bool = False) -> Group:
+    return Group(session.connection.prefix or b"", session.connection.level >= Level.WRITE, is_loaded)
+
+
+def _find(session: Session, digests: Words) -> Generator[Survey, Any, dict[bytes, Words]]:
+    """Return the peers that have any of these scripts, each with the digests that it has."""
+    results = yield from session.node.surveys.ask(Op.SCRIPTS, ["find", list(_group_of(session)), digests])
+    return {peer: found for peer, found in results.items() if found and are_words(found)}
+
+
+def _source_of(session: Session, digest: bytes) -> Generator[Survey, Any, bytes]:
+    """Return a script from this node's cache, or else from a peer's. Raises CommandError."""
+    node = session.node
+    if (source := node.scripts.source(digest)) is not None:
+        return source
+    request = ["get", list(_group_of(session, is_loaded=True)), [digest]]
+    for peer in (yield from _find(session, [digest])):
+        results = yield from node.surveys.ask(Op.SCRIPTS, request, [peer])
+        if (source := node.scripts.adopt(digest, results.get(peer))) is not None:
+            return source
+    raise _no_script()
 
 
 def run_script(session: Session, call: Call, value: Value) -> Steps:
     """Run a script on *value*, which it may change, and return its reply."""
     node = session.node
-    source = node.scripts.get(call.script.lower()) if call.by_digest else call.script
-    if source is None:
-        return _no_script().reply
+    try:
+        source = (yield from _source_of(session, call.script.lower())) if call.by_digest else call.script
+    except CommandError as error:
+        return error.reply
     state = value.data, value.collection, value.end
     changed, reply = yield Run(
         source, call.keys, call.arguments, *state, call.mode, node.upgrade.enabled, node.runner.random64()
     )
     if not call.by_digest and not (isinstance(reply, str) and _NOT_COMPILED.match(reply)):
-        _remember(session, source)
+        node.scripts.add(_group_of(session), source)
     if changed is not None:
         value.replace(*changed)
     return reply

@@ -137,18 +137,29 @@ def info(session: Session, args: Words) -> Reply:
 # ---- as a sentinel (`dynafast.core.redis.failover`), so that clients continue at another node when one fails
 
 
+@command("ROLE", 1, LWW, kind=Kind.NODE)
+def replication_role(session: Session, _args: Words) -> Reply:
+    """Report this node as a master, or as a replica if it has stepped down."""
+    if session.node.failover.is_master(session.setting):
+        return [b"master", 0, []]
+    named = session.node.failover.master(session.setting)
+    host, port = named.address(session.connection)
+    state, offset = (b"connect", -1) if named.down else (b"connected", 0)
+    return [b"slave", host, int(port), state, offset]
+
+
 @command("SENTINEL|GET-MASTER-ADDR-BY-NAME name", 3, LWW, kind=Kind.NODE)
 def master_address(session: Session, _args: Words) -> Reply:
     """Return the address of the master: this node, unless it has stepped down."""
     named = session.node.failover.name_master(session.setting, session.node.runner.now_ns)
-    return NULL_ARRAY if named.down else named.address()
+    return NULL_ARRAY if named.down else named.address(session.connection)
 
 
 @command("SENTINEL|MASTER name", 3, LWW, kind=Kind.NODE)
 def master(session: Session, args: Words) -> Reply:
     """Describe the master."""
     named = session.node.failover.name_master(session.setting, session.node.runner.now_ns)
-    host, port = named.address()
+    host, port = named.address(session.connection)
     flags = b"s_down,o_down,master" if named.down else b"master"
     return {b"name": args[0], b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": b"0"}
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Protocol
 
 import dynafast.core.redis.keyspace
+import dynafast.core.redis.pubsub
 import dynafast.core.redis.server
 import dynafast.core.redis.slowlog  # noqa: F401 - importing the families fills the table
 from dynafast._ext.data.values import CommandError
@@ -27,8 +28,11 @@ from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atom
 from dynafast.core.redis.failover import Failover
 from dynafast.core.redis.operations import check
 from dynafast.core.redis.replies import Reply, from_script
+from dynafast.core.redis.script_cache import ScriptCache
 from dynafast.core.redis.session import Services, Session
-from dynafast.core.redis.steps import Page, Plan, Run, Turn
+from dynafast.core.redis.shutdown import RedisShutdown
+from dynafast.core.redis.steps import Page, Plan, Run, Survey, Turn
+from dynafast.core.redis.surveys import Surveys
 from dynafast.core.redis.table import COMMANDS, LWW, NEW_FORMAT, NO_AUTH, PATTERNS, SUBSCRIBED, WRITE, Kind, Words, find
 from dynafast.core.redis.transactions import enqueue
 from dynafast.core.redis.turns import Turns
@@ -75,12 +79,10 @@ class Redis:
             failover=Failover(cluster, runner.task(Health)),
             upgrade=runner.task(Upgrade),
             settings=settings,
+            scripts=runner.task(ScriptCache),
+            surveys=Surveys(cluster, runner),
+            connections=runner.task(RedisShutdown).connections,
         )
-
-    @property
-    def connections(self) -> Mapping[RespConnection, None]:
-        """The open connections, the oldest first."""
-        return self._node.connections
 
     def tick(self, now_ns: int) -> None:
         """Note when the node has started, end long waits, and disconnect clients that may not stay."""
@@ -173,10 +175,12 @@ class Redis:
 
     # ---- steps that are not about one key
 
-    def step(self, connection: RespConnection, id: int, step: Page | Run | Turn) -> None:
+    def step(self, connection: RespConnection, id: int, step: Page | Run | Survey | Turn) -> None:
         """Do a step. The connection gets the response, now or later."""
         if isinstance(step, Run):
             self._run(connection, id, step)
+        elif isinstance(step, Survey):
+            self._node.surveys.run(step, partial(connection.go_on, id))
         elif isinstance(step, Turn):
             self._turns.take(connection, id, step.key, self._node.runner.now_ns)
         else:

@@ -1,7 +1,7 @@
 """What the commands of one connection share: its database, its transaction, and the services of the node."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from dynafast._ext.clock import to_ms
@@ -14,6 +14,8 @@ from dynafast.core.members.upgrade import Upgrade
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.failover import Failover
+from dynafast.core.redis.script_cache import ScriptCache
+from dynafast.core.redis.surveys import Surveys
 from dynafast.core.redis.table import Command, Words
 from dynafast.limits import KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, DATABASES_COUNT, RESERVED_PREFIX, database_prefix
@@ -24,7 +26,6 @@ class Services:
     """What all Redis connections of a node share.
 
     Attributes:
-        scripts: SHA-1 digest -> source, the most recently loaded last.
         connections: the open connections, the oldest first.
         accepted: how many connections were opened since the node started.
         finished: how many commands the closed ones have sent.
@@ -39,8 +40,9 @@ class Services:
     failover: Failover
     upgrade: Upgrade
     settings: Mapping[str, object]
-    scripts: dict[bytes, bytes] = field(default_factory=dict)
-    connections: dict[RespConnection, None] = field(default_factory=dict)
+    scripts: ScriptCache
+    surveys: Surveys
+    connections: dict[RespConnection, None]
     accepted: int = 0
     finished: int = 0
     started_ns: int = 0

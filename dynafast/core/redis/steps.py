@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from dynafast.core.redis.replies import Reply
 from dynafast.core.redis.table import Words
+from dynafast.protocol import Op
 
 PARTS_MAX = 256  # keys that are requested at the same time
 
@@ -46,6 +47,14 @@ class Page(NamedTuple):
     position: int
 
 
+class Survey(NamedTuple):
+    """Sends one request to the *peers* with these ids. See `dynafast.core.redis.surveys` for the response."""
+
+    peers: list[bytes]
+    op: Op
+    fields: list[Any]
+
+
 class Run(NamedTuple):
     """Runs a Lua script. The response is [new (data, collection, end) or None if it wrote nothing, reply].
 
@@ -69,7 +78,7 @@ class Run(NamedTuple):
     seed: int = 0
 
 
-Steps = Generator[Sequence[Part] | Page | Run | Turn, Any, Reply]
+Steps = Generator[Sequence[Part] | Page | Run | Survey | Turn, Any, Reply]
 
 
 class Plan(NamedTuple):

@@ -1,0 +1,54 @@
+"""The first phase of a clean stop, and of the end of a leave: the node sends its Redis clients away.
+
+They go to another node when their connection ends, but not after an error. So the node keeps serving until their
+connections are drained. After that it can get no more messages to publish, and says so to its peers.
+"""
+
+from dynafast._ext.wire.resp import RespConnection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.redis.channels import Channels
+from dynafast.core.redis.draining import Draining
+
+LIMIT_NS = 9_000_000_000  # enough for the last command on a key to time out. A worker has 20 s for its whole stop
+
+
+class RedisShutdown(BackgroundTask):
+    """Closes the Redis ports of one node permanently.
+
+    Attributes:
+        connections: the open Redis connections, the oldest first. The front end keeps them up to date.
+        has_begun: whether new connections are refused.
+        is_done: whether the connections have ended, or their time is over.
+    """
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self.connections: dict[RespConnection, None] = {}
+        self.has_begun = self.is_done = False
+        self._draining = Draining()
+        self._awaited: list[RespConnection] = []
+        self._deadline_ns = 0
+
+    def begin(self) -> None:
+        """Begin to drain the connections, unless that has begun."""
+        if self.has_begun:
+            return
+        now_ns = self.runner.now_ns
+        self.has_begun, self._deadline_ns = True, now_ns + LIMIT_NS
+        self._awaited = list(self.connections)
+        for connection in self._awaited:
+            self._draining.add(connection, now_ns)
+        self.tick(now_ns)
+
+    def tick(self, now_ns: int) -> None:
+        """Enforce the time limits, and finish once the last connection has sent its replies."""
+        if not self.has_begun or self.is_done:
+            return
+        self._draining.tick(now_ns)
+        self._awaited = [connection for connection in self._awaited if not connection.lost]
+        if not self._awaited or now_ns >= self._deadline_ns:
+            for connection in self._awaited:
+                connection.close()
+            self.is_done = True
+            self.runner.task(Channels).say_goodbye()

@@ -1,0 +1,56 @@
+"""Lets a Redis command ask other nodes about what they keep in memory: subscriptions and scripts."""
+
+from collections.abc import Callable, Generator
+from functools import partial
+from typing import Any, TypeGuard
+
+from dynafast._ext.data.values import CommandError
+from dynafast.core.background.runner import BackgroundRunner
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.redis.steps import Survey
+from dynafast.errors import DynafastError
+from dynafast.protocol import Op
+
+RESPONSE_MS = 1000
+IN_FLIGHT_MAX = 8192  # requests of all surveys of a node
+
+Results = dict[bytes, Any]  # node id -> its result, for the peers that have responded in time
+
+
+def are_words(field: object) -> TypeGuard[list[bytes]]:
+    """Whether a field of a peer's message is a list of byte strings."""
+    return isinstance(field, list) and all(isinstance(item, bytes) for item in field)
+
+
+class Surveys:
+    """The surveys of one node."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        self._cluster, self._runner = cluster, runner
+        self._in_flight = 0
+
+    def ask(self, op: Op, fields: list[Any], peers: list[bytes] | None = None) -> Generator[Survey, Any, Results]:
+        """As steps of a command, ask *peers*: by default all linked ones that know *op*. Raises CommandError."""
+        if peers is None:
+            peers = [peer.id for peer in self._cluster.linked_peers() if self._cluster.knows(peer, op)]
+        if self._in_flight + len(peers) > IN_FLIGHT_MAX:
+            raise CommandError("too many commands are waiting for other nodes: try again", "OVERLOADED")
+        results: Results = (yield Survey(peers, op, fields)) if peers else {}
+        return results
+
+    def run(self, survey: Survey, done: Callable[[Results], None]) -> None:
+        """Do the step that `ask` has yielded. Call *done* once each peer has responded or failed."""
+        results: Results = {}
+        awaited = set(survey.peers)
+
+        def hear(id: bytes, result: object, error: DynafastError | None) -> None:
+            self._in_flight -= 1
+            awaited.remove(id)
+            if error is None:
+                results[id] = result
+            if not awaited:
+                done(results)
+
+        self._in_flight += len(awaited)
+        for id in survey.peers:
+            self._runner.call(self._cluster.peers[id], survey.op, survey.fields, RESPONSE_MS, partial(hear, id))
