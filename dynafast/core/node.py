@@ -323,11 +323,10 @@ class Node:
     def stop(self) -> None:
         """Drain the Redis connections, and then take no new requests. Those in flight still get their responses."""
         self.awaits_redis_clients = True
-        self._redis_shutdown.begin()
         self._continue_stop()
 
     def _continue_stop(self) -> None:
-        if not (self.awaits_redis_clients and self._redis_shutdown.is_done):
+        if not (self.awaits_redis_clients and self._redis_shutdown.drain()):
             return
         self.awaits_redis_clients = False
         self.coordinator.draining = True

@@ -21,7 +21,6 @@ from dynafast.core.cluster.membership import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.outliers import Outliers
-from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.protocol import Status, is_uint
 
 CHECK_NS = 500_000_000
@@ -60,6 +59,7 @@ class Health(BackgroundTask):
     Attributes:
         fault: the lasting fault that this node has now, if any.
         stepped_down: whether it has such a fault, or had one lately.
+        redis_is_closed: whether it takes no more Redis clients, because it stops or leaves.
         reached_hosts: how many hosts it reaches, including its own.
         outliers: its own opinion of its peers.
         redis_hosts: setting -> host, for the Redis ports that do not listen at the host of this node's address. It is
@@ -69,7 +69,7 @@ class Health(BackgroundTask):
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.fault: Fault | None = None
-        self.stepped_down = False
+        self.stepped_down = self.redis_is_closed = False
         self.reached_hosts = 1
         self.outliers = Outliers()
         self.redis_hosts: dict[str, str] = {}
@@ -85,7 +85,7 @@ class Health(BackgroundTask):
         requests = self.runner.requests
         serves = self.cluster.own.status is Status.UP and not (requests.starting or requests.draining)
         ports = {}
-        if serves and not (self.stepped_down or self.runner.task(RedisShutdown).has_begun):
+        if serves and not (self.stepped_down or self.redis_is_closed):
             ports = {name: port for name, port in self.redis_ports().items() if self._can_peers_name(name)}
         return [self.reached_hosts, list(self.outliers.slow), ports, self.runner.admission.busy_ns, self.redis_hosts]
 

@@ -8,7 +8,7 @@ Until then the departure can be cancelled, which makes the node a target again. 
 weight, so those of earlier releases follow it too. Seats that were given away are taken first, and then move back.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from dynafast._ext.request.view import Peer
@@ -17,7 +17,6 @@ from dynafast.core.background.conversation import Ask, Conversation, Conversatio
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.redis.shutdown import RedisShutdown
 from dynafast.errors import DynafastError, PeerProtocolError
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
@@ -29,10 +28,15 @@ QUIET_NS = 500_000_000  # the node ends only if it has had no seat and no hint f
 
 
 class Leave(BackgroundTask):
-    """Hands on what a leaving node still has, and ends the node."""
+    """Hands on what a leaving node still has, and ends the node.
+
+    Attributes:
+        drain_redis: sends the Redis clients away, and returns whether they have gone. The Redis front end sets it.
+    """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
+        self.drain_redis: Callable[[], bool]
         self._conversations = Conversations(runner, 1)
         self._next_ns = 0
         self._empty_ns: int | None = None  # since when the node has no seat and no hint; None: it has some
@@ -61,9 +65,7 @@ class Leave(BackgroundTask):
             self._empty_ns = None
             return
         self._drained = True
-        redis = self.runner.task(RedisShutdown)
-        redis.begin()
-        if not redis.is_done:
+        if not self.drain_redis():
             return
         self.runner.requests.draining = True  # refuses requests of clients, and records for other nodes
         self._empty_ns = now_ns if self._empty_ns is None else self._empty_ns

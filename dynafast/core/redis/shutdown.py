@@ -7,6 +7,8 @@ connections are drained. After that it can get no more messages to publish, and 
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.health import Health
+from dynafast.core.members.leave import Leave
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.draining import Draining
 
@@ -19,21 +21,25 @@ class RedisShutdown(BackgroundTask):
     Attributes:
         connections: the open Redis connections, the oldest first. The front end keeps them up to date.
         has_begun: whether new connections are refused.
-        is_done: whether the connections have ended, or their time is over.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.connections: dict[RespConnection, None] = {}
-        self.has_begun = self.is_done = False
+        self.has_begun = self._is_done = False
         self._draining = Draining()
         self._awaited: list[RespConnection] = []
         self._deadline_ns = 0
+        runner.task(Leave).drain_redis = self.drain
 
-    def begin(self) -> None:
-        """Begin to drain the connections, unless that has begun."""
-        if self.has_begun:
-            return
+    def drain(self) -> bool:
+        """Drain the connections, unless that has begun. Return whether they have ended, or their time is over."""
+        if not self.has_begun:
+            self._begin()
+        return self._is_done
+
+    def _begin(self) -> None:
+        self.runner.task(Health).redis_is_closed = True
         now_ns = self.runner.now_ns
         self.has_begun, self._deadline_ns = True, now_ns + LIMIT_NS
         self._awaited = list(self.connections)
@@ -43,12 +49,12 @@ class RedisShutdown(BackgroundTask):
 
     def tick(self, now_ns: int) -> None:
         """Enforce the time limits, and finish once the last connection has sent its replies."""
-        if not self.has_begun or self.is_done:
+        if not self.has_begun or self._is_done:
             return
         self._draining.tick(now_ns)
         self._awaited = [connection for connection in self._awaited if not connection.lost]
         if not self._awaited or now_ns >= self._deadline_ns:
             for connection in self._awaited:
                 connection.close()
-            self.is_done = True
+            self._is_done = True
             self.runner.task(Channels).say_goodbye()
