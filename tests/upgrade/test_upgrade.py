@@ -8,16 +8,21 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
 
 import pytest
+import redis
 
+from dynafast import Client
+from dynafast.access import Level
+from dynafast.security.authority import Authority
 from dynafast.testing import COMMAND, Cluster
 from tests.cluster.addresses import down  # noqa: F401 - a fixture
-from tests.cluster.load import Load
+from tests.cluster.load import Load, eventually
+from tests.cluster.workers import running
 from tests.upgrade import releases
 
 # Which node is restarted with the other release. So the nodes go through each mix of the two releases: all have the new
@@ -28,19 +33,24 @@ REPORT_S = 90.0
 PROGRAMS = sorted(Path(__file__).parent.glob("programs/*/*.py"))
 
 
+def traffic(cluster, source):
+    return traffic_at(source, cluster.addresses, [node.resp for node in cluster.nodes])
+
+
 @contextmanager
-def traffic(cluster: Cluster, source: Path) -> Iterator[dict[str, Any]]:
+def traffic_at(source, addresses, redis_addresses, **options):
     """Let clients of the release in *source* work meanwhile. Afterwards the dictionary has what they report."""
-    report: dict[str, Any] = {}
-    redis_addresses = ",".join(str(node.resp) for node in cluster.nodes)
+    report = {}
+    arguments = [",".join(addresses), ",".join(redis_addresses), json.dumps(options)]
     with subprocess.Popen(
-        [sys.executable, Path(__file__).with_name("traffic.py"), ",".join(cluster.addresses), redis_addresses],
+        [sys.executable, Path(__file__).with_name("traffic.py"), *arguments],
         env={**os.environ, **releases.environment(source)},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
     ) as process:
         try:
+            assert process.stdout.readline() == "working\n"
             yield report
             said, _ = process.communicate(timeout=REPORT_S)
             report.update(json.loads(said))
@@ -59,13 +69,15 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
     with cluster:
         for node in cluster.nodes:
             node.options += ("--resp", str(node.resp))  # redis clients look for it at the same address again
-        stops: list[tuple[float, bool]] = []  # when a node was stopped, and whether it had the old release
+        old_stops = []  # when each stop of a node with the old release began and ended
         with Load(cluster) as load, traffic(cluster, earlier) as old, traffic(cluster, releases.ROOT) as new:
             load.more(100)
             for number in RESTARTS:
                 node = cluster.nodes[number]
-                stops.append((time.monotonic(), node.command == old_command))
+                asked = time.monotonic()
                 node.stop()
+                if node.command == old_command:
+                    old_stops.append((asked, time.monotonic()))
                 node.command = COMMAND if node.command == old_command else old_command
                 node.start()
                 cluster.wait_until_clean()
@@ -79,13 +91,66 @@ def test_both_releases_serve_together_in_every_mix(tmp_path: Path, version: str)
         load.assert_nothing_lost()
         with cluster.client() as client:
             assert int(client.atomic.get(b"counted").value or b"0") == old["done"]["count"] + new["done"]["count"]
-    if version == "0.2.0" and old["unknown"] + new["unknown"]:
-        pytest.xfail("known fault: in format 5, an update of a contended key can end as uncertain in a rolling restart")
-    # Where a node or a client of 0.1 takes part, an update may end as unknown (docs/operations/upgrade.md), but not
-    # between a node and a client of this release.
-    assert all(max(stop for stop in stops if stop[0] < at)[1] for at in new["unknown"])
-    if version != "0.1.0":
-        assert old["unknown"] + new["unknown"] == []
+    # A contended update may end as unknown while a node of 0.1 or 0.2.0 stops, and with a client of 0.1 while any node
+    # does (docs/operations/upgrade.md).
+    unknown = new["unknown"] if version == "0.1.0" else old["unknown"] + new["unknown"]
+    for began, ended, error in unknown:
+        assert version in ("0.1.0", "0.2.0"), error
+        assert any(began <= stopped and asked <= ended for asked, stopped in old_stops), error
+
+
+def test_a_rolling_upgrade_from_0_2_0_with_workers_and_tls_fails_no_request(tmp_path, monkeypatch):
+    """Each program updates a key of its own here: see the test above for a contended one."""
+    earlier, authority = releases.build("0.2.0"), Authority.create(tmp_path / "ca")
+    tls = {"ca": str(authority.folder / "authority.crt"), "token": authority.token("tests", Level.ADMIN)}
+    machines = []
+
+    def install(source):
+        for name, value in releases.environment(source).items():
+            monkeypatch.setenv(name, value)
+
+    def is_clean():
+        for address in addresses:
+            members = client.status(at=address)["members"]
+            if [(member["status"], member["alive"]) for member in members] != [("up", True)] * 6:
+                return False
+        found = client.check()
+        return not (found["divergent"] or found["unreachable"] or found["hints"])
+
+    def count_upgraded():
+        urls = [f"rediss://:{tls['token']}@{address}" for address in redis_addresses]
+        workers = [stack.enter_context(redis.from_url(url, ssl_ca_certs=tls["ca"])) for url in urls]
+        return sum(b"role" in worker.command_list() for worker in workers)  # 0.2.0 lacks that command
+
+    with ExitStack() as stack:
+        install(earlier)
+        for name in ("a", "b", "c"):
+            options = ["--host", name, "--certs", str(authority.node(name)), "--resp", "127.0.0.1:0"]
+            options += ["--join", machines[0].addresses[0]] if machines else ["--partitions", "16"]
+            machines.append(stack.enter_context(running(tmp_path, *options, name=name)))
+        addresses = [f"tls://{address}" for machine in machines for address in machine.addresses]
+        redis_addresses = [address for machine in machines for address in machine.resp]
+        connect = partial(Client, addresses, **tls)
+        client = stack.enter_context(connect(timeout=30))
+        eventually(is_clean, "the cluster has formed", within_s=REPORT_S)
+        assert count_upgraded() == 0
+        with (
+            Load(SimpleNamespace(client=connect), workers=2) as load,
+            traffic_at(earlier, addresses, redis_addresses, updated="by-old", **tls) as old,
+            traffic_at(releases.ROOT, addresses, redis_addresses, updated="by-new", **tls) as new,
+        ):
+            install(releases.ROOT)
+            load.more(100)
+            for machine in machines:
+                assert machine.stop() == 0
+                machine.start()
+                eventually(is_clean, f"{machine.name} has caught up", within_s=REPORT_S)
+                load.more(100)
+        assert count_upgraded() == 6
+        assert load.failures + old["failures"] + new["failures"] + old["unknown"] + new["unknown"] == []
+        assert all(len(report["done"]) == 6 and all(report["done"].values()) for report in (old, new))
+        load.assert_nothing_lost()
+        assert int(client.atomic.get(b"counted").value) == old["done"]["count"] + new["done"]["count"]
 
 
 def test_the_switch_to_format_5_fails_no_request_of_either_client(tmp_path):

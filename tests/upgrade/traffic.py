@@ -1,7 +1,7 @@
 """A program that does what clients do, until its standard input ends. Then it prints a report as JSON.
 
 The test runs it with the client of each release, so it uses only what the older one has. Its arguments are the
-addresses of the nodes and those for redis clients, each list with commas.
+addresses of the nodes and those for redis clients, each list with commas, and the other arguments of `main` as JSON.
 """
 
 import json
@@ -25,7 +25,7 @@ KEYS = 50  # of each kind of traffic
 PROGRAM = str(os.getpid())
 OWN = PROGRAM.encode() + b"/"
 
-unknown: list[float] = []  # when the outcome of an update was unknown, in monotonic seconds
+unknown: list[tuple[float, float, str]] = []  # updates with an unknown outcome: monotonic start and end, and the error
 
 
 def count(client: dynafast.Client, turn: int) -> None:
@@ -41,21 +41,21 @@ def merge(values: list[bytes]) -> bytes:
     return json.dumps(counts).encode()
 
 
-def update(client: dynafast.Client, turn: int) -> None:
-    """The programs of both releases change this key, each with contexts that the other one has led to."""
+def update(client: dynafast.Client, turn: int, *, key: bytes) -> None:
+    """The programs of both releases may share this key, each with contexts that the other one has led to."""
 
     def change(old: bytes | None) -> bytes:
         counts = json.loads(old or b"{}")
         assert counts.get(PROGRAM, 0) in known, f"{PROGRAM} has written {turn}, and finds {counts}"
         return json.dumps({**counts, PROGRAM: turn + 1}).encode()
 
-    known = {turn}
+    known, began = {turn}, time.monotonic()
     try:
-        client.update(b"updated", change)
-    except dynafast.WriteUncertainError:
-        unknown.append(time.monotonic())
+        client.update(key, change)
+    except dynafast.WriteUncertainError as error:
+        unknown.append((began, time.monotonic(), str(error)))
         known.add(turn + 1)
-        client.update(b"updated", change)
+        client.update(key, change)
 
 
 def expire(client: dynafast.Client, turn: int) -> None:
@@ -109,31 +109,36 @@ def use_redis(client: "redis.Redis[bytes]", turn: int) -> None:
     assert found == b"%d" % turn, f"{key!r} has {found!r}, not {turn}"
 
 
-def main(addresses: str, redis_addresses: str) -> None:
+def main(addresses: str, redis_addresses: str, *, updated: str = "updated", **tls: str) -> None:
     done: dict[str, int] = {}
     failures: list[str] = []
     over = threading.Event()
 
-    def repeat(act: Callable[..., None], client: object) -> None:
+    def repeat(act: Callable[..., None], client: object, **options: object) -> None:
         turn = 0
         while not over.wait(PAUSE_S):
             try:
-                act(client, turn)
+                act(client, turn, **options)
             except (dynafast.DynafastError, redis.RedisError, AssertionError) as error:
                 failures.append(f"{act.__name__}: {type(error).__name__}: {error}")
             turn += 1
         done[act.__name__] = turn
 
     pairs = [address.rsplit(":", 1) for address in redis_addresses.split(",")]
-    sentinel = Sentinel([(host, int(port)) for host, port in pairs], socket_timeout=10)
-    with dynafast.Client(addresses.split(","), timeout=10, resolver=merge) as client:
-        near = sentinel.master_for("mymaster", db=1, socket_timeout=10)
-        threads = [threading.Thread(target=repeat, args=(act, client)) for act in (count, update, expire, scan)]
+    connecting: dict[str, object] = {"socket_timeout": 10}
+    if tls:
+        connecting |= {"ssl": True, "ssl_ca_certs": tls["ca"], "password": tls["token"]}
+    sentinel = Sentinel([(host, int(port)) for host, port in pairs], sentinel_kwargs=connecting)
+    with dynafast.Client(addresses.split(","), timeout=10, resolver=merge, **tls) as client:
+        near = sentinel.master_for("mymaster", db=1, **connecting)
+        threads = [threading.Thread(target=repeat, args=(act, client)) for act in (count, expire, scan)]
+        threads.append(threading.Thread(target=repeat, args=(update, client), kwargs={"key": updated.encode()}))
         threads.append(threading.Thread(target=repeat, args=(use_redis, near)))
         if has_items(client):
             threads.append(threading.Thread(target=repeat, args=(shop, client)))
         for thread in threads:
             thread.start()
+        print("working", flush=True)
         sys.stdin.read()
         over.set()
         for thread in threads:
@@ -148,4 +153,4 @@ def main(addresses: str, redis_addresses: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(*sys.argv[1:3], **json.loads(sys.argv[3]))
