@@ -25,6 +25,7 @@ DEFAULT_PORT = 7411
 DEFAULT_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)
 DURABILITIES = ("group", "interval")
 SOCKETS = ("auto", "reactor", "streams")
+IF_REMOVED = ("fail", "halt", "idle")
 CACHE_MAX_MIB = 1024 * 1024
 WORKERS_MAX_COUNT = 256
 
@@ -188,6 +189,11 @@ OPTIONS = {
     ),
     "health": Option(
         _address, "HOST:PORT", "Address for HTTP probes, /live and /ready, which need no TLS or token.", "none"
+    ),
+    "if_removed": Option(
+        _one_of(IF_REMOVED),
+        "|".join(IF_REMOVED),
+        "What a removed node does: exit with status 4, exit with status 78 (for systemd), or idle (for containers).",
     ),
     "workers": Option(
         _workers,
@@ -361,6 +367,7 @@ class NodeConfig:
     sockets: Literal["auto", "reactor", "streams"] = "auto"  # auto: the reactor on Linux, else streams
     keys: Path | None = None  # the folder that ``dynafast keys node`` has made; None: no encryption, no access control
     trusted_network: bool = False  # whether callers without keys have all rights, from other machines too
+    if_removed: Literal["fail", "halt", "idle"] = "fail"
 
     def __post_init__(self) -> None:
         _check_fields(self)

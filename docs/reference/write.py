@@ -20,6 +20,7 @@ from dynafast.config import OPTIONS, default_of, names_of
 from dynafast.core.redis import table
 from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.sim import registry
+from dynafast.sim.checks.excuses import Excuse
 from dynafast.testing import Cluster, Gateway, Node
 
 FOLDER = Path(__file__).parent
@@ -123,6 +124,8 @@ def _simulator() -> str:
         "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n\n"
         + _table(("described in", "scenarios"), *scenarios)
         + _table(("injected bug", "caught by", "invariants that it can violate"), *bugs)
+        + "## Excuses\n\nWhat the checkers [tolerate](../internals/simulation.md#excuses), by its name in reports.\n\n"
+        + _table(("excuse", "its sentence"), *((f"[`{one.label}`](../{one.page})", one.sentence) for one in Excuse))
     )
 
 

@@ -47,6 +47,7 @@ class Exit(IntEnum):
     NOT_REACHED = 6
     BUG = 70  # EX_SOFTWARE of sysexits.h; Python's own status for a crash, 1, would mean "not found"
     OUTPUT = 74  # EX_IOERR of sysexits.h: stdout could not be written
+    REMOVED = 78  # EX_CONFIG of sysexits.h; only for ``serve --if-removed halt``
     INTERRUPTED = 130  # as shells report it: 128 + SIGINT
     PIPE_CLOSED = 141  # as shells report it: 128 + SIGPIPE
 

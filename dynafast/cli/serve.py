@@ -8,7 +8,9 @@ from typing import Any
 import click
 
 from dynafast.cli.addresses import last_address
-from dynafast.config import OPTIONS, default_of, load, names_of
+from dynafast.cli.main import Exit
+from dynafast.config import OPTIONS, Settings, default_of, load, names_of
+from dynafast.errors import RefusedError
 
 _config_option = click.option(
     "--config", metavar="FILE.toml", type=click.Path(path_type=Path), help="TOML file with settings."
@@ -41,6 +43,20 @@ def serve(*, config: Path | None, **flags: str | tuple[str, ...] | bool | None) 
     --zone), the file of --config, the default.
     """
     settings = load(flags, environ=os.environ, file=config)
+    try:
+        _serve(settings)
+    except RefusedError as error:
+        from dynafast.net.removed import idle, is_permanent  # here: as in `_serve`
+
+        if settings.node.if_removed == "fail" or not is_permanent(error, settings):
+            raise
+        if settings.node.if_removed == "halt":
+            click.echo(f"dynafast: removed: {error}", err=True)
+            raise click.exceptions.Exit(Exit.REMOVED) from None
+        idle(settings, str(error))
+
+
+def _serve(settings: Settings) -> None:
     if settings.node.workers is not None:
         from dynafast.net.workers import supervise  # here: --help and a bad setting need not wait for trio
 

@@ -102,13 +102,13 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
         with contextlib.ExitStack() as sockets:
             folder = settings.node.keys
             keys = load_credentials(folder, trusted=settings.node.trusted_network)
-            listener = sockets.enter_context(_listen("listen", settings.node.listen))
+            listener = sockets.enter_context(listen_on("listen", settings.node.listen))
             redis = {
-                name: sockets.enter_context(_listen(name, address))
+                name: sockets.enter_context(listen_on(name, address))
                 for name, address in (("resp", settings.node.resp), ("redis", settings.node.redis))
                 if address is not None
             }
-            health = settings.node.health and sockets.enter_context(_listen("health", settings.node.health))
+            health = settings.node.health and sockets.enter_context(listen_on("health", settings.node.health))
             server = _Server(settings, store, listener, redis, health, keys)
             server.supervision = supervision
             ended = trio.run(server.run)
@@ -132,7 +132,8 @@ def _random_numbers() -> Iterator[int]:
         yield from struct.unpack("=512Q", os.urandom(4096))
 
 
-def _listen(setting: str, address: Address) -> socket.socket:
+def listen_on(setting: str, address: Address) -> socket.socket:
+    """Return a listening socket. Raises ConfigError, which names the *setting*."""
     try:
         family, kind, protocol, _, where = socket.getaddrinfo(
             address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -210,6 +211,7 @@ class _Server:
             self._sockets.close()
         if self._store.fatal is not None:
             raise self._store.fatal
+        self._store.allow_last_writes()
         self._node.close()  # only now: tasks that were cancelled may have run once more, and written something
         self.rival = self._node.rival
         if self._node.ended in _OLD:

@@ -66,6 +66,11 @@ async def begin(
         NotReachedError: no seed has let the node in in time.
     """
     known, seeds = identity.load(store), _other_seeds(settings, address)
+    if identity.was_removed(store):
+        raise RefusedError(
+            "this node was removed from its cluster. To join as a new node, start with an empty data directory",
+            code="removed",
+        )
     if known is not None:
         entries = identity.load_entries(store)
         if not any(entry.member for entry in entries if entry.id != known.node):

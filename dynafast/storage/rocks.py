@@ -370,13 +370,17 @@ class RocksStore(Database):
         """See `Store`."""
         return self._gauge.space()
 
+    def allow_last_writes(self) -> None:
+        """Take the few small writes of a stopping node, even if the disk counts as full."""
+        self._granted = self.accepted_bytes + START_BYTES
+
     def close(self, *, clean: bool = True) -> None:
         """See `Store`. Closing the store twice is no error."""
         if not self._is_open:
             return
         try:
             if clean:
-                self._granted = self.accepted_bytes + START_BYTES  # a disk that counts as full has room for the marker
+                self.allow_last_writes()
                 finish(self)
         finally:
             self._is_open = False

@@ -297,7 +297,9 @@ def test_scaling_up_and_down_and_up_again(cluster: Installed) -> None:
         left = cluster.as_in_the_guide("leave")
         assert (left.returncode, pod.process.wait(DEADLINE_S)) == (0, 0), left.stderr
         pod.start()  # as a kubelet does until the StatefulSet is scaled down
-        assert "has left its cluster" in pod.failure()
+        pod.await_probe("readiness", 503, "removed")
+        pod.await_probe("liveness")
+        assert pod.stop() == 0
         cluster.lose_volume(3)
         del cluster.nodes[3]
     cluster.settle()

@@ -23,6 +23,7 @@ _ROUND = b"round"  # ``_ext/data/replica.pyx`` reads and writes it too
 _GRANT = b"grant/"
 _PERMIT = b"permit"
 _PROTECTED = b"protected"
+_REMOVED = b"removed"
 _LEAD_MS = 2_000  # timestamps are saved a second ahead
 
 Given = dict[int, dict[int, tuple[bytes, int]]]  # partition -> seat -> (node that it was given to, k)
@@ -123,6 +124,18 @@ def last_address(store: Store) -> str | None:
     if known is None:
         return None
     return next((entry.address for entry in load_entries(store) if entry.id == known.node), None)
+
+
+def save_removal(store: Store) -> None:
+    """Remember that the node of this directory was removed from its cluster. The caller syncs."""
+    batch = Batch()
+    batch.put(Family.META, _REMOVED, b"")
+    store.write(batch)
+
+
+def was_removed(store: Store) -> bool:
+    """Whether the node of this directory has been told of its removal. It must never start again."""
+    return store.read(Family.META, _REMOVED) is not None
 
 
 def protect(store: Store) -> None:

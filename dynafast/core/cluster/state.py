@@ -153,6 +153,17 @@ class ClusterState:
         self.ended = why
         self._observer.ended_itself()
         self.trace("node.ended", why=why)
+        if why == "removed" and self.save_removal():
+            self._after_flush(lambda: self.trace("removal.saved"))
+
+    def save_removal(self) -> bool:
+        """Write that this node was removed, so that it cannot start again. Return whether the store has taken that."""
+        try:
+            identity.save_removal(self.store)
+        except StoreError as error:
+            self.trace("store.refused", what="removal", error=str(error))
+            return False
+        return True
 
     # ---- members
 

@@ -88,16 +88,17 @@ class Period:
         """Check that a get could have found the copy's value. One with a TTL may expire sooner or later there."""
         values, marks = state_of(target, ATOMIC_PREFIX + history.key, target.time)
         value, expiry = values[0] if values else (None, 0)
-        expiring = [one.value for one in history.operations if one.ttl_ns]
-        choices = [members_of(value)] if marks and marks[2] else [value, *([None] if expiry else [])]
-        errors = []
-        for choice in choices + (expiring if value is None else []):
+        if marks and marks[2]:
+            value, expiry = members_of(value), 0
+        others, errors = excuses.for_other_atomic_values(history, value, expiry), []
+        for choice in (value, *others):
             get = Operation("get", self._began_ns, choice, ended_ns=self._ended_ns, outcome="ok")
             try:
                 is_checked = replace(history, operations=[*history.operations, get]).check(self._ended_ns)
             except ViolationError as error:
                 errors.append(error)
             else:
+                excuses.granted(others.get(choice))
                 if not is_checked:
                     self._source.unchecked.append(f"the copy of atomic key {history.key!r}")
                 return

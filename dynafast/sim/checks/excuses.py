@@ -18,6 +18,7 @@ from dynafast._ext.data.record import REPLACED_MAX_COUNT, name_of
 from dynafast._ext.sim.wires import End
 from dynafast.core.repair.tombstones import REST_NS
 from dynafast.protocol import Op
+from dynafast.sim.checks.atomic import AtomicHistory
 from dynafast.sim.checks.clocks import offset_of
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before, unreplaced
@@ -67,6 +68,7 @@ class Excuse(Enum):
     CROSSED_IN_FORMAT_4 = "crossed writes can be lost or come back", "operations/upgrade.md"
     OVERTAKEN = "A node may refuse a write as late if a later one has overtaken it, and either is an overwrite."
     DISJOINT_QUORUMS = "If the quorums of two writes do not overlap, their timestamps decide which is later."
+    CLOCK_ERROR = "Writes that are closer together than the error of those clocks can win in either order."
     FORGOTTEN_WINNER = "Nodes forget a key once all that they know of it has expired."
     DELETE_BEFORE_DOUBT = (
         "A delete before that is kept only until the deleted value's TTL is over, and is not written at all if it finds"
@@ -89,6 +91,7 @@ class Excuse(Enum):
     # The change feed and the gateway
     LOST_LOGS = "A gap needs two hosts whose logs were trimmed, restarted or removed", FEED
     FEWER_LOGS = "A write with a lower w than the cluster's, or a degraded one, is in fewer logs.", FEED
+    DELETED_TABLE = "A write with that error may have been visible for the table's last moments", GATEWAY
     STREAM_SWITCH = "A write that overlaps the switch may have no record.", GATEWAY
 
     def __init__(self, sentence: str, page: str = GUARANTEES) -> None:
@@ -313,6 +316,11 @@ def _for_ranking_below(history: KeyHistory, write: Write, other: Write, met: int
     return for_beaten_retry(history, write, other) if met & other.bit else Excuse.DISJOINT_QUORUMS
 
 
+def for_ignored_timestamps(history: KeyHistory) -> Excuse | None:
+    """Excuse an order that contradicts the clients' timestamps, once the times of the nodes have been far apart."""
+    return None if history.clocks.is_calm() else Excuse.CLOCK_ERROR
+
+
 def for_beaten_retry(history: KeyHistory, write: Write, earlier: Write) -> Excuse | None:
     """Excuse an acknowledged retry of an overwrite that has lost to an *earlier* write with a later timestamp."""
     if not (write.overwrite and write.resent and earlier.told >= write.sent):
@@ -518,6 +526,13 @@ def for_differing_copy(expiries: list[int], time: int) -> Excuse | None:
     return Excuse.SHIFTED_EXPIRY if all(0 < expiry <= expiry_horizon(time) for expiry in expiries) else None
 
 
+def for_other_atomic_values(history: AtomicHistory, value: bytes | None, expiry: int) -> dict[bytes | None, Excuse]:
+    """Say what else the source of a copy with *value* may have had, since a TTL can end sooner in either cluster."""
+    if value is None:
+        return {one.value: Excuse.SHIFTED_EXPIRY for one in history.operations if one.ttl_ns}
+    return {None: Excuse.SHIFTED_EXPIRY} if expiry else {}
+
+
 def for_uncopied_sloppy_writes(sim: "SimulatedCluster") -> Excuse | None:
     """Excuse that a mirror has copied only the strict writes, if clients choose quorums of their own."""
     return Excuse.FEWER_LOGS if sim.options.habits.odd_quorum else None
@@ -526,6 +541,11 @@ def for_uncopied_sloppy_writes(sim: "SimulatedCluster") -> Excuse | None:
 def for_gap(sim: "SimulatedCluster", named: list[str], lost: set[str], quorum: int) -> Excuse | None:
     """Excuse a gap in the feed if it has *named* a *quorum* of hosts, all of which have *lost* a log."""
     return Excuse.LOST_LOGS if set(named) <= lost and len(named) >= quorum else for_lost_state(sim)
+
+
+def for_extra_copy(*, table_is_deleted: bool) -> Excuse | None:
+    """Let an unanswered copy of a gateway's request count by itself, in a table that takes its retry records along."""
+    return Excuse.DELETED_TABLE if table_is_deleted else None
 
 
 def for_missing_record(write: tuple[int, int], stream: tuple[int, int]) -> Excuse | None:

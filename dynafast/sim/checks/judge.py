@@ -199,13 +199,11 @@ def _check_one_outcome(history: KeyHistory, shown: list[Write], covers: dict[int
     values = [write for write in shown if write.value is not None]
     if len(both := {write.index for write in values if write.overwrite}) > 1:
         raise ViolationError("one-outcome", f"the overwrites {sorted(both)} are siblings", history)
-    if not history.clocks.is_calm():
-        return  # the timestamps that clients know do not tell which write is later
     for write in values:
         for other in history.writes[write.index + 1 :]:
             wins = other.overwrite and other.acked_ns and other.is_stamped_after(write)
             has_won = wins and all(covers.get(actor, 0) >= counter for actor, counter in other.dots)
-            if has_won and not granted(excuses.for_crossing(history, write)):
+            if has_won and not granted(excuses.for_ignored_timestamps(history) or excuses.for_crossing(history, write)):
                 detail = f"w{write.index} is shown, although the later overwrite w{other.index} has arrived"
                 raise ViolationError("one-outcome", detail, history)
 

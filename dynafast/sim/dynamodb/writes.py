@@ -14,6 +14,7 @@ from dynafast.dynamodb.items import storage, transactions
 from dynafast.dynamodb.requests import tables
 from dynafast.dynamodb.steps import Context, Operation
 from dynafast.dynamodb.tables.schema import Sized
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.orders import Event
 from dynafast.sim.dynamodb import workload
 from dynafast.sim.dynamodb.history import DOOMED, GONE, ITEMS, Group, Values, exists, has, is_gone
@@ -184,7 +185,7 @@ class Write(Resendable):
             new = self._changed(values)
             return None if new is None else (*new, DOOMED)
 
-        if self.group.volatile:
+        if excuses.granted(excuses.for_extra_copy(table_is_deleted=self.group.volatile)):
             began = self._events[0].began
             self._events.append(Event(f"{self.id}: a copy", doom, began, optional=True, alike=self))
             self.group.events.append(self._events[-1])

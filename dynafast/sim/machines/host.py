@@ -159,6 +159,11 @@ class Host:
         known = identity.load(self.disk)
         if known is None:
             return False
+        if identity.was_removed(self.disk):
+            if self.ended is None or self.counts:  # its last process was killed before operators saw it end
+                self.ended = "removed"
+                self.world.after(0, self.on_ended, self)
+            return False
         last = next(entry for entry in identity.load_entries(self.disk) if entry.id == known.node)
         self.boot(known, started_again(last, self._rng.randbytes(INCARNATION_SIZE), address=self.address))
         return True

@@ -57,6 +57,8 @@ spec:
                 dynafast-2.dynafast.$(POD_NAMESPACE).svc:7411
             - name: DYNAFAST_REPLACE # only on an empty volume: take over from a dead node of this name, if there is one
               value: $(DYNAFAST_NAME)
+            - name: DYNAFAST_IF_REMOVED # a StatefulSet restarts whatever exits, so a removed node idles, and is not ready
+              value: idle
             - name: DYNAFAST_AT # this and the next are for commands that you run with kubectl exec
               value: tls://127.0.0.1:7411
             - name: DYNAFAST_CA
