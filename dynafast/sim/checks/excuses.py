@@ -274,8 +274,12 @@ def for_absence(history: KeyHistory, missing: int, seen: int, now_ns: int, since
     *seen* is the set of writes that are shown or deleted, with those that they have seen. *since_ns* says which touches
     count, as for `Write.was_extended`.
     """
-    reasons = for_expiry(history, now_ns, since_ns)
+    expired = for_expiry(history, now_ns, since_ns)
+    reasons: Reasons = defaultdict(int, {Excuse.EXPIRED: expired[Excuse.EXPIRED]})
     _add_losers(history, missing, seen, reasons)
+    if missing & ~union(reasons):  # rarer excuses come later, so that they count only where they are needed
+        reasons |= expired
+        _add_losers(history, missing, seen, reasons)
     if missing & ~union(reasons):
         crossed = (write for write in history.writes if for_crossing(history, write))
         reasons[Excuse.CROSSED_IN_FORMAT_4] |= and_seen(crossed)
@@ -434,7 +438,7 @@ def for_expiry(history: KeyHistory, now_ns: int, since_ns: int | None = 0) -> Re
     """
     history.clocks.refresh()
     latest_ns = now_ns + history.clocks.highest()
-    reasons: Reasons = defaultdict(int, {Excuse.EXPIRED: 0})  # first, so that others count only where they are needed
+    reasons: Reasons = defaultdict(int)
     for write in history.writes:
         if excuse := _for_expiry_of(history, write, latest_ns, since_ns):
             reasons[excuse] |= write.bit | write.seen
