@@ -20,16 +20,13 @@ from contextlib import suppress
 
 from dynafast.errors import RequestError, StoreError
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
 cimport cython
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time
-from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, put_bytes, put_head, put_uint
 from dynafast._ext.data.atomic cimport (
-    KEPT_MAX,
     KEPT_MS,
     STEPS,
     Register,
@@ -40,21 +37,16 @@ from dynafast._ext.data.atomic cimport (
     register_of,
     with_register,
 )
-from dynafast._ext.data.change cimport READ, Change
+from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.full_disk cimport is_garbage
-from dynafast._ext.data.outcomes cimport OutcomeLog, count_recent, count_unlogged
-from dynafast._ext.data.record cimport Local, Record, put_record
-from dynafast._ext.invariants cimport violated
-from dynafast._ext.request.acceptor cimport cast_vote
+from dynafast._ext.data.outcomes cimport OutcomeLog, count_recent
+from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest
-from dynafast._ext.request.counting cimport count_votes, reaches
 from dynafast._ext.request.homes cimport Homes
-from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
 from dynafast._ext.request.relay cimport no_majority
 from dynafast._ext.request.table cimport (
     BUCKET_NS,
-    STALE_WAIT_NS,
     Request,
     RequestTable,
     deadline_of,
@@ -63,7 +55,6 @@ from dynafast._ext.request.table cimport (
     position_in,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport ACCEPT, LARGE, PREPARE
 
 cdef enum:
     AGREE_MS = 5000                 # how long an agreement waits for the seats before it starts again

@@ -8,6 +8,10 @@
 #
 # The outbid changes thus end up at the only node that can have dropped their outcomes, and that node remembers them.
 
+from dynafast._ext.data.atomic cimport KEPT_MAX
+from dynafast._ext.data.outcomes cimport count_unlogged
+from dynafast._ext.request.table cimport STALE_WAIT_NS
+
 cdef enum:
     TRIP_MAX_NS = 500_000_000       # a longer latency comes from a stall, not from distance
     RIVAL_TRIPS = 2                 # round trips for which a promise to another node is left alone

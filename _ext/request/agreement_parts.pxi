@@ -1,5 +1,8 @@
 # Part of agreement.pyx: what an `Agreement` keeps from one attempt to the next.
 
+from dynafast._ext.data.change cimport READ
+from dynafast._ext.wire.connection cimport LARGE
+
 cdef enum PromiseStatus:
     ABSENT = 0                      # the next attempt must begin with PREPARE
     HELD = 1                        # it may propose over `Promise.register`

@@ -1,5 +1,16 @@
 # Part of agreement.pyx: what an `Agreement` can wait for. Each of these objects serves once.
 
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t, uint32_t
+
+from dynafast._ext.codec cimport ARRAY, Buffer, put_bytes, put_head, put_uint
+from dynafast._ext.data.record cimport put_record
+from dynafast._ext.invariants cimport violated
+from dynafast._ext.request.acceptor cimport cast_vote
+from dynafast._ext.request.counting cimport count_votes, reaches
+from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
+from dynafast._ext.wire.connection cimport ACCEPT, PREPARE
+
 
 cdef class LeaderBallot(Ballot):
     """One PREPARE or ACCEPT, with its votes."""

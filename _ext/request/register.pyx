@@ -375,3 +375,7 @@ cdef class ChangeRelay(Forward):
                 "uncertain", "the coordinating replica was lost: the change may or may not have been applied", None
             )
         return self.next()
+
+    cdef int suspected(self, Peer who) except -1:
+        """Give up on a silent node, unless this is a change without a timestamp, which nobody could retry."""
+        return self.gone(who) if self.change.sent or not self.change.name else 0

@@ -29,7 +29,7 @@ cdef uint64_t lag_of(Clock clock) noexcept:
 
 
 cdef inline bint _is_stale(uint64_t stamp, uint64_t swept_floor) noexcept:
-    """Whether a stamp may lie below a floor that the sweep has forgotten here, although another replica still has it."""
+    """Whether a stamp may lie below a floor that the sweep has forgotten here. Another replica may still have it."""
     if injected("stale-stamp-accepted"): return False
     return stamp <= swept_floor
 

@@ -186,7 +186,9 @@ def _plain(content: dict[bytes, bytes], now: int) -> dict[bytes, bytes]:
     for key, record in ((key, Record.decode(data)) for key, data in content.items() if data != DAMAGED):
         rows = zip(record.versions, record.expiries, record.marks, strict=True)
         due = min(now, record.top_stamp())
-        versions = [(*dot, None if 0 < end < due else value, (), end, marks) for (*dot, value), end, marks in rows]
+        versions: list[Any] = [
+            (*dot, None if 0 < end < due else value, (), end, marks) for (*dot, value), end, marks in rows
+        ]
         result[key] = Record(record.context, versions).encode()
     return result
 

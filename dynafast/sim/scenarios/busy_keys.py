@@ -133,6 +133,17 @@ def contended_key_calms_down(stage: Stage) -> None:
     counter.finish()
 
 
+@shaped(nodes=3)
+def home_of_a_busy_key_falls_silent(stage: Stage) -> None:
+    """A follower has relayed a read to the home, which is cut off. The read does not wait for the connection to end."""
+    counter, (home, second, _) = _Counter(stage), stage.holders(KEY)
+    counter.start([home, second] * 100)
+    counter.finish()
+    stage.part([home])
+    response = stage.change(second, NAME, "get", timeout=3000)
+    stage.expect(told(response) == "ok" and response[2][0] == b"200", f"the other two serve the read: {response}")
+
+
 def _add(stage: Stage, host: Host, id: bytes, **options: object) -> list[Any]:
     return stage.ask(host, Op.CHANGE, NAME, "add", 1, id.ljust(16), options)
 
