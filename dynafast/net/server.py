@@ -96,7 +96,7 @@ def run(settings: Settings, supervision: Supervision | None = None) -> bool:
     workers = settings.node.workers if isinstance(settings.node.workers, int) else 1
     disk = disk_size(settings.node.data)
     budget = plan(settings.node.memory, settings.node.cache, limit=memory_limit(), disk=disk, workers=workers)
-    store = RocksStore(settings.node.data, budget)
+    store = RocksStore(settings.node.data, budget.staggered())
     clean = False
     try:
         with contextlib.ExitStack() as sockets:

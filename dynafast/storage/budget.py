@@ -8,14 +8,16 @@ import mmap
 import shutil
 import sys
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from random import random
 
 from dynafast.limits import MEMORY_DEFAULT_MIB, MEMORY_MIN_MIB
 
 MIB = 1024 * 1024
 MEMTABLES = 3  # one takes writes, one is being flushed, and one absorbs bursts while writers are throttled
 MEMTABLE_MAX = 64 * MIB  # larger ones slow down inserts and recovery
+STAGGER = 0.2  # the largest part by which a node's memtables are smaller than its budget allows
 PROCESS_BYTES = 100 * MIB  # what a node needs outside the budget: code, connections, requests in flight
 LEVEL0_TRIGGER = 4  # files at which RocksDB merges level 0 by default
 LEVEL0_MAX = 384 * MIB  # a merge of more might not fit into the reserve
@@ -37,11 +39,21 @@ class Budget:
         record_cache: its share for the record cache. RocksDB gets the rest.
         disk: the store's share of the size of its disk, or None. On a small disk, memtables and files are smaller, so
             that a flush or a compaction fits into the reserve (`dynafast.storage.reserve`).
+        memtable_scale: see `staggered`.
     """
 
     total: int = MEMORY_DEFAULT_MIB * MIB
     record_cache: int = MEMORY_DEFAULT_MIB * MIB // 2
     disk: int | None = None
+    memtable_scale: float = 1.0
+
+    def staggered(self) -> "Budget":
+        """Return this budget with memtables that are smaller by a random part. The block cache gets the rest.
+
+        Replicas get the same writes, so with equal memtables they would flush and compact in step. A quorum hides one
+        busy replica, but not all of them.
+        """
+        return replace(self, memtable_scale=1 - STAGGER * random())  # noqa: S311 - no secret
 
     def within_disk(self, size: int, part: int, least: int = MIB) -> int:
         """Return *size*, or that *part* of the disk if it is less, but not below *least*."""
@@ -50,7 +62,8 @@ class Budget:
     @property
     def memtable(self) -> int:
         """The size of one memtable of records."""
-        return self.within_disk(min(MEMTABLE_MAX, (self.total - self.record_cache) // 6), 256, MIB // 2)
+        size = self.within_disk(min(MEMTABLE_MAX, (self.total - self.record_cache) // 6), 256, MIB // 2)
+        return int(size * self.memtable_scale)
 
     @property
     def small_memtable(self) -> int:

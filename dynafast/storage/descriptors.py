@@ -34,6 +34,11 @@ def for_store() -> int:
     return min(STORE_MAX, limit() // 4)
 
 
+def for_freeing() -> int:
+    """Return how many files `dynafast.storage.freeing` may hold."""
+    return for_store() // 4
+
+
 def for_connections() -> int:
     """Return how many connections the node may have. `PEERS_MAX` more are for other nodes."""
-    return max(limit() // 4, limit() - for_store() - _OTHERS)
+    return max(limit() // 4, limit() - for_store() - for_freeing() - _OTHERS)

@@ -81,10 +81,11 @@ class Reserve:
             self.borrowed, self.short = self.borrowable(), True
             os.truncate(self._path, self.size)
 
-    def restore(self) -> None:
-        """Take back as much of what was lent as the disk has."""
+    def restore(self, *, leave: int = 0) -> None:
+        """Take back as much of what was lent as the disk has. After `lend`, it can *leave* so many bytes free."""
         self.borrowed = 0
-        self.short = self._allocate(0, self.size) < self.size
+        end = min(self.size, max(0, self.free() - leave)) if leave else self.size
+        self.short = self._allocate(0, end) < self.size
 
     def release(self) -> None:
         """Give up all but what an opening needs. `grow` takes it again once the disk has space to spare."""

@@ -26,11 +26,12 @@ from dynafast.storage.directory import opening_error
 from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
+from dynafast.storage.freeing import FileFreer
 from dynafast.storage.headroom import COPIES, Headroom
 from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Space, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
-from dynafast.storage.reserve import RESERVE_MAX
+from dynafast.storage.reserve import PLENTY, RESERVE_MAX
 from dynafast.storage.scanning import ScanWaits, read_options, within_position
 from dynafast.storage.space import SpaceGauge
 from dynafast.storage.throttle import Backlog, Throttle
@@ -77,6 +78,7 @@ class RocksStore(Database):
         self._gauge = SpaceGauge(
             path, self, self._headroom, self.eraser, stored=lambda: self.usage()[1], written=lambda: self.accepted_bytes
         )
+        self._freer = FileFreer(path)
         self._watched = 0.0  # when `_watch_space` last looked
         self._allowed = 0  # `accepted_bytes` at which the free space is checked again
         self._cramped = False  # whether that check has failed since `_watch_space` last looked
@@ -97,7 +99,7 @@ class RocksStore(Database):
             self.close(clean=False)
             raise type(error)(f"{path}: {error}") from error
         finally:
-            self.reserve.restore()  # only now: the first write has preallocated the WAL, which the node's start needs
+            self.reserve.restore(leave=START_BYTES)  # RocksDB preallocates nothing, and the node's start must write
         self.sequence = 0
 
     @property
@@ -333,6 +335,9 @@ class RocksStore(Database):
                 self._blobs.adjust(now)
             self._reclaimer.tick(now)
             self._gauge.tick()
+            self._freer.hurried = self.eraser.hurried or self.reserve.free() <= PLENTY
+            if sys.platform == "linux":
+                self._freer.start()
             if not (self.eraser.hurried or self.reserve.borrowed):
                 self.reserve.grow(lambda: self.usage()[1], self._headroom.needed)
 
@@ -388,6 +393,7 @@ class RocksStore(Database):
             try:
                 with ExitStack() as closing:
                     closing.callback(self._lock.release)  # runs last
+                    closing.callback(self._freer.close)
                     closing.callback(self._close_when_idle)
                     if self._logs is not None:
                         closing.callback(self._logs.close)

@@ -3,6 +3,8 @@
 Memory sizes come from the node's budget (`dynafast.storage.budget`).
 """
 
+from pathlib import Path
+
 from rocksdict import BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, SliceTransform, WriteOptions
 
 from dynafast.storage.budget import MEMTABLES, Budget
@@ -11,6 +13,7 @@ from dynafast.storage.interface import POSITION_SIZE, Family
 
 COMPACTIONS_MAX = 3  # that RocksDB runs at the same time
 
+_BASE_OPTIONS = Path(__file__).with_name("base_options")
 _MIB = 1024 * 1024
 _BLOCK_SIZE = 4096  # RocksDB's default
 
@@ -29,7 +32,7 @@ def indexes_fit(budget: Budget, keys: int, size: int) -> bool:
 
 def database_options(budget: Budget) -> Options:
     """Return the options of the whole database, and of its default column family, which stays empty."""
-    options = Options(raw_mode=True)
+    options, _ = Options.load_latest(str(_BASE_OPTIONS))
     options.create_if_missing(create_if_missing=True)
     options.create_missing_column_families(create_missing_cfs=True)
     # A power cut can leave half a record at the end of a log. That record was never synced, so it may be dropped. If
@@ -41,20 +44,19 @@ def database_options(budget: Budget) -> Options:
     options.set_max_total_wal_size(2 * budget.memtable)
     # After a full disk, RocksDB resumes only with as much free space as the largest memtable of any family.
     options.set_write_buffer_size(budget.memtable)
-    # A manifest that could not preallocate its space, 4 MiB by default, fails on a full disk, and then all writes do.
-    options.set_manifest_preallocation_size(budget.within_disk(4 * _MIB, 512, _MIB // 4))
     # One flush and one compaction, and up to two more compactions when they fall behind. They run at normal priority:
     # at a lower one they starve on a busy machine.
     options.set_max_background_jobs(1 + COMPACTIONS_MAX)
     options.set_max_open_files(for_store())
     options.set_max_file_opening_threads(2)
-    options.set_bytes_per_sync(1 * _MIB)  # write tables to the disk as they grow, so that no burst delays an fsync
+    # Tables and blob files reach the disk as they grow, so that no burst delays an fsync. This build of RocksDB lacks
+    # sync_file_range, so it does that only with strict_bytes_per_sync, which the base options set.
+    options.set_bytes_per_sync(1 * _MIB)
     options.set_avoid_unnecessary_blocking_io(True)  # delete files in the background, not during a read
     options.set_allow_concurrent_memtable_write(False)  # only one thread writes, and the simple insert is faster
     options.set_keep_log_file_num(3)  # these are RocksDB's text logs
     options.set_max_log_file_size(1 * _MIB)
     options.set_stats_dump_period_sec(0)  # nobody reads the statistics
-    options.set_stats_persist_period_sec(0)
     return options
 
 
@@ -66,8 +68,6 @@ def family_options(budget: Budget) -> dict[str, Options]:
     # Keep index and filter blocks in the cache too. Otherwise their memory would grow with the data, without a limit.
     table.set_cache_index_and_filter_blocks(True)
     table.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    table.set_metadata_block_size(4096)
-    table.set_pin_top_level_index_and_filter(True)
     # 10 bits per key give 1 % false positives. A put reads first, and for a new key the filter makes that read cheap.
     table.set_bloom_filter(10, block_based=False)
     return {family.value: _one_family(family, table, budget) for family in Family}

@@ -111,6 +111,16 @@ def test_a_store_that_refuses_writes_for_lack_of_room_closes_cleanly(store, tmp_
     assert again.was_clean
 
 
+@pytest.mark.parametrize(("free", "taken"), [(8, 7), (9, 8)])
+def test_an_opening_leaves_space_for_the_start_of_the_node(tmp_path, free, taken):
+    reserve = Reserve(tmp_path, 64 * MIB)
+    reserve.grow(lambda: 0)
+    reserve.lend()
+    reserve.free = lambda: free * MIB
+    reserve.restore(leave=MIB)
+    assert (allocated(tmp_path), reserve.short) == (taken, taken < 8)
+
+
 def test_a_crash_while_it_is_lent_does_not_shrink_the_reserve(tmp_path: Path) -> None:
     reserve = Reserve(tmp_path, 128 * MIB)
     reserve.free = lambda: 100 * MIB

@@ -1,0 +1,142 @@
+"""Frees the files that RocksDB has deleted a little at a time. Linux only.
+
+A file system frees all blocks of a file when its last reference goes, and every fsync on the disk waits meanwhile.
+rocksdict does not expose RocksDB's own pacing of deletions. So a thread keeps a reference to each data file, and
+truncates the file step by step after RocksDB has deleted it. If the process ends, the kernel frees the rest.
+
+A file is truncated only if nobody can read it any more: it has no name, and no process has it open. Any other file is
+just released, so a hard link or a running ``cp`` loses nothing.
+"""
+
+import fcntl
+import os
+import signal
+import threading
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+
+from dynafast.storage.budget import MIB
+from dynafast.storage.descriptors import for_freeing
+
+STEP_BYTES = MIB
+STEP_S = 0.02
+BACKLOG_STEPS = 256  # each step frees at least this part of the backlog, so that freeing keeps up with any write rate
+SCAN_S = 0.5
+TRIES_MAX = 4  # scans for which a deleted file may stay open elsewhere; the fsync thread closes a WAL within a second
+
+
+class FileFreer:
+    """Holds the data files in *directory*. No method raises for a failure of the disk: the file is then freed at once.
+
+    Attributes:
+        hurried: whether space is needed, so that deleted files are freed at once. WALs are held even then, or the
+            fsync thread would be the one to free them.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.hurried = False
+        self._directory = directory
+        self._held: dict[str, int] = {}  # name -> an O_PATH descriptor, which does not count as an open file
+        self._tries: dict[str, int] = {}  # for the deleted files that are still open elsewhere
+        self._deleted: deque[int] = deque()  # descriptors for writing
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="free", daemon=True)
+
+    def start(self) -> None:
+        """Start the thread, unless it has been started."""
+        if self._thread.ident is None:
+            self._thread.start()
+
+    def close(self) -> None:
+        """End the thread, and free all deleted files at once."""
+        self._stopping.set()
+        if self._thread.ident is not None:
+            self._thread.join()
+        for name in list(self._held):
+            self._release(name)
+        while self._deleted:
+            _close(self._deleted.pop())
+
+    def _run(self) -> None:
+        while not self._stopping.wait(STEP_S if self._deleted else SCAN_S):
+            self.scan()
+            for _ in range(round(SCAN_S / STEP_S)):
+                if not self.step() or self._stopping.wait(STEP_S):
+                    break
+
+    def scan(self) -> None:
+        """Hold the new data files, and queue the deleted ones. The newest come first, since they go soonest."""
+        suffixes = (".log",) if self.hurried else (".log", ".sst", ".blob")
+        try:
+            names = {name for name in os.listdir(self._directory) if name.endswith(suffixes)}
+        except OSError:
+            names = set()
+        for name in self._held.keys() - names:
+            self._take_deleted(name)
+        limit = max(0, for_freeing() - len(self._deleted) - len(self._tries))
+        wanted = set(sorted(names, key=lambda name: (len(name), name), reverse=True)[:limit])
+        for name in (self._held.keys() & names) - wanted:
+            self._release(name)
+        for name in wanted - self._held.keys():
+            with suppress(OSError):
+                self._held[name] = os.open(self._directory / name, os.O_PATH | os.O_NOFOLLOW)
+
+    def step(self) -> bool:
+        """Free the next part of the deleted files. Return whether any are left."""
+        try:
+            sizes = [os.fstat(file).st_size for file in self._deleted]
+            budget = sum(sizes) if self.hurried else max(STEP_BYTES, sum(sizes) // BACKLOG_STEPS)
+            for size in sizes:
+                if size > budget:
+                    os.ftruncate(self._deleted[0], size - budget)
+                    break
+                budget -= size
+                _close(self._deleted.popleft())
+        except OSError:
+            _close(self._deleted.popleft())
+        return bool(self._deleted)
+
+    def _take_deleted(self, name: str) -> None:
+        try:
+            status = os.fstat(self._held[name])
+            if status.st_nlink == 0 and status.st_size > STEP_BYTES and not self.hurried:
+                _sync_directory(self._directory)  # or a power cut could bring the name back, with half of the file
+                self._deleted.append(_open_alone(self._held[name]))
+        except BlockingIOError:
+            self._tries[name] = self._tries.get(name, 0) + 1
+            if self._tries[name] < TRIES_MAX:
+                return
+        except OSError:  # for example, the file system has no leases
+            pass
+        self._release(name)
+
+    def _release(self, name: str) -> None:
+        self._tries.pop(name, None)
+        _close(self._held.pop(name))
+
+
+def _open_alone(held: int) -> int:
+    """Open a held file for writing. Raises BlockingIOError if it is open anywhere else, which a write lease tells."""
+    file = os.open(f"/proc/self/fd/{held}", os.O_WRONLY)
+    try:
+        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # SIGIO, the default for a broken lease, would end the process
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+    except OSError:
+        _close(file)
+        raise
+    return file
+
+
+def _sync_directory(path: Path) -> None:
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(directory)
+    finally:
+        _close(directory)
+
+
+def _close(descriptor: int) -> None:
+    with suppress(OSError):
+        os.close(descriptor)
