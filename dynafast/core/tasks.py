@@ -9,6 +9,7 @@ from dynafast.core.members.failure_detector import FailureDetector
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.handover import Handover
 from dynafast.core.members.health import Health
+from dynafast.core.members.hint_reports import HintReports
 from dynafast.core.members.join_server import JoinServer
 from dynafast.core.members.leave import Leave
 from dynafast.core.members.plan import Plan
@@ -59,6 +60,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Doubt,
     Alarms,
     Health,
+    HintReports,
     Handover,
     Availability,
     Gossip,

@@ -29,7 +29,7 @@ class Study:
     Attributes:
         nodes: the number of nodes.
         join_s: seconds until every node knew a node that had joined.
-        rounds: rounds that a node began in that time.
+        rounds: how often a node sent its digests in that time.
         quiet_bytes: bytes that a node sends each second while there is no news.
         news_bytes: bytes that a node sent for the join, beyond these.
     """
@@ -49,6 +49,7 @@ class _Speaker:
         self.own = entry
         self.membership = Membership([*known, entry])
         self.peers: list[_Speaker] = []
+        self.link = self  # as a peer, it is always connected
         self.sent = 0
         self.rounds = 0
         rng = world.random(f"gossip/{entry.name}")

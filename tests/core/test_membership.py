@@ -71,6 +71,14 @@ def test_one_exchange_of_digests_makes_two_views_equal(a: list[Entry], b: list[E
             }
 
 
+@given(st.lists(entries, max_size=6))
+def test_hashes_depend_only_on_the_entries_that_have_won(seen: list[Entry]) -> None:
+    merged = Membership(seen)
+    winners = list(merged.entries.values())
+    assert merged.hash == Membership(reversed(winners)).hash
+    assert merged.removed_hash == Membership(entry for entry in winners if entry.status is Status.REMOVED).hash
+
+
 def test_packed_seats_round_trip_and_foreign_ones_are_refused() -> None:
     seats = [Seat(3, 1, 7), Seat(0, 2, 1)]
     assert unpack(pack(seats), partitions=4, replicas=3) == sorted(seats)

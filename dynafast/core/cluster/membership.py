@@ -11,6 +11,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, TypeGuard
 
+from xxhash import xxh3_64_intdigest
+
 from dynafast._ext.codec import dumps
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import ADDRESS_MAX, GONE, Status, is_label, is_uint
@@ -222,11 +224,23 @@ def _replaces(entry: Entry, known: Entry) -> bool:
     return Status.REMOVED in (entry.status, known.status) or entry.start.may_speak(known.start)
 
 
+def _hash_of(entry: Entry) -> int:
+    """Hash what tells two entries apart. A removal keeps the digest, and two copies of a node can reach the same."""
+    return xxh3_64_intdigest(dumps([entry.id, *entry.digest, entry.status.value, entry.incarnation]))
+
+
 class Membership:
-    """The entries that this node knows, by node id."""
+    """The entries that this node knows.
+
+    Attributes:
+        entries: by node id.
+        hash: the XOR of the hashes of all entries. Nodes with the same one have nothing to tell each other.
+        removed_hash: the same for the entries of removed nodes alone.
+    """
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.entries: dict[bytes, Entry] = {}
+        self.hash = self.removed_hash = 0
         self.merge(entries)
 
     def merge(self, entries: Iterable[Entry]) -> list[Entry]:
@@ -241,7 +255,17 @@ class Membership:
             if known is None or (later(known, entry) is entry and entry != known and _replaces(entry, known)):
                 self.entries[entry.id] = entry
                 news.append(entry)
+                self._toggle(entry)
+                if known is not None:
+                    self._toggle(known)
         return news
+
+    def _toggle(self, entry: Entry) -> None:
+        """Add an entry to the hashes, or take it out again."""
+        hashed = _hash_of(entry)
+        self.hash ^= hashed
+        if entry.status is Status.REMOVED:
+            self.removed_hash ^= hashed
 
     def is_member(self, id: bytes) -> bool:
         """Whether a node is known, and has neither left nor been removed."""
@@ -259,10 +283,11 @@ class Membership:
         """Return ``[[id, generation, version], ...]``, with which a gossip exchange begins."""
         return [[id, *self.entries[id].digest] for id in sorted(self.entries)]
 
-    def compare(self, digests: object) -> tuple[list[Entry], list[bytes]]:
+    def compare(self, digests: object, removed_hash: object = None) -> tuple[list[Entry], list[bytes]]:
         """Return the entries that the sender of *digests* may lack, and the ids of those that this node lacks.
 
-        Removed entries are always among the former, since a removal does not change a digest.
+        A removal does not change a digest. So all removed entries are among the former, unless the sender has the same
+        *removed_hash*.
 
         Raises:
             PeerProtocolError: *digests* is malformed.
@@ -272,10 +297,11 @@ class Membership:
             if not (isinstance(row, list) and len(row) == 3 and is_node_id(row[0]) and all(map(is_uint, row[1:]))):
                 raise PeerProtocolError("gossip digests must list [node id, generation, version]")
             theirs[row[0]] = (row[1], row[2])
+        removals_differ = removed_hash != self.removed_hash
         send = [
             entry
             for id, entry in sorted(self.entries.items())
-            if id not in theirs or entry.digest > theirs[id] or entry.status is Status.REMOVED
+            if id not in theirs or entry.digest > theirs[id] or (removals_differ and entry.status is Status.REMOVED)
         ]
         want = [
             id for id, digest in sorted(theirs.items()) if id not in self.entries or digest > self.entries[id].digest

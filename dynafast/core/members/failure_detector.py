@@ -24,6 +24,7 @@ from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
 from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.health import Health
+from dynafast.core.members.hint_reports import HintReports
 from dynafast.core.members.storage import space_from_wire, space_to_wire
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
@@ -203,6 +204,7 @@ class FailureDetector(BackgroundTask):
             self.runner.task(Health).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
             self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
             self.runner.task(Doubt).hear(watch.peer, result, requested_ns)
+            self.runner.task(HintReports).hear(watch.peer, result, requested_ns)
             self._judge(watch, now_ns)
 
         self.runner.call(watch.peer, Op.PING, [], ANSWER_MS, done)
@@ -226,6 +228,8 @@ class FailureDetector(BackgroundTask):
                 "settled": self.runner.task(Doubt).is_settled(),
                 **self.runner.task(Timekeeper).report(to_peer=True),
             }
+            if not answer["settled"]:
+                answer["hinted"] = sorted(self.cluster.replica.hints.pending)
             if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
                 answer["pause_gc"] = True
         connection.reply(id, answer)

@@ -1,8 +1,8 @@
 """Gossip: spreads member entries between the nodes.
 
-Source: Dynamo (SOSP 2007), section 4.8. Once a second a node compares digests with a random peer, and the two exchange
-the entries that differ. After news the next exchanges follow quickly, so that a change reaches all nodes of a small
-cluster in a fraction of a second.
+Source: Dynamo (SOSP 2007), section 4.8. Once a second a node compares a hash of all its entries with a random peer. If
+the hashes differ, the two compare digests, and exchange the entries that differ. After news the next exchanges follow
+quickly and begin with the digests, so that a change reaches all nodes of a small cluster in a fraction of a second.
 """
 
 from collections.abc import Callable
@@ -56,14 +56,15 @@ class Gossip(BackgroundTask):
         """Begin an exchange with a random peer if one is due."""
         if now_ns >= self._next_round_ns:
             self._next_round_ns = now_ns + (QUICK_PERIOD_NS if self._quick_left else PERIOD_NS)
+            begin = self._exchange if self._quick_left else self._compare_hashes
             self._quick_left = max(0, self._quick_left - 1)
             linked = self.cluster.linked_peers()
             if linked:
                 self._round_ns = now_ns
-                self._exchange(linked[self.runner.random64() % len(linked)])
+                begin(linked[self.runner.random64() % len(linked)])
 
     def receive(self, message: object) -> dict[str, object]:
-        """Take in a peer's message and return the answer: for digests what differs, for entries an empty map.
+        """Respond to a peer: to a hash whether it matches, to digests what differs, and to entries with an empty map.
 
         Raises:
             PeerProtocolError: the message is malformed.
@@ -71,11 +72,13 @@ class Gossip(BackgroundTask):
         """
         if not isinstance(message, dict):
             raise PeerProtocolError("a gossip message must be a map")
+        if "hash" in message:
+            return {"same": message["hash"] == self.cluster.membership.hash}
         if "entries" in message:
             if not self._take(message["entries"]):
                 raise StoreError("the member entries could not be written")
             return {}
-        send, want = self.cluster.membership.compare(message.get("digests"))
+        send, want = self.cluster.membership.compare(message.get("digests"), message.get("removed"))
         return {"entries": [entry.to_wire() for entry in send], "want": want}
 
     def lacks(self, removals: object) -> bool:
@@ -148,6 +151,17 @@ class Gossip(BackgroundTask):
             peers, Op.GOSSIP, fields, TELL_MS, lambda answered: done(2 * (answered + 1) > len(peers) + 1)
         )
 
+    def _compare_hashes(self, peer: Peer) -> None:
+        def done(result: Any, _error: DynafastError | None) -> None:
+            if isinstance(result, dict) and result.get("same") is True:
+                self.cluster.learn([])  # writes the entries that the store has refused so far
+                self.runner.task(Starts).heard()
+            elif peer.link is not None:
+                self._exchange(peer)
+
+        # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
+        self.runner.call(peer, Op.GOSSIP, [{"hash": self.cluster.membership.hash, "entries": []}], ANSWER_MS, done)
+
     def _exchange(self, peer: Peer, then: Callable[[], None] = lambda: None) -> None:
         def done(result: Any, error: DynafastError | None) -> None:
             try:
@@ -169,7 +183,9 @@ class Gossip(BackgroundTask):
             if wanted:
                 self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], ANSWER_MS, lambda _result, _error: None)
 
-        self.runner.call(peer, Op.GOSSIP, [{"digests": self.cluster.membership.digests()}], ANSWER_MS, done)
+        membership = self.cluster.membership
+        message = {"digests": membership.digests(), "removed": membership.removed_hash}
+        self.runner.call(peer, Op.GOSSIP, [message], ANSWER_MS, done)
 
     def _take(self, entries: object) -> bool:
         if not isinstance(entries, list):

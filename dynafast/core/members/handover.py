@@ -7,6 +7,10 @@ is therefore refused. Updates wait meanwhile.
 
 This is no consensus. A member that cannot be reached is not asked, and a claim that has waited for `PATIENCE_NS` is
 granted anyway. Writes then stay available, and concurrent updates can become siblings.
+
+A new home may have missed writes, so it reads a quorum before it decides. It *settles*, and saves that trip, after
+`PATIENCE_NS` if it reaches the partition's replicas, and every reachable member has since reported no hint for it.
+Other members may be down. If one of them holds a hint, that write can later become the sibling of an update.
 """
 
 from enum import IntEnum
@@ -18,6 +22,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.doubt import LEASE_NS
+from dynafast.core.members.hint_reports import HintReports
 from dynafast.errors import BadRequestError, DynafastError
 from dynafast.protocol import Op, is_uint
 
@@ -41,6 +46,8 @@ class Handover(BackgroundTask):
         self._homes = runner.requests.homes
         self._health: list[tuple[bool, bool, bool]] = []  # of all members, when `_own` was worked out
         self._own: set[int] = set()
+        self._reachable: set[Peer] = set()  # at that time
+        self._complete: set[int] = set()  # the partitions of `_own` whose replicas are all reachable
         self._claims: dict[int, int] = {}  # partition -> since when
         self._new: dict[int, int] = {}  # likewise
         self._unopposed: set[int] = set()  # the claims in the HOME requests in flight to which nobody has objected
@@ -74,8 +81,15 @@ class Handover(BackgroundTask):
             # A node that has just started may have no connection to the present home yet.
             if now_ns - self._started_ns >= PATIENCE_NS or all(peer.usable for peer in self.cluster.view.peers):
                 self._ask()
-        if self._new and now_ns < self.runner.requests.certain_until_ns:  # nobody holds hints
-            for partition in _overdue(self._new, now_ns):
+        if self._new and self._complete:
+            self._settle(now_ns)
+
+    def _settle(self, now_ns: int) -> None:
+        if not (candidates := self._complete.intersection(self._new)):
+            return
+        latest_ns = min(now_ns - PATIENCE_NS, self.runner.task(HintReports).clear_ns())
+        for partition in candidates:
+            if self._new[partition] <= latest_ns:
                 self._enter(partition, Tenure.SETTLED)
 
     def _enter(self, partition: int, tenure: Tenure) -> None:
@@ -92,14 +106,19 @@ class Handover(BackgroundTask):
         health = [(peer.usable, peer.slow, peer.full) for peer in self.cluster.view.peers]
         if health == self._health:
             return
-        if any(now[0] and not before[0] for now, before in zip(health, self._health, strict=False)):
+        reachable = {peer for peer in self.cluster.view.peers if peer.usable}
+        if reachable - self._reachable:
             self._unsettle()  # a peer that this node could not reach may not have reached this node either
         peers, zone = self.cluster.peers, self.cluster.own.zone
         self._homes.distant = frozenset(peers[entry.id] for entry in self.cluster.members() if entry.zone != zone)
         own = self._homes.own()
         for partition in own ^ self._own:
             self._enter(partition, Tenure.CLAIMED if partition in own else Tenure.NONE)
-        self._health, self._own = health, own
+        self._health, self._own, self._reachable = health, own, reachable
+        self._complete = set(filter(self._reaches_replicas, own))
+
+    def _reaches_replicas(self, partition: int) -> bool:
+        return self._reachable.issuperset(self.cluster.view.holders[partition])
 
     def _unsettle(self) -> None:
         self._grant(self._own - self._claims.keys())

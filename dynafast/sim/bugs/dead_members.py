@@ -2,7 +2,10 @@
 
 from dynafast.client.feed.cursor import Place
 from dynafast.copies import sources
+from dynafast.core.cluster import membership
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.members.handover import Handover
+from dynafast.core.members.hint_reports import HintReports
 from dynafast.core.transfer.blockers import Blockers
 from dynafast.core.transfer.scheduler import Step, Transfer
 from dynafast.core.transfer.seating import Seating
@@ -24,6 +27,7 @@ def _most_logs_are_read(place: Place, turn: int) -> bool:
     return 2 * len(place.unread_hosts(turn)) <= len(place.logs)
 
 
+SIBLINGS = ("story: the second update",)
 BUGS = {
     "seat-from-unreachable": Bug(
         "replacement-beside-an-owner-that-returns",
@@ -44,5 +48,16 @@ BUGS = {
         "increment-outlasts-the-loss-of-quorums",
         ("story: the backup is an increment", "backups-work"),
         instead(sources, "_has_quorums", skipped(result=True)),
+    ),
+    "home-ignores-hints": Bug(
+        "home-returns-beside-a-dead-member", SIBLINGS, instead(HintReports, "_may_hold_hints", lambda *_: False)
+    ),
+    "home-ignores-dead-replica": Bug(
+        "home-returns-while-a-replica-is-down", SIBLINGS, instead(Handover, "_reaches_replicas", lambda *_: True)
+    ),
+    "hash-without-removals": Bug(
+        "removal-missed-by-one-member",
+        ("story: gossip tells",),
+        around(membership, "_hash_of", lambda hash_of, entry: hash_of(entry) if entry.member else 0),
     ),
 }

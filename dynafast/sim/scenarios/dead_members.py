@@ -1,12 +1,20 @@
 """Scenarios in which members stay down, up to a whole zone, while the others must continue without them."""
 
+from unittest.mock import patch
+
+from dynafast.core.members.handover import Tenure
+from dynafast.core.repair.anti_entropy import AntiEntropy
+from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.core.transfer.blockers import DOWN_NS
+from dynafast.core.transfer.needs import Needs
 from dynafast.protocol import Op
-from dynafast.sim.faults.operators import enter
+from dynafast.sim.bugs.patches import nothing
+from dynafast.sim.checks.history import Shown
+from dynafast.sim.faults.operators import enter, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
-from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, shaped
+from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, expect_outcome, shaped
 from dynafast.sim.workloads.backup import TIMEOUT_S
 
 
@@ -113,3 +121,64 @@ def increment_outlasts_the_loss_of_quorums(vault: Vault) -> None:
     vault.world.after((TIMEOUT_S + NOTICED_S) * SECOND, vault.start, *vault.hosts[1:])
     vault.expect(vault.backup().reason is None, "the backup is an increment")
     vault.restore()
+
+
+def _is_settled(stage: Stage, home: Host) -> bool:
+    return home.node.coordinator.homes.tenures[stage.partition(KEY)] == Tenure.SETTLED
+
+
+def _update_before_repair(stage: Stage, home: Host, outdated: Shown) -> None:
+    """Start a home, hold up hints and repair, and update a replaced value. A success would give the key siblings."""
+    with patch.object(HintedHandoff, "_advance", nothing), patch.object(AntiEntropy, "_compare", nothing):
+        stage.start(home)
+        stage.wait(NOTICED_S)
+        response = stage.ask(home, Op.PUT, KEY, b"second", outdated.context, bytes(16), {"only": True})
+    stage.expect(told(response) == "conflict", f"the second update of one value is refused, not {told(response)}")
+
+
+def home_returns_beside_a_dead_member(stage: Stage) -> None:
+    """A home has missed an update. It settles although another member is dead, but only once it has its hints."""
+    home, successor, _ = stage.holders(KEY)
+    seen = stage.put(home, KEY, b"old", w=3)
+    stage.take_down(home, stage.others(KEY)[0])
+    stage.put(successor, KEY, b"first", seen, only=True)
+    stage.fill(20)  # this leaves hints for the dead member too
+    _update_before_repair(stage, home, seen)
+    stage.until(lambda: _is_settled(stage, home), "the home settles", 5 * SECOND)
+    expect_outcome(stage, b"first")
+
+
+def home_settles_without_a_dead_fallback(stage: Stage) -> None:
+    """Only dead fallbacks have an update. The home settles and takes another one, and both survive as siblings."""
+    replicas, fallbacks = stage.holders(KEY), stage.others(KEY)
+    seen = stage.put(replicas[0], KEY, b"old", w=3)
+    stage.take_down(*replicas)
+    stage.put(fallbacks[0], KEY, b"first", seen, only=True)
+    stage.kill(*fallbacks)
+    stage.start(*replicas)
+    stage.until(lambda: _is_settled(stage, replicas[0]), "the home settles", NOTICED_S * SECOND)
+    stage.put(replicas[0], KEY, b"second", seen, only=True)
+    expect_outcome(stage, b"first", b"second")
+
+
+@shaped(nodes=3)
+def home_returns_while_a_replica_is_down(stage: Stage) -> None:
+    """A home has missed an update, whose coordinator is dead now. No hint tells of it, so the home must ask."""
+    home, successor, _ = stage.holders(KEY)
+    seen = stage.put(home, KEY, b"old", w=3)
+    stage.take_down(home)
+    stage.put(successor, KEY, b"first", seen, only=True)
+    stage.kill(successor)
+    _update_before_repair(stage, home, seen)
+    expect_outcome(stage, b"first")
+
+
+def removal_missed_by_one_member(stage: Stage) -> None:
+    """A member is down while another is removed. A removal changes no digest, and yet gossip must tell of it."""
+    at, *_, away, dead = stage.hosts
+    stage.take_down(away, dead)
+    stage.bury(dead, at=at)
+    with patch.object(Needs, "lost_seat", nothing):  # a claim would spread the removal too
+        stage.start(away)
+        membership = away.node.cluster.membership
+        stage.until(lambda: not membership.is_member(dead.id), "gossip tells of the removal", 5 * SECOND)
