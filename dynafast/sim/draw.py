@@ -20,7 +20,7 @@ from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.flushing import INTERVAL_BYTES
-from dynafast.sim.faults import clock_faults, failures, operators, sickness
+from dynafast.sim.faults import clock_faults, domains, failures, operators, sickness
 from dynafast.sim.faults.registry import FAULTS, GROUPS
 from dynafast.sim.machines.world import World
 from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
@@ -31,6 +31,7 @@ TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with thei
 SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
 # Faults that strike only in rare kinds of runs, or when they are named.
 ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many", *GROUPS["sickness"]})
+ALONE |= frozenset(GROUPS["domains"])
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
@@ -40,6 +41,7 @@ GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
 Kind = tuple[dict[str, int], dict[str, Any], dict[str, Any]]
 BUSY = {"replicas": 3, "r": 2, "w": 2, "clients": 10, "fault_ms": 300}  # what most kinds have in common
 STALLS = {"kill": 2, "stop": 2, "clog": 2, "one_way": 2, "partition": 2}
+OUTAGES = BUSY | {"partitions": 16, "keys": 40, "fault_ms": 1000, "most_faults": 4}  # of whole hosts or zones
 RARE: tuple[Kind, ...] = (
     (  # detours: a fallback reaches a node that the coordinator cannot reach
         {"one_way": 5, "slow_flush": 2},
@@ -128,6 +130,16 @@ APART: dict[str, Kind] = {
         # Only the job has atomic keys. On a shared one, the busy node can lose races until its outcome is unknown.
         {"think_ms": 300, "timeout_ms": 5000, "odd_quorum": 0.0, "particular": 0.0, "atomic": 0.0},
     ),
+    "hosts": (  # hosts have two workers, which fail together
+        {"lose_host": 6, "kill": 1, "clog": 1, "one_way": 1},
+        OUTAGES,
+        {"think_ms": 100, "timeout_ms": 2000},
+    ),
+    "zones": (  # the hosts of one zone of three fail together
+        {"lose_zone": 6, "kill": 1, "clog": 1, "one_way": 1},
+        OUTAGES,
+        {"think_ms": 100, "timeout_ms": 2000},
+    ),
 }
 # One run in ten is of each of these kinds, or else one in so many.
 ONE_IN = {
@@ -139,6 +151,8 @@ ONE_IN = {
     "few-clocks": 8,
     "many-clocks": 8,
     "healthy": 20,
+    "hosts": 6,
+    "zones": 5,
 }
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
@@ -146,7 +160,7 @@ AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
 FULL_COPY_TRIPS = 100  # between regions, which a mirror may need for a full copy and its sweep
 IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
-SOURCES = (failures, operators, clock_faults, sickness)  # importing these modules registers their faults
+SOURCES = (failures, operators, clock_faults, sickness, domains)  # importing these modules registers their faults
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -261,6 +275,10 @@ def draw(
     if rare is not None:
         on = {name: weight for name, weight in rare[0].items() if faults is None or name in faults}
         options = replace(options, weights=on, habits=replace(habits, **rare[2]), **rare[1])
+    if "lose_host" in options.weights and nodes >= 5:  # that leaves three hosts
+        options.workers = 2
+    if "lose_zone" in options.weights:
+        options.zones = 3
     if workloads:
         options.workloads = tuple(name for name in WORKLOADS if name in workloads)
         options = replace(options, **draw_quorums(world.random("quorums"), nodes))

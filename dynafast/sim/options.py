@@ -1,6 +1,7 @@
 """The options of a run: everything that is decided before it begins."""
 
 from dataclasses import asdict, dataclass, field
+from math import ceil
 
 from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.storage.interface import NEW_FORMAT
@@ -75,6 +76,11 @@ class Options:
     def is_healthy(self) -> bool:
         """Whether no call may fail."""
         return not self.weights or self.only_busy
+
+    @property
+    def hosts(self) -> int:
+        """The number of hosts at the start."""
+        return ceil(self.nodes / self.workers)
 
     def lines(self) -> list[str]:
         """Return one line per option."""

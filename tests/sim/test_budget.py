@@ -43,6 +43,16 @@ def test_the_only_copy_is_spared() -> None:
     assert Budget(sim).allows_loss(sim.hosts[1])
 
 
+def test_machines_that_are_struck_together_are_no_copies_for_each_other() -> None:
+    sim = cluster()
+    one, two, three = sim.hosts
+    keep(sim, 0)
+    keep(sim, 1)
+    acknowledge(sim)
+    assert not Budget(sim, together=[one, two]).allows_loss(one)
+    assert Budget(sim, together=[one, three]).allows_loss(one)
+
+
 def test_a_copy_that_is_not_synced_does_not_count() -> None:
     sim = cluster()
     keep(sim, 0)

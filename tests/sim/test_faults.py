@@ -9,6 +9,7 @@ from dynafast._ext.codec import frame
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.draw import APART, draw
+from dynafast.sim.faults import domains
 from dynafast.sim.faults.registry import FAULTS
 from dynafast.sim.machines.world import World
 from dynafast.sim.run import simulate
@@ -123,6 +124,24 @@ def test_run_of_its_kind_holds(name: str) -> None:
         if strikes >= 3:
             break
     assert strikes >= 3
+
+
+@pytest.mark.parametrize("returning", [0, 1])
+@pytest.mark.parametrize(("name", "shape"), [("lose_host", {"workers": 2}), ("lose_zone", {"zones": 3})])
+def test_a_whole_domain_fails_and_returns_or_is_replaced(name, shape, returning, monkeypatch):
+    drawn = draw(World(next(seeds_that_draw(lambda options: name in options.weights))), nodes=5, ops=1, faults=None)
+    assert {option: getattr(drawn, option) for option in shape} == shape
+    monkeypatch.setattr(domains, "RETURNING", returning)
+    stage = Stage(nodes=6, **shape)
+    stage.begin()
+    stage.fill(10)
+    stage.rest()
+    before, stage.sim.faulty = stage.hosts[:], True
+    FAULTS[name](stage.sim, Random(1))
+    assert sum(not host.up for host in before) == 2
+    stage.sim.liveness()
+    assert len(stage.besides(*before)) == (0 if returning else 2)
+    assert sorted((one.label, one.zone) for one in stage.hosts) == sorted((one.label, one.zone) for one in before)
 
 
 def test_machine_whose_disk_is_full_does_not_start() -> None:

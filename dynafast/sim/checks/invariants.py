@@ -46,7 +46,7 @@ def check_options(
             and (options.get("sloppy", True) or not fallbacks)
         )
 
-    if is_met(min(sim.options.replicas, sim.options.nodes)):
+    if is_met(min(sim.options.replicas, sim.options.hosts)):
         return
     if not (is_met(needed) and excuses.granted(excuses.for_lower_quorum(sim))):
         raise ViolationError("quorum-met", f"{op.name} with {options} was answered with {receipt}", history)

@@ -4,6 +4,8 @@ A disk may lose data (its last writes, a record, or everything) only if each ack
 that has seen that one, has an intact and synced copy on another disk.
 """
 
+from collections.abc import Sequence
+
 from dynafast._ext.data.atomic import ACCEPTED
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX
@@ -14,10 +16,13 @@ from dynafast.sim.machines.host import Host
 
 
 class Budget:
-    """Says what a machine may lose. Faults must ask it before a disk loses anything."""
+    """Says what a machine may lose. Faults must ask it before a disk loses anything.
 
-    def __init__(self, sim: SimulatedCluster) -> None:
-        self._sim = sim
+    If several machines are struck *together*, none of them counts as a copy for another.
+    """
+
+    def __init__(self, sim: SimulatedCluster, together: Sequence[Host] = ()) -> None:
+        self._sim, self._together = sim, together
 
     def allows_lost_tail(self, host: Host) -> bool:
         """Whether a machine may lose its unsynced writes. It always may where acknowledgements wait for a flush."""
@@ -27,15 +32,18 @@ class Budget:
         """Whether a machine may lose all its records and seats.
 
         Another machine must serve a seat of each partition too. And more than half of the members must be left, since
-        these must permit the removal.
+        these must permit the removal. Machines that die together may have only one replica of each partition.
         """
         members = [*self._sim.hosts, *(other for other in self._sim.changing if other not in self._sim.hosts)]
         if 2 * len(self._others(host)) <= len(members):
             return False
         others = {other.id for other in self._others(host) if other.up}
+        dying = {other.id for other in self._together}
         for other in self._sim.running:
             for owners in other.node.cluster.seats.owners:
                 if owners and not any(owner.node in others for owner in owners.values()):
+                    return False
+                if len(dying.intersection(owner.node for owner in owners.values())) > 1:
                     return False
         return self.allows_loss(host) and all(
             self._agreed_elsewhere(host, ATOMIC_PREFIX + key) for key in self._sim.guarded
@@ -64,7 +72,7 @@ class Budget:
 
     def _others(self, host: Host) -> list[Host]:
         """Return the other machines whose data counts."""
-        return [other for other in self._sim.hosts if other is not host and other.counts]
+        return [other for other in self._sim.hosts if other not in (host, *self._together) and other.counts]
 
     def strike(self, host: Host, keys: "list[KeyHistory] | None" = None) -> None:
         """Note that a machine loses its records of *keys* (None: of all), which `allows_loss` has permitted.
@@ -88,8 +96,8 @@ class Budget:
         for other in self._others(host):
             if self.serves(other, history.key) or (not seated and self._keeps(other, stored_as(history.key), host)):
                 elsewhere = joined(elsewhere, covered(other, history.key, durable=True))
-        if self._sim.options.w == 1 or self._sim.options.habits.odd_quorum:
-            # The answer to a write that one disk has may be on its way to the client.
+        if self._sim.options.w == 1 or self._sim.options.habits.odd_quorum or len(self._together) > 1:
+            # The response to a write that only the lost disks have may be on its way to the client.
             alone = any(elsewhere.get(actor, 0) < counter for actor, counter in here.items())
             if alone and any(write.outcome == "under way" for write in history.writes):
                 return False
@@ -112,7 +120,8 @@ class Budget:
             copies = other.disk.present(key), other.disk.durable(key)
         except CorruptRecordError:
             return False
-        return all(data is not None and any(id != host.id for id in hinted_for(data)) for data in copies)
+        lost = {one.id for one in (host, *self._together)}
+        return all(data is not None and any(id not in lost for id in hinted_for(data)) for data in copies)
 
     def serves(self, host: Host, key: bytes) -> bool:
         """Whether a machine has a seat of a key. It says so itself; if it is down, all running machines must say so."""

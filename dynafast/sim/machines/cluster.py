@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from math import lcm
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
@@ -156,13 +157,20 @@ class SimulatedCluster:
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
         host.on_stored = self._stored
-        number, worker = divmod(len(self.every_host), self.options.workers)
-        if worker:
-            host.label = self.every_host[-1].label
-        if self.options.zones > 1:
-            host.zone = self.every_host[-1].zone if worker else f"z{number % self.options.zones}"
+        self._locate(host, len(self.every_host))
         self.every_host.append(host)
         return host
+
+    def _locate(self, host: Host, number: int) -> None:
+        """Give a new node its host label and its zone. The first nodes get weights that make all zones equal."""
+        workers, zones, nodes = self.options.workers, self.options.zones, self.options.nodes
+        if number % workers:
+            host.label, host.zone = self.every_host[-1].label, self.every_host[-1].zone
+        elif zones > 1:
+            host.zone = f"z{number // workers % zones}"
+        if number < nodes:
+            sizes = Counter(other // workers % zones for other in range(nodes))
+            host.weight *= lcm(*sizes.values()) // sizes[number // workers % zones]
 
     def make_heir(self, dead: Host) -> Host:
         """Do as `make_host`, for the replacement of a node. It has the same weight, host label and zone."""
@@ -198,11 +206,11 @@ class SimulatedCluster:
         """Handle a node that has ended itself."""
         raise NotImplementedError
 
-    def begin_change(self, host: Host) -> bool:
-        """Note that an operator begins to change the membership of a machine; return False if that must not be now."""
-        if len(self.changing) >= self.options.most_changes or host in self.changing:
+    def begin_change(self, *hosts: Host) -> bool:
+        """Note that an operator begins to change the membership of machines; return False if that must not be now."""
+        if len(self.changing) >= self.options.most_changes or any(host in self.changing for host in hosts):
             return False
-        self.changing.append(host)
+        self.changing += hosts
         self.members_change = True
         return True
 

@@ -152,7 +152,7 @@ class Follower:
         for host in sim.every_host:
             header = host.disk.peek(Family.MERKLE, LOG_PREFIX)
             if host not in sim.hosts or host in sim.changing or header is None or not header.startswith(LOG_START):
-                lost.add(host.name)
+                lost.add(host.label)
             if host.up:
                 lost |= {entry.host for entry in host.node.cluster.membership.entries.values() if not entry.member}
         named: Any = error.details["hosts"]

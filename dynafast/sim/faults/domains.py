@@ -1,0 +1,59 @@
+"""The loss of a failure domain: all workers of a host, or all hosts of a zone, stop at the same moment."""
+
+from functools import partial
+from random import Random
+
+from dynafast.sim.faults.budget import Budget
+from dynafast.sim.faults.failures import a_host, a_while
+from dynafast.sim.faults.operators import enter
+from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.host import Host
+
+RETURNING = 0.4  # share of the domains that come back with their disks
+
+
+@fault("domains")
+def lose_host(sim: SimulatedCluster, rng: Random) -> str:
+    """Take down all workers of a host. They come back later, or are replaced."""
+    label = a_host(sim, rng).label
+    return _lose(sim, rng, [node for node in sim.hosts if node.label == label])
+
+
+@fault("domains")
+def lose_zone(sim: SimulatedCluster, rng: Random) -> str:
+    """Take down all hosts of a zone. They come back later, or are replaced."""
+    zone = a_host(sim, rng).zone
+    return _lose(sim, rng, [node for node in sim.hosts if node.zone == zone])
+
+
+def _lose(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> str:
+    assume(not sim.changing and all(node.awake for node in sim.hosts))
+    names = " ".join(node.name for node in nodes)
+    if rng.random() < RETURNING:
+        _interrupt(sim, rng, nodes)
+        return f"{names} for a while"
+    _replace(sim, rng, nodes)
+    return f"{names} permanently"
+
+
+def _interrupt(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
+    """Cut the power of some nodes, and start each of them again after a time of its own."""
+    assume(all(map(Budget(sim, together=nodes).allows_lost_tail, nodes)))
+    for node in nodes:
+        if node.lose_power():
+            sim.tail_lost()
+        sim.heal_later(a_while(rng), partial(sim.restart, node))
+
+
+def _replace(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
+    """Destroy some nodes. Their replacements join at different times, so the first ones meet dead members."""
+    budget = Budget(sim, together=nodes)
+    assume(all(map(budget.allows_death, nodes)) and sim.begin_change(*nodes))
+    for node in nodes:
+        budget.strike(node)
+    for node in nodes:
+        node.kill()
+        node.counts = False
+        sim.forget(node)
+        sim.heal_later(a_while(rng), partial(enter, sim, sim.make_heir(node), node.name, change=node))
