@@ -46,16 +46,30 @@ def outages(members: Iterable[Member]) -> Iterator[tuple[str, str]]:
         workers = _workers_count(host, nodes)
         serve = "dynafast serve" if workers is None else f"dynafast serve --workers {workers}"
         if len(dead) == len(nodes) and (workers is not None or len(nodes) > 1):
-            yield f"host {host}", f"dynafast serve --workers {len(nodes)} --replace {host}{_place_options(nodes[0])}"
+            yield f"host {host}", f"dynafast serve --workers {len(nodes)} --replace {host}{_place_options(nodes)}"
         else:
             for node in dead:
-                yield node["name"], f"{serve} --replace {node['name']}{_place_options(node)}"
+                affected = [node] if workers is None else nodes  # the options of a service apply to all its workers
+                yield node["name"], f"{serve} --replace {node['name']}{_place_options(affected)}"
 
 
-def _place_options(member: Member) -> str:
-    """Return the options that give a new node the zone and the weight of *member*."""
-    defaults = {"zone": "default", "weight": 1}
-    return "".join(f" --{name} {member[name]}" for name, usual in defaults.items() if member.get(name, usual) != usual)
+def _place_options(members: Sequence[Member]) -> str:
+    """Return the options for the zone and the weight that *members* have in common, unless those are the defaults."""
+    options = ""
+    for name, default in (("zone", "default"), ("weight", 1)):
+        values = {member.get(name, default) for member in members}
+        if len(values) == 1 and default not in values:
+            options += f" --{name} {values.pop()}"
+    return options
+
+
+def collective_names(names: Iterable[str], members: Iterable[Member]) -> dict[str, str]:
+    """Return what to call each of these nodes in a summary: its host if that has several of them, else its name."""
+    called = {name: name for name in names}
+    for host, nodes in by_host(member for member in members if member["name"] in called).items():
+        if len(nodes) > 1:
+            called |= {node["name"]: host for node in nodes}
+    return called
 
 
 def node_warnings(members: Iterable[Member]) -> Iterator[tuple[str, str]]:

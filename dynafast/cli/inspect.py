@@ -7,15 +7,15 @@ import click
 
 from dynafast._ext.keys import item_key
 from dynafast.cli.addresses import first_response
-from dynafast.cli.members import short_id
+from dynafast.cli.member_tables import show_members
 from dynafast.cli.options import json_option, key_argument, node_options, open_client
-from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
+from dynafast.cli.output import cell, print_json, print_table, print_text, screen_width, some_of
+from dynafast.client.latencies import quantile_s
 from dynafast.config import OPTIONS, default_of
-from dynafast.wording import availability_lines, duration_text, estimate_text, garbage_text, size_text, streaming_text
+from dynafast.hosts import collective_names, node_warnings, outages
+from dynafast.wording import availability_lines, duration_text, garbage_text, size_text, streaming_text
 
-# The columns of the two tables of members. The second table is shown only if the members differ in it.
-_MEMBER_FIELDS = ("name", "id", "address", "state", "partitions", "keys", "size", "free")
-_PLACE_FIELDS = ("name", "id", "weight", "zone", "host")
+WORK_ROWS_MAX = 20
 
 # Work that a node has still to do: key in its answer to STATUS -> title and columns of the table.
 _WORK = {
@@ -27,9 +27,10 @@ _WORK = {
 @click.command()
 @click.option("--config", is_flag=True, help="Show the node's settings, with their values and sources.")
 @click.option("--explain", is_flag=True, help="Like --config, with a description of each setting.")
+@click.option("--nodes", is_flag=True, help="List every worker. By default, a large cluster has one row for each host.")
 @json_option
 @node_options()
-def status(*, config: bool, explain: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
+def status(*, config: bool, explain: bool, nodes: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show the cluster and its members, as one node sees them.
 
     Warnings come last: unresponsive or slow nodes, full disks, old copies of a node's directory. Names and addresses
@@ -56,7 +57,8 @@ def status(*, config: bool, explain: bool, as_json: bool, at: tuple[str, ...], t
             print_text(line)
         if "standby" in found:
             print_text(_standby_text(found["standby"]))
-        _show_members(found["members"])
+        show_members(found["members"], cluster["partitions"], all_nodes=nodes)
+        _show_latencies(found)
         _show_storage(found)
         _show_feed(found)
         _show_work(found)
@@ -64,7 +66,7 @@ def status(*, config: bool, explain: bool, as_json: bool, at: tuple[str, ...], t
         if warnings:
             click.echo("")
         for warning in warnings:
-            print_text(f"warning: {warning}")
+            _show_warning(warning)
 
 
 @click.command()
@@ -96,25 +98,41 @@ def _standby_text(standby: dict[str, Any]) -> str:
     return f"read-only standby of cluster {standby['source'].hex()}, lag {standby['lag_seconds']:.1f} s{state}"
 
 
-def _show_members(members: list[dict[str, Any]]) -> None:
-    length = short_id([member["id"] for member in members])
+def _show_warning(warning: str) -> None:
+    """Print a warning. If it is too long for a line, its command gets a line of its own, so that it can be copied."""
+    text = f"warning: {warning}"
+    sentence, _, command = text.partition(": dynafast ")
+    if command and len(text) > screen_width():
+        print_text(f"{sentence}:")
+        print_text(f"  dynafast {command}")
+    else:
+        print_text(text)
+
+
+def _show_latencies(status: dict[str, Any]) -> None:
+    """Show the percentiles of each kind of request that the node has served."""
     rows = [
-        {
-            **member,
-            "id": member["id"][:length],
-            "state": member["status"] if member["alive"] else "down",
-            "keys": None if member["keys"] is None else estimate_text(member["keys"]),
-            "size": _size(member),
-            "free": size_text(member["disk"]["free"]) if member.get("disk") else None,
-        }
-        for member in members
+        [kind, sum(buckets), *(f"{quantile_s(buckets, share) * 1000:.2f}" for share in (0.5, 0.99, 0.999))]
+        for kind, served in status.get("requests", {}).get("answered", {}).items()
+        if any(buckets := served["buckets"])
     ]
-    print_table(_MEMBER_FIELDS, [[row[name] for name in _MEMBER_FIELDS] for row in rows])
-    print_text("keys are rough estimates: dynafast usage --all counts them")
-    places = {(row["weight"], row["zone"]) for row in rows}
-    if len(places) > 1 or any(row["host"] != row["name"] for row in rows):
+    if rows:
         click.echo("")
-        print_table(_PLACE_FIELDS, [[row[name] for name in _PLACE_FIELDS] for row in rows])
+        print_text(f"latency at {status['node']} since its start:")
+        print_table(("kind", "requests", "p50 ms", "p99 ms", "p99.9 ms"), rows)
+
+
+def _hints_by_host(status: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the node's hints, with one row for the workers of a host that wait for the same reason."""
+    hints = status.get("hints", ())
+    called = collective_names((hint["target"] for hint in hints), status["members"])
+    rows: dict[tuple[str, str | None], dict[str, Any]] = {}
+    for hint in hints:
+        target = called[hint["target"]]
+        row = rows.setdefault((target, hint["reason"]), {**hint, "target": target, "count": 0, "bytes": 0})
+        row["count"] += hint["count"]
+        row["bytes"] += hint["bytes"]
+    return list(rows.values())
 
 
 def _size(item: dict[str, Any]) -> str | None:
@@ -122,12 +140,12 @@ def _size(item: dict[str, Any]) -> str | None:
 
 
 def _show_storage(status: dict[str, Any]) -> None:
-    """Show the node's memory use, hit rates since its start, and compaction debt."""
+    """Show the node's caches and buffers, hit rates since its start, and compaction debt."""
     stats = status.get("storage", {})
     if "memory_budget" not in stats:  # an earlier release
         return
     used = stats["cache_bytes"] + stats.get("digest_bytes", 0) + stats["block_cache_bytes"] + stats["memtable_bytes"]
-    parts = [f"memory {size_text(used)} of {size_text(stats['memory_budget'])}"]
+    parts = [f"caches and buffers {size_text(used)} of {size_text(stats['memory_budget'])}"]
     if lookups := stats["cache_hits"] + stats["cache_misses"]:
         parts.append(f"cache hits {stats['cache_hits'] / lookups:.1%}")
     if lookups := stats.get("digest_hits", 0) + stats.get("digest_misses", 0):
@@ -152,12 +170,13 @@ def _show_feed(status: dict[str, Any]) -> None:
 def _show_work(status: dict[str, Any]) -> None:
     """Show what the node has still to do: hints, partitions on their way to it, replicas that differ, tombstones."""
     for name, (title, fields) in _WORK.items():
-        items = status.get(name, ())
+        items = _hints_by_host(status) if name == "hints" else status.get(name, ())
         if items:
             click.echo(f"\n{title}:")
-            print_table(
-                fields, [[_size(item) if field == "size" else item[field] for field in fields] for item in items]
-            )
+            rows = [[_size(item) if field == "size" else item[field] for field in fields] for item in items]
+            print_table(fields, rows[:WORK_ROWS_MAX])
+            if len(rows) > WORK_ROWS_MAX:
+                print_text("dynafast status --json lists more")
     if progress := streaming_text(status):
         print_text(f"streaming: {progress}")
     if status.get("differ"):
@@ -174,9 +193,7 @@ def _show_work(status: dict[str, Any]) -> None:
 
 def _warnings(status: dict[str, Any]) -> Iterator[str]:
     """Yield a sentence for everything in the cluster that an operator must repair or know of."""
-    for member in status["members"]:
-        name = member["name"]
-        if not member["alive"]:
-            yield f"{name} is not responding. If it is lost: dynafast serve --replace {name}"
-        yield from (f"{name}: {warning}" for warning in member["warnings"])
+    for name, command in outages(status["members"]):
+        yield f"{name} is not responding. If it is lost: {command}"
+    yield from (f"{names}: {warning}" for names, warning in node_warnings(status["members"]))
     yield from status["cluster"]["warnings"]

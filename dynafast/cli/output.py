@@ -25,7 +25,7 @@ COLUMN_GAP = "  "
 TEXT_MIN = 8  # characters to which a table shortens a text at most, however narrow the terminal is
 
 _Draw = Callable[[str, float | None], None]
-_NUMBER = re.compile(r"-|~?[\d.]+( [kMGT]?B|[kMG%])?")
+_NUMBER = re.compile(r"-|~?\d+(\.\d+)?( [kMGT]?B|[kMG%])?")
 
 
 def open_stdout() -> BinaryIO:

@@ -13,6 +13,7 @@ import anyio
 from dynafast import AsyncClient
 from dynafast.client.top import read_top
 from dynafast.errors import DynafastError
+from dynafast.hosts import by_host
 from dynafast.protocol import NO_NODE
 from dynafast.web.sentences import sentences
 from dynafast.wording import availability_lines
@@ -104,6 +105,9 @@ class State:
             "problem": self.problem(),
             "available_partitions": self.available(),
             "nodes": nodes,
+            "hosts": [
+                {"host": host, "nodes": [node["name"] for node in on_host]} for host, on_host in by_host(nodes).items()
+            ],
             "ring": self.ring.version,
             "holders": None if known_ring == self.ring.version else self.ring.holders,
             "sentences": sentences(self.members, self.told, self.cluster),
@@ -151,7 +155,9 @@ class View:
 
     async def _collect(self) -> State:
         first = await self.client.status()
-        addresses = {member["name"]: member["address"] for member in first["members"]}
+        # The workers of a few dead machines could take all of `ASKED_MAX`, so they are asked last.
+        alive_first = sorted(first["members"], key=lambda member: not member["alive"])
+        addresses = {member["name"]: member["address"] for member in alive_first}
         told = await self.ask_all(addresses, lambda address: self.client.status(at=address))
         ring = await self.client.ring()
         if self._state is None or self._state.ring.version != str(ring["version"]):

@@ -37,8 +37,8 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is not responding."
           description: >-
-            Other nodes keep its writes meanwhile. If it is permanently lost, start a new one with
-            `dynafast serve --replace {{ $labels.node }}`.
+            Other nodes keep its writes meanwhile. If it is permanently lost, run the `dynafast serve --replace`
+            command that `dynafast status` prints for it, or for its whole machine.
       - alert: DynafastDiskFillsUp
         expr: dynafast_disk_spare_bytes / dynafast_disk_size_bytes < 0.1
         for: 5m
@@ -52,7 +52,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} needs an operator: `dynafast status` says why."
-          description: Its disk is full, for example, or a node was started on an old copy of its data directory.
+          description: Its disk is full, for example, another worker of its machine cannot open its store, or a node was started on an old copy of its data directory.
       - alert: DynafastDamagedRecords
         expr: dynafast_damaged_records > 0
         for: 1h

@@ -17,13 +17,15 @@ PAUSE_S = 0.004  # between two turns of a worker: nodes and writers share the co
 REGISTERS = 40  # keys of one worker that are read, changed and written again
 
 
-def eventually(condition: Callable[[], bool], what: str, *, within_s: float = DEADLINE_S) -> None:
+def eventually(
+    condition: Callable[[], bool], what: str, *, within_s: float = DEADLINE_S, every_s: float = 0.02
+) -> None:
     """Wait until a condition holds; fail with *what* when it does not come."""
     deadline = time.monotonic() + within_s
     pause = threading.Event()
     while not condition():
         assert time.monotonic() < deadline, f"not within {within_s:.0f} s: {what}"
-        pause.wait(0.02)
+        pause.wait(every_s)
 
 
 def free_address() -> str:
@@ -45,11 +47,14 @@ class Load:
     fallbacks are counted; then both survive. `failures` are requests that were refused or whose outcome stayed unknown.
     """
 
-    def __init__(self, cluster: Cluster, *, workers: int = 4, size: int = 100, prefix: bytes = b"") -> None:
+    def __init__(
+        self, cluster: Cluster, *, workers: int = 4, size: int = 100, prefix: bytes = b"", pause_s: float = PAUSE_S
+    ) -> None:
         self.failures: list[str] = []
         self.done = 0
         self._cluster = cluster
         self._size = size
+        self._pause_s = pause_s
         self._prefix = prefix  # of its keys, where several loads run
         self._over = threading.Event()
         self._lock = threading.Lock()
@@ -76,12 +81,15 @@ class Load:
         goal = self.done + count
         eventually(lambda: self.done >= goal, f"{count} more turns; so far {self.done}, failures: {self.failures[:3]}")
 
-    def assert_nothing_lost(self) -> None:
+    def written_keys(self) -> list[bytes]:
+        return list(self._acknowledged)
+
+    def assert_nothing_lost(self, cluster: Cluster | None = None) -> None:
         """Read everything back, once the workers are through: each write is there, or a later one that saw it."""
         assert self._over.is_set()
         assert self._acknowledged
         lost = []
-        with self._cluster.client(timeout=10.0) as client:
+        with (cluster or self._cluster).client(timeout=10.0) as client:
             for key, values in self._acknowledged.items():
                 found = client.get(key).values
                 if not set(values) <= kept(found, self._saw):
@@ -90,7 +98,7 @@ class Load:
 
     def _work(self, worker: int) -> None:
         turn = 0
-        while not self._over.wait(PAUSE_S):
+        while not self._over.wait(self._pause_s):
             turn += 1
             value = (b"%d/%d;" % (worker, turn)).ljust(self._size, b".")
             try:

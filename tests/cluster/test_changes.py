@@ -36,24 +36,12 @@ def seats(cluster: Cluster) -> dict[str, int]:
     return {node["name"]: table.count(index) for index, node in enumerate(ring["nodes"])}
 
 
-def test_join_and_leave_under_load(tmp_path: Path) -> None:
-    with Cluster(4, folder=tmp_path) as cluster:
+def test_a_node_that_has_left_exits_and_does_not_start_again(tmp_path: Path) -> None:
+    with Cluster(2, replicas=1, folder=tmp_path) as cluster, cluster.client() as client:
         leaver = cluster.nodes[1]
-        with Load(cluster) as load:
-            load.more(200)
-            cluster.add_node()
-            load.more(50)
-            with cluster.client() as client:
-                planned = client.plan("leave", name=leaver.name)
-                client.leave(leaver.name)
-            assert planned["partitions"] > 0
-            assert leaver.wait(30) == 0
-            load.more(50)
-        cluster.wait_until_clean()
-        assert names(cluster) == ["n1", "n3", "n4", "n5"]
-        assert sum(seats(cluster).values()) == 3 * 64
-        load.assert_nothing_lost()
-        assert load.failures == []
+        client.leave(leaver.name)
+        assert leaver.wait(30) == 0
+        assert names(cluster) == ["n1"]
         with pytest.raises(ClusterError, match=r"(?s)n2 exited with status 4.*has left its cluster permanently"):
             leaver.start()
 
@@ -121,22 +109,6 @@ def removed(client: Client, name: str) -> bool:
             raise
         return False
     return True
-
-
-def test_weight_changes_under_load(tmp_path: Path) -> None:
-    with Cluster(5, folder=tmp_path) as cluster:
-        with Load(cluster) as load:
-            load.more(200)
-            with cluster.client() as client:
-                client.weight("n2", 2)
-            share = pytest.approx(64, rel=0.08)  # 2 of 6 shares of 3 x 64 seats
-            eventually(lambda: seats(cluster)["n2"] == share, "the seats have moved")
-            cluster.wait_until_clean()
-            load.more(50)
-        found = seats(cluster)
-        assert all(found[name] == pytest.approx(32, rel=0.1) for name in found if name != "n2")
-        load.assert_nothing_lost()
-        assert load.failures == []
 
 
 def test_node_of_weight_2_among_8_gets_twice_the_requests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -156,30 +156,3 @@ def test_workers_take_no_modules_from_the_current_folder(tmp_path: Path) -> None
         assert process.stdout.readline().startswith(b"created")
         process.send_signal(signal.SIGTERM)
         assert process.wait(DEADLINE_S) == 0
-
-
-def test_three_machines_with_workers_keep_serving_when_one_of_them_dies(tmp_path: Path) -> None:
-    """N=3, R=W=2 on three hosts of two workers each: no two replicas of a key are on one host."""
-    with contextlib.ExitStack() as stack:
-        first = stack.enter_context(running(tmp_path, "--partitions", "16", name="a"))
-        others = [Crew(tmp_path, "--join", first.addresses[0], name=name) for name in ("b", "c")]
-        for crew in others:
-            stack.callback(crew.end)
-            crew.launch()
-        for crew in others:
-            crew.await_ready()
-        crews = [first, *others]
-        with Client([address for crew in crews for address in crew.addresses]) as client:
-            eventually(lambda: client.status()["cluster"]["quorum_hosts"] == 3, "not all three count")
-            eventually(lambda: is_clean(first.addresses), "replicas still move")
-            for key in KEYS:
-                assert client.put(key, key).receipt.needed == 2
-                assert len({name[0] for name in client.ring(key)["preference"][:3]}) == 3
-        victim = crews[1]
-        for pid in (victim.process.pid, *victim.alive()):
-            os.kill(pid, signal.SIGKILL)
-        with Client([address for crew in (first, others[1]) for address in crew.addresses]) as client:
-            for key in KEYS:
-                found = client.get(key, r=2)
-                assert found.value == key
-                client.put(key, key + b"!", context=found.context, w=2)

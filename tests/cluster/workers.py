@@ -21,7 +21,7 @@ class Crew:
     def __init__(self, folder: Path, *options: str, name: str = "crew", workers: int = 2) -> None:
         self.folder, self.name = folder / name, name
         self._log_path = folder / f"{name}.log"
-        self._options = ["--name", name, "--workers", str(workers), "--listen", "127.0.0.1:0", *options]
+        self.options = ["--name", name, "--workers", str(workers), "--listen", "127.0.0.1:0", *options]
         self.process: subprocess.Popen[bytes]
         self.addresses: list[str] = []
         self.resp: list[str] = []
@@ -30,7 +30,7 @@ class Crew:
     def launch(self) -> None:
         with self._log_path.open("ab") as log:
             self.process = subprocess.Popen(
-                [*COMMAND, "--data", str(self.folder), *self._options], stdout=subprocess.PIPE, stderr=log
+                [*COMMAND, "--data", str(self.folder), *self.options], stdout=subprocess.PIPE, stderr=log
             )
 
     def await_ready(self) -> None:
@@ -65,7 +65,14 @@ class Crew:
     def alive(self) -> list[int]:
         """The processes of workers that have not ended."""
         numbers = {int(pid) for pid in re.findall(r"event=worker\.started pid=(\d+)", self.log)}
-        return [pid for pid in numbers if Path(f"/proc/{pid}/cmdline").exists() and not is_zombie(pid)]
+        return [pid for pid in numbers if self._is_worker(pid) and not is_zombie(pid)]
+
+    def _is_worker(self, pid: int) -> bool:
+        """Whether a process writes to this log. In a long test, the id of a dead worker may be used again."""
+        try:
+            return self._log_path.samefile(f"/proc/{pid}/fd/2")
+        except OSError:
+            return False
 
     def stop(self) -> int:
         self.process.send_signal(signal.SIGTERM)

@@ -1,6 +1,7 @@
 """Members leave, are removed, are replaced and change their weight, under writes; nothing is lost."""
 
 from collections import Counter
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -9,6 +10,7 @@ import pytest
 from dynafast.core.cluster.identity import load_entries
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.members.changes import Changes
+from dynafast.core.members.join import inherit
 from dynafast.core.transfer.seating import Seating
 from dynafast.core.transfer.take import Take
 from dynafast.protocol import Op, Status
@@ -504,6 +506,57 @@ def test_nobody_enters_for_a_node_that_only_one_who_is_away_may_know() -> None:
 
 def test_a_node_that_answers_is_not_replaced() -> None:
     assert knock(Cluster(3).members[0], name="n2", replace="n2")[2] == "alive"
+
+
+def with_dead_workers():
+    cluster = Cluster(2)
+    workers = [cluster.add(f"m-{index}", host="m") for index in range(2)]
+    cluster.run_until(lambda: at_rest(cluster))
+    for worker in workers:
+        kill(cluster, worker)
+    return cluster.members[0]
+
+
+def test_the_replacement_of_a_worker_inherits_its_place_unless_told_otherwise():
+    seed = with_dead_workers()
+    new = replace(seed.node.cluster.own, name="new", host="new", zone="default")
+    for _ in range(2):  # the second response names no predecessor, like that of release 0.2.0
+        answer = knock(seed, replace="m-0")[2]
+        entries = [inherit(new, answer, replace="m-0", given=given) for given in ([], ["host"], ["zone"])]
+        assert [(entry.host, entry.zone) for entry in entries] == [("m", "z"), ("new", "z"), ("m", "default")]
+    single = answer | {"replaced": seed.node.cluster.own.id}
+    assert inherit(new, single, replace="n0", given=[]) == new
+
+
+@pytest.mark.parametrize("key", ["replace_host", "replace"])
+def test_a_host_is_replaced_whole_or_not_at_all(key):
+    seed = with_dead_workers()
+    assert knock(seed, replace_host="typo")[2] == "unknown-node"
+    assert "--replace m" in knock(seed, replace_host="m-0")[3]
+    assert knock(seed, name="n1", **{key: "m"})[2] == "name-taken"
+    assert len(seed.node.cluster.members()) == 4
+    for _ in range(2):
+        assert knock(seed, name="m-0", **{key: "m"})[0] == Op.OK
+        assert len(seed.node.cluster.members()) == 2
+
+
+@pytest.mark.parametrize(("name", "outcome"), [("n3-0", Op.ERROR), ("neighbour", Op.OK)])
+def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced_it(name, outcome):
+    cluster = Cluster(4)
+    kill(cluster, cluster.members[3])
+    assert ask(cluster, 0, Op.REMOVE, "n3", False)[0] == Op.OK
+    cluster.add(name, host="n3")
+    cluster.run_until(lambda: at_rest(cluster))
+    assert ask(cluster, 0, Op.LEAVE, "n3")[0] == outcome
+
+
+def test_status_warns_of_hosts_that_share_an_address():
+    cluster = Cluster(3)
+    entries = [member.node.cluster.own for member in cluster.members[1:]]
+    moved = [replace(entry, address=f"192.0.2.1:{port}", version=9) for port, entry in enumerate(entries, 1)]
+    cluster.members[0].node.cluster.learn(moved)
+    [warning] = ask(cluster, 0, Op.STATUS, None)[2]["cluster"]["warnings"]
+    assert warning.startswith("hosts n1, n2 share the address 192.0.2.1.")
 
 
 # ---- old copies of a folder

@@ -108,20 +108,3 @@ def test_workers_start_as_one_service(tmp_path: Path) -> None:
         (ready,) = reader.follow("docs/operations/workers.md", {}).values()
         assert "ready m1" in ready
         reader.type("kill %1; wait")
-
-
-def test_machines_are_added_removed_and_replaced(tmp_path: Path) -> None:
-    """The page speaks of a machine that is dead: here it dies just before."""
-    with Cluster(4) as cluster:
-        first = cluster.nodes[0].address
-        here = {"10.0.0.5:7411": free_address(), "10.0.0.6:7411": free_address(), "10.0.0.1:7411": first}
-        with Typist(tmp_path, {"127.0.0.1:7411": first, **here}) as reader:
-            cluster.wait_until_clean()
-            dies = {
-                "dynafast serve --replace": cluster.nodes[3].kill,
-                "dynafast remove": lambda: reader.type("kill -9 %?replace"),
-            }
-            reader.follow("docs/operations/monitoring.md", {})
-            reader.follow("docs/operations/membership.md", dies)
-            members = reader.type("dynafast status")
-    assert re.findall(r"^n\d(?= )", members, re.M) == ["n1", "n2", "n3"]

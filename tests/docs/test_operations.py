@@ -15,7 +15,8 @@ WARNINGS = {
     "dynafast/core/cluster/placement.py": {"place", "_hosts", "_fair_shares", "_warn_of_zones"},
     "dynafast/core/members/alarms.py": {"sentences"},
     "dynafast/cli/inspect.py": {"_warnings"},
-    "dynafast/web/sentences.py": {"_bad", "_waiting"},
+    "dynafast/web/sentences.py": {"_bad", "_waiting", "_work"},
+    "dynafast/hosts.py": {"shared_address_warnings"},
 }
 
 

@@ -55,8 +55,9 @@ for word in turns[min(turn, len(turns) - 1)].split():
         sys.exit(int(word))
     else:
         code, _, sentence = word.partition("=")
-        refused = code != "failed"
-        print("failed", json.dumps({"message": sentence, "code": code, "refused": refused}), flush=True)
+        refused = code not in ("failed", "store")
+        why = {"message": sentence, "code": code, "refused": refused, "store": code == "store"}
+        print("failed", json.dumps(why), flush=True)
 """
 
 
@@ -368,3 +369,47 @@ def test_ports_of_redis_clients_may_follow_those_of_the_nodes(tmp_path: Path) ->
     assert count_workers(wanted, open_roster(wanted)) == 2
     second = wanted.for_worker(1, name="w", host="w").node
     assert (second.listen, second.resp) == (Address("127.0.0.1", 4001), Address("127.0.0.1", 4003))
+
+
+# ---- stores that fail, and replacements
+
+
+def test_a_worker_whose_store_fails_is_reported_and_retried_while_its_neighbour_serves(tmp_path):
+    turns = {"w-0": [*["store=corrupt 4"] * 5, "ready wait"], "w-1": ["ready wait"]}
+    crew = supervisor(turns, member_folder(tmp_path, w0=False, w1=False))
+    run(crew, until=lambda: all(worker.ready for worker in crew._workers))
+    assert (crew.error, processes(tmp_path, 0), processes(tmp_path, 1)) == (None, 6, 1)
+    assert told(tmp_path, 0)[-1]["join"] == ["127.0.0.1:4001"], "without its directory it must not create a cluster"
+    assert [worker.shown for worker in crew._workers] == [(), ()]
+
+
+def test_a_service_becomes_ready_without_a_corrupt_worker(tmp_path):
+    crew = supervisor({"w-0": ["store=corrupt 4"], "w-1": ["ready wait"]}, member_folder(tmp_path, w0=False, w1=False))
+    run(crew, until=lambda: crew._announced)
+    assert crew.error is None
+    assert crew._workers[1].shown == ("worker w-0 cannot open its store: corrupt",)
+
+
+def test_a_service_ends_if_all_its_stores_fail(tmp_path):
+    turns = {name: ["store=corrupt 4"] for name in ("w-0", "w-1")}
+    crew = supervisor(turns, member_folder(tmp_path, w0=False, w1=False))
+    run(crew)
+    assert isinstance(crew.error, WorkerFailedError)
+
+
+def test_a_departure_during_a_stop_is_recorded(tmp_path):
+    run(supervisor({"w-0": ["ready wait"], "w-1": ["deaf ready signal left 0"]}, tmp_path))
+    assert Roster.load(tmp_path).members[1].gone
+
+
+def test_only_the_first_worker_of_an_empty_directory_replaces_the_host(tmp_path):
+    for _ in range(2):
+        crew = supervisor({"w-0": ["ready wait"], "w-1": ["ready wait"]}, tmp_path, name=None, replace="w")
+        run(crew, until=lambda crew=crew: crew._announced)
+    assert [[item["replace"] for item in told(tmp_path, index)] for index in (0, 1)] == [["w", "w-0"], [None, "w-1"]]
+
+
+def test_no_worker_joins_after_a_refused_replacement(tmp_path):
+    crew = supervisor({"w-0": ["alive=no 4"], "w-1": ["ready wait"]}, tmp_path, replace="w", join=("127.0.0.1:1",))
+    run(crew)
+    assert (crew.error.code, processes(tmp_path, 1)) == ("alive", 0)

@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.testing import Cluster
+from dynafast.web.view import Ring, State
+from tests.cli.large_cluster import status_of
 
 WAIT_MS = 20_000
 
@@ -55,10 +58,10 @@ def test_the_page_shows_every_node_and_fits_on_a_phone(tab: Page) -> None:
 @pytest.mark.parametrize("width", [360, 390])
 def test_large_figures_stay_apart_on_a_phone(tab: Page, width: int) -> None:
     tab.set_viewport_size({"width": width, "height": 800})
-    expect(tab.locator("#requests td")).to_have_count(21, timeout=WAIT_MS)
+    expect(tab.locator("#requests td")).to_have_count(28, timeout=WAIT_MS)
     gaps = tab.evaluate(
         """() => [...document.querySelectorAll("#requests tbody tr")].flatMap((row) => {
-            ["123,456", "888 µs", "888 ms"].forEach((text, i) => (row.cells[i + 1].textContent = text));
+            ["123,456", "888 µs", "888 ms", "888 ms"].forEach((text, i) => (row.cells[i + 1].textContent = text));
             const boxes = [...row.cells].map((cell) => {
                 const range = new Range();
                 range.selectNodeContents(cell);
@@ -96,7 +99,9 @@ def test_the_first_screen_has_what_an_operator_needs_in_order(cluster: Cluster, 
         list(client.get_many([b"hotter"] * 6000))
     expect(tab.locator("#hot tbody code").first).to_have_text("hotter", timeout=WAIT_MS)
     expect(tab.locator("#available td")).to_have_text(["100%"] * 4, timeout=WAIT_MS)
-    expect(tab.locator("#nodes .stored")).to_contain_text([f"{member['partitions']} partitions" for member in members])
+    expect(tab.locator("#nodes .stored")).to_contain_text(
+        [f"{member['stored_partitions']} partitions" for member in members]
+    )
     tops = [tab.locator(f"#{name}").bounding_box()["y"] for name in ("latency", "nodes", "slow", "ring")]
     assert tops == sorted(tops)
     assert tops[2] < 800
@@ -135,6 +140,29 @@ def test_a_key_is_shown_on_each_of_its_replicas_and_kept_for_one_that_is_down(cl
         victim.start()
     expect(tab.locator("#found .replicas .same b")).to_have_text([first, second, third], timeout=WAIT_MS)
     expect(tab.locator("#waits")).to_have_text("Nothing pending: all replicas are in sync.", timeout=WAIT_MS)
+
+
+def test_96_workers_are_grouped_by_host(tab):
+    seconds = count(1)
+
+    def respond(route):
+        status, now = status_of(12, 8, down=["m3", "m10-5"]), next(seconds)
+        members, gets = status["members"], status["requests"]["answered"]["get"]
+        gets["buckets"] = [now * number for number in gets["buckets"]]
+        told = {member["name"]: status for member in members if member["alive"]}
+        ring = Ring("1", [[members[(37 * row + 8 * seat) % 96]["name"] for seat in range(3)] for row in range(1024)])
+        route.fulfill(json=State(status["cluster"], members, told, ring, now).shown(""))
+
+    tab.route("**/cluster?*", respond)
+    tab.reload()
+    expect(tab.locator("#latency b")).to_have_text("295 µs / 327 µs / 38 ms", timeout=WAIT_MS)
+    expect(tab.locator("#facts")).to_contain_text("96 nodes on 12 hosts")
+    expect(tab.locator("#nodes em")).to_have_text(["up", "up", "not responding", *["up"] * 6, "7 of 8 up", "up", "up"])
+    expect(tab.locator("#nodes .workers .down")).to_have_count(9)
+    expect(tab.locator("#ring .node")).to_have_count(12)
+    expect(tab.locator("#waits li")).to_have_count(4)
+    expect(tab.locator("#waits li").first).to_contain_text("dynafast serve --workers 8 --replace m3 --zone a")
+    assert tab.evaluate("document.documentElement.scrollWidth") == 360
 
 
 def test_a_film_of_a_failed_run_plays_in_one_file(browser: Browser, tmp_path: Path) -> None:

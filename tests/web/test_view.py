@@ -80,7 +80,7 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
     }
     full = state(**told)
     assert [(row["level"], row["text"]) for row in sentences(MEMBERS, full.told, CLUSTER)] == [
-        ("bad", "n3 is not responding. Other nodes keep hints for it until it is back."),
+        ("bad", "n3 is not responding. If it is lost: dynafast serve --replace n3"),
         ("bad", "n1 has 1 corrupt record, to be repaired from other replicas."),
         ("wait", "4 writes for n3 wait at n1 and n2 (not connected)."),
         ("wait", "1 partition is on the way to n1."),

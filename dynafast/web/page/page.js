@@ -8,19 +8,22 @@ const PERIOD_MS = 1000;
 const ANSWER_MS = 8000;
 const SPAN_MAX_S = 300; // of each chart
 const WINDOW = 5; // latencies are those of the last so many answers
+const CHARTED_MAX = 16; // with more hosts, their cards have no charts
 const VALUE_SHOWN = 200;
 const KINDS = ["get", "put", "delete", "atomic-get", "atomic-change", "scan", "range"];
 
 const $ = (id) => document.getElementById(id);
 const ring = new Ring($("ring"));
 const history = []; // the last answers, the oldest first
-const newTrend = () => ({ times: [], rates: [], p50s: [], p99s: [] });
+const newTrend = () => ({ times: [], rates: [], p50s: [], p99s: [], p999s: [] });
 const overall = newTrend();
-const charts = new Map(); // node name -> its trend
+const charts = new Map(); // name of a host -> its trend
+const hostOf = new Map(); // node name -> name of its host
 let asked = null; // the key that is shown
 let holders = []; // for each partition the names of its nodes
 
 const up = (node) => node.answers && node.status === "up" && !node.slow && !node.warnings.length;
+const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 const requestsOf = (state, name) => state?.nodes.find((node) => node.name === name)?.requests;
 
 /** Return what a node has answered between two states, as one histogram; all kinds if none is given.
@@ -29,6 +32,26 @@ function between(now, before, name, kinds = KINDS) {
   const [later, earlier] = [requestsOf(now, name)?.answered, requestsOf(before, name)?.answered];
   if (!later || !earlier) return [];
   return kinds.map((kind) => gained(later[kind]?.buckets ?? [], earlier[kind]?.buckets ?? [])).reduce(plus, []);
+}
+
+/** Return the hosts, each with its nodes. A host with a single node is called after that node. */
+function hostsOf(state) {
+  const byName = new Map(state.nodes.map((node) => [node.name, node]));
+  return state.hosts.map(({ host, nodes }) => ({ name: nodes.length > 1 ? host : nodes[0], nodes: nodes.map((name) => byName.get(name)) }));
+}
+
+function showRing(hosts) {
+  const responding = new Set(hosts.filter((host) => host.nodes.some((node) => node.answers)).map((host) => host.name));
+  ring.showNodes(hosts.map(({ name, nodes }) => ({ name, up: responding.has(name), title: `${name}: ${hostWord(nodes)}` })));
+  ring.showPartitions(holders.map((row) => row.map((name) => hostOf.get(name))), (name) => responding.has(name));
+  ring.showLinks(hosts.flatMap(({ name, nodes }) => {
+    const counts = new Map();
+    for (const hint of nodes.flatMap((node) => node.hints)) {
+      const to = hostOf.get(hint.target);
+      counts.set(to, (counts.get(to) ?? 0) + hint.count);
+    }
+    return [...counts].map(([to, count]) => ({ from: name, to, kind: "hint", title: `${name} holds ${count} hints for ${to}` }));
+  }));
 }
 
 /** Return the class and the text of the banner. */
@@ -50,23 +73,20 @@ function show(state) {
   const last = history.at(-2);
   const first = history[0];
   const { cluster, nodes } = state;
-  $("facts").textContent = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"} · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
+  const hosts = hostsOf(state);
+  hostOf.clear();
+  for (const host of hosts) for (const node of host.nodes) hostOf.set(node.name, host.name);
+  const spread = hosts.length < nodes.length ? ` on ${counted(hosts.length, "host")}` : "";
+  $("facts").textContent = `${counted(nodes.length, "node")}${spread} · ${cluster.partitions} partitions · N=${cluster.replicas} R=${cluster.r} W=${cluster.w}`;
   const down = nodes.filter((node) => !node.answers).length;
   const [level, text] = verdict(state, down);
   $("health").className = level;
   setText($("health"), text);
 
-  ring.showNodes(nodes.map((node) => ({ name: node.name, up: node.answers, title: `${node.name}: ${word(node)}` })));
-  ring.showPartitions(holders, (name) => nodes.find((node) => node.name === name)?.answers);
-  ring.showLinks(
-    nodes.flatMap((node) => node.hints.map((hint) => ({
-      from: node.name, to: hint.target, kind: "hint", title: `${node.name} holds ${hint.count} hints for ${hint.target}`,
-    }))),
-  );
-
-  const legend = ["Each colour is a node. The outer band is the first replica of each partition."];
-  if (down) legend.push("Pale segments belong to a node that is not responding.");
-  if (nodes.some((node) => node.hints.length)) legend.push("Dotted lines lead from nodes that hold hints to their targets.");
+  showRing(hosts);
+  const legend = ["Each colour is a host. The outer band is the first replica of each partition."];
+  if (down) legend.push("Pale segments belong to a host that is not responding.");
+  if (nodes.some((node) => node.hints.length)) legend.push("Dotted lines lead from hosts that hold hints to their targets.");
   setText($("ring-text"), legend.join(" "));
 
   const seconds = last ? state.time - last.time : 0;
@@ -78,7 +98,7 @@ function show(state) {
     showRequests(state, first, names);
   }
   showOverview(state);
-  showNodes(state, last, first, seconds);
+  showHosts(hosts, state, last, first, seconds);
   const waits = state.sentences.map(({ level, text }) => make("li", { class: level }, text));
   const quiet = make("li", { class: "good" }, "Nothing pending: all replicas are in sync.");
   fill($("waits"), ...(waits.length ? waits : [quiet]));
@@ -91,10 +111,11 @@ function extend(trend, perSecond, buckets) {
   trend.rates.push(perSecond);
   trend.p50s.push(quantile(buckets, 0.5));
   trend.p99s.push(quantile(buckets, 0.99));
+  trend.p999s.push(quantile(buckets, 0.999));
   while (now - trend.times[0] > SPAN_MAX_S) for (const row of Object.values(trend)) row.shift();
 }
 
-const latest = (trend) => [trend.rates, trend.p50s, trend.p99s].map((row) => row.at(-1) ?? null);
+const latest = (trend) => [trend.rates, trend.p50s, trend.p99s, trend.p999s].map((row) => row.at(-1) ?? null);
 
 function showOverview({ available_partitions: available, cluster }) {
   const share = (count) => {
@@ -103,16 +124,22 @@ function showOverview({ available_partitions: available, cluster }) {
   };
   fill($("available").tBodies[0], ...["ordinary", "atomic"].map((kind) =>
     make("tr", {}, make("th", { scope: "row" }, kind), share(available[kind]?.read), share(available[kind]?.write))));
-  const [requests, p50, p99] = latest(overall);
+  const [requests, ...latencies] = latest(overall);
   const peak = (row, format) => make("p", { class: "hint" }, `Last ${elapsed(span(overall.times))}, peak ${format(Math.max(0, ...row) || null)}`);
   fill($("rate"), make("b", {}, rate(requests)), chart(overall.times, [overall.rates], "Requests per second"), peak(overall.rates, rate));
-  fill($("latency"), make("b", {}, `${duration(p50)} / ${duration(p99)}`),
-    chart(overall.times, [overall.p99s, overall.p50s], "Latencies"), peak(overall.p99s, duration));
+  fill($("latency"), make("b", {}, latencies.map(duration).join(" / ")),
+    chart(overall.times, [overall.p999s, overall.p50s], "p99.9 and p50"), peak(overall.p999s, duration));
 }
 
 function word(node) {
   if (!node.answers) return "not responding";
   return node.slow ? "slow" : node.status;
+}
+
+/** Return the state that all nodes of a host have, or else how many of them are up. */
+function hostWord(nodes) {
+  const words = nodes.map(word);
+  return new Set(words).size === 1 ? words[0] : `${words.filter((it) => it === "up").length} of ${nodes.length} up`;
 }
 
 /** Change a text only if it is another one: screen readers read changes aloud. */
@@ -129,8 +156,7 @@ function showRequests(state, first, names) {
       make("tr", { class: total(buckets) ? "" : "idle" },
         make("th", { scope: "row" }, kind.replace("-", " ")),
         make("td", {}, rate(total(buckets) / seconds)),
-        make("td", {}, duration(quantile(buckets, 0.5))),
-        make("td", {}, duration(quantile(buckets, 0.99)))),
+        ...[0.5, 0.99, 0.999].map((share) => make("td", {}, duration(quantile(buckets, share))))),
     ),
   );
   const errors = new Map();
@@ -145,36 +171,58 @@ function showRequests(state, first, names) {
   $("errors").textContent = said ? `Errors in the last ${Math.round(seconds)} s: ${said}` : "No recent errors.";
 }
 
-function showNodes(state, last, first, seconds) {
-  for (const name of charts.keys()) if (!state.nodes.some((node) => node.name === name)) charts.delete(name);
-  fill(
-    $("nodes"),
-    ...state.nodes.map((node, number) => {
-      const rows = charts.get(node.name) ?? newTrend();
-      charts.set(node.name, rows);
-      const knows = node.answers && node.requests; // a node of release 0.1 tells no figures
-      if (seconds) extend(rows, knows ? total(between(state, last, node.name)) / seconds : null, between(state, first, node.name));
-      const [requests, p50, p99] = latest(rows);
-      const dot = make("span", { class: "dot" });
-      dot.style.setProperty("--colour", colour(number));
-      const free = node.disk ? ` · ${size(node.disk.free)} free` : ""; // earlier releases do not tell
-      const stored = `${node.partitions} partitions · ${size(node.bytes)}${free}`;
-      const charted = node.answers ? ` · last ${elapsed(span(rows.times))}` : "";
-      const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hint.target === node.name);
-      const waiting = kept.reduce((sum, hint) => sum + hint.count, 0).toLocaleString("en");
-      const card = make("li", { class: up(node) ? "up" : node.answers ? "busy" : "down" },
-        make("h3", {}, dot, node.name, make("em", {}, word(node))),
-        make("p", { class: "where" }, node.address + charted));
-      if (node.answers) {
-        card.append(
-          make("dl", {},
-            make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart(rows.times, [rows.rates], "Requests per second")),
-            make("div", {}, make("dt", {}, "p50 / p99"), make("dd", {}, `${duration(p50)} / ${duration(p99)}`), chart(rows.times, [rows.p99s, rows.p50s], "Latencies"))),
-          make("p", { class: "stored", title: "Partitions whose first replica it is, the size of all its replicas, and the free space on its disk" }, stored));
-      } else card.append(make("p", { class: "stored" }, `Other nodes hold ${waiting} hints for it.`));
-      return card;
-    }),
-  );
+function showHosts(hosts, state, last, first, seconds) {
+  for (const name of charts.keys()) if (!hosts.some((host) => host.name === name)) charts.delete(name);
+  for (const { name, nodes } of hosts) {
+    if (!charts.has(name)) charts.set(name, newTrend());
+    const since = (before) => nodes.map((node) => between(state, before, node.name)).reduce(plus, []);
+    const knows = nodes.some((node) => node.answers && node.requests); // a node of release 0.1 tells no figures
+    if (seconds) extend(charts.get(name), knows ? total(since(last)) / seconds : null, since(first));
+  }
+  $("nodes").classList.toggle("many", hosts.length > CHARTED_MAX);
+  fill($("nodes"), ...hosts.map((host, number) => hostCard(host, number, state)));
+}
+
+const health = (nodes) => (nodes.every(up) ? "up" : nodes.some((node) => node.answers) ? "busy" : "down");
+
+function hostCard({ name, nodes }, number, state) {
+  const rows = charts.get(name);
+  const responding = nodes.filter((node) => node.answers);
+  const dot = make("span", { class: "dot" });
+  dot.style.setProperty("--colour", colour(number));
+  const where = [nodes.length > 1 ? nodes[0].address.replace(/:\d+$/, "") : nodes[0].address];
+  if (nodes[0].zone !== "default") where.push(`zone ${nodes[0].zone}`);
+  if (responding.length) where.push(`last ${elapsed(span(rows.times))}`);
+  const card = make("li", { class: health(nodes), title: where.join(" · ") },
+    make("h3", {}, dot, name, make("em", {}, hostWord(nodes))),
+    make("p", { class: "where" }, where.join(" · ")));
+  if (nodes.length > 1) card.append(make("ul", { class: "workers", "aria-label": "Workers" }, ...nodes.map(workerChip)));
+  if (responding.length) {
+    const [requests, p50, , p999] = latest(rows);
+    card.append(
+      make("dl", {},
+        make("div", {}, make("dt", {}, "requests / s"), make("dd", {}, rate(requests)), chart(rows.times, [rows.rates], "Requests per second")),
+        make("div", {}, make("dt", {}, "p50 / p99.9"), make("dd", {}, `${duration(p50)} / ${duration(p999)}`), chart(rows.times, [rows.p999s, rows.p50s], "p99.9 and p50"))),
+      make("p", { class: "stored" }, storedText(responding, state.cluster)));
+  } else {
+    const kept = state.nodes.flatMap((other) => other.hints).filter((hint) => hostOf.get(hint.target) === name);
+    card.append(make("p", { class: "stored" }, `Other nodes hold ${total(kept.map((hint) => hint.count)).toLocaleString("en")} hints for it.`));
+  }
+  return card;
+}
+
+function workerChip(node) {
+  const title = `${node.name} at ${node.address}: ${word(node)}`;
+  return make("li", { class: health([node]), title, "aria-label": title }, node.name.replace(/^.*-(?=\d+$)/, ""));
+}
+
+/** Say what the nodes of a host store. They usually share a disk, so their free space is not added up. */
+function storedText(nodes, cluster) {
+  const partitions = total(nodes.map((node) => node.stored_partitions ?? node.seats)); // releases up to 0.2.0 report only seats
+  const parts = [counted(Math.min(partitions, cluster.partitions), "partition"), size(total(nodes.map((node) => node.bytes)))];
+  const free = nodes.flatMap((node) => (node.disk ? [node.disk.free] : []));
+  if (free.length) parts.push(`${size(Math.min(...free))} free`);
+  return parts.join(" · ");
 }
 
 // ---- a key
@@ -222,7 +270,7 @@ function describeItems(items) {
   const names = items.preference.slice(0, replicas);
   const notes = items.more ? ["There may be more: dynafast items KEY lists them all."] : [];
   if (items.partition !== null) {
-    const marks = names.map((name, i) => ({ name, label: String(i + 1), kind: "same" }));
+    const marks = names.map((name, i) => ({ name: hostOf.get(name), label: String(i + 1), kind: "same" }));
     ring.showKey(items.partition / partitions, (items.partition + 1) / partitions, marks);
     notes.push(`The items are in partition ${items.partition} of ${partitions}, on ${names.join(", ")}.`);
   }
@@ -246,7 +294,7 @@ function describe(found, atomic) {
   if (placed) ring.showKey(
     found.partition / partitions,
     (found.partition + 1) / partitions,
-    shown.map((row) => ({ name: row.name, label: row.mine ? String(row.i + 1) : "+", kind: row.mine ? row.kind : "fallback" })),
+    shown.map((row) => ({ name: hostOf.get(row.name), label: row.mine ? String(row.i + 1) : "+", kind: row.mine ? row.kind : "fallback" })),
   );
   const note = (version) => (atomic ? `version ${version.version}` : `written ${new Date(version.time * 1000).toLocaleString()}`);
   const values = (found.versions ?? []).map((version) => make("li", {}, make("code", {}, text(version)), make("small", {}, note(version))));

@@ -1,0 +1,95 @@
+"""The commands deal with whole machines. tests/docs/test_procedures.py runs them on real ones."""
+
+import pytest
+
+from dynafast.hosts import outages, shared_address_warnings
+from tests.cli.conftest import MEMBER
+from tests.cli.large_cluster import status_of
+from tests.client.fake import LEAVE, REMOVE, WEIGHT, Fail
+
+CHANGES = (LEAVE, REMOVE, WEIGHT)
+
+
+def refusing(codes):
+    return lambda item: Fail(codes[item[2]]) if item[0] in CHANGES and item[2] in codes else None
+
+
+def test_status_of_96_nodes_fits_on_a_screen_and_advises_one_command_for_a_machine(node, run):
+    status = status_of(12, 8, down=["m3", "m10-5"])
+    for member in status["members"][:8]:
+        member["warnings"] = ["the disk is full"]
+    node.statuses = [status]
+    lines = [" ".join(line.split()) for line in run("status").out.decode().splitlines()]
+    assert len(lines) <= 50
+    assert lines[3:5] == ["m2 8 192.0.2.2 up 256 ~8M 8.0 GB 500 GB", "m3 8 192.0.2.3 down - - - -"]
+    assert lines[11].startswith("m10 8 192.0.2.10 1 down 224")
+    assert "m10-5 0a05 192.0.2.10:7416 down - - - -" in lines
+    assert "m3 16 720 B not connected" in lines
+    assert "get 10000 0.29 0.33 37.75" in lines
+    assert lines[-5:] == [
+        "warning: host m3 is not responding. If it is lost:",
+        "dynafast serve --workers 8 --replace m3 --zone a",
+        "warning: m10-5 is not responding. If it is lost:",
+        "dynafast serve --workers 8 --replace m10-5 --zone b",
+        "warning: host m1: the disk is full",
+    ]
+    assert run("status", "--nodes").out.count(b":741") == 96
+    assert run("status", "--json").object == status
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "options"),
+    [
+        ("db-0", "db-0", "--replace db-0"),
+        ("db-741", "rack", "--replace db-741"),
+        ("db-0", "db", "--workers 1 --replace db"),
+    ],
+)
+def test_a_number_in_its_name_does_not_make_a_node_a_worker(name, host, options):
+    [(_, command)] = outages([MEMBER | {"name": name, "host": host, "alive": False, "weight": 3}])
+    assert command == f"dynafast serve {options} --weight 3"
+
+
+@pytest.mark.parametrize(
+    ("address", "other", "count"),
+    [
+        ("192.0.2.1", {}, 1),
+        ("[2001:db8::1]", {}, 1),
+        ("db.example", {}, 1),
+        ("127.0.0.2", {}, 0),
+        ("[::1]", {}, 0),
+        ("localhost", {}, 0),
+        ("192.0.2.1", {"host": "n1"}, 0),
+        ("192.0.2.1", {"alive": False}, 0),
+        ("192.0.2.1", {"address": "192.0.2.11:1"}, 0),
+    ],
+)
+def test_hosts_that_share_an_address_get_a_warning(address, other, count):
+    members = [MEMBER | {"address": f"{address}:1"}, MEMBER | {"address": f"{address}:2", "host": "n2"} | other]
+    assert len(list(shared_address_warnings(members))) == count
+
+
+@pytest.mark.parametrize(
+    ("words", "hosts", "down", "code"),
+    [
+        ("leave m2", 3, [], "too-few-hosts"),
+        ("remove m2", 3, ["m2"], "too-few-hosts"),
+        ("leave m2", 4, ["m2-1"], "unreachable"),
+        ("weight m2 2", 4, ["m2-1"], "unreachable"),
+        ("remove m2 --accept-loss", 4, ["m2-0"], "alive"),
+        ("leave m2", 1, [], "unknown-node"),
+    ],
+)
+def test_a_change_that_would_stop_halfway_changes_no_worker(node, run, words, hosts, down, code):
+    node.statuses, node.rule = [status_of(hosts, 2, down=down)], refusing({"m2": "unknown-node"})
+    done = run(*words.split(), "--json")
+    assert (done.status, done.object["error"]["code"]) == (4, code)
+    assert [item[2] for op in CHANGES for item in node.requests(op)] == ["m2"]
+
+
+def test_a_change_that_stops_halfway_says_what_was_done(node, run):
+    node.statuses = [status_of(4, 2, down=["m2"])]
+    node.rule = refusing({"m2": "unknown-node", "0201" * 4: "would-lose"})
+    done = run("remove", "m2")
+    assert done.status == 5
+    assert "accepted for m2-0, but failed at m2-1" in done.err

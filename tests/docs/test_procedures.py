@@ -1,0 +1,185 @@
+"""The procedures of membership.md and disasters.md, on machines with two workers, under load, with the feed on.
+
+Each page's procedures follow one another on one cluster, since starting processes takes most of the time.
+"""
+
+import os
+import signal
+from contextlib import contextmanager
+
+import pytest
+
+from dynafast import UnavailableError
+from tests.cluster.load import eventually
+from tests.cluster.machines import SETTLE_S, Machines
+from tests.docs.typist import examples
+
+
+class Page:
+    """Hands out the commands of a page, and remembers which are still unused."""
+
+    def __init__(self, name):
+        self.unused = [example.text for example in examples(f"docs/operations/{name}")]
+
+    def command(self, part):
+        found = next(text for text in self.unused if part in text)
+        self.unused.remove(found)
+        return found
+
+
+@contextmanager
+def under_load(machines, name):
+    """Run a procedure while a client writes. No request may fail, and nothing may be lost."""
+    with machines.load(name.encode()) as load:
+        load.more(10)
+        yield
+        machines.settle()
+        machines.increment()
+    assert load.failures == []
+    machines.assert_whole(load)
+
+
+def filled(machines):
+    """Write to most partitions before the first procedure, and return that load."""
+    machines.settle()
+    with machines.load(b"before") as load:
+        load.more(100)
+    return load
+
+
+def test_membership(tmp_path):
+    page = Page("membership.md")
+    with Machines(tmp_path) as machines:
+        for name in ("m1", "m2", "m3"):
+            machines.serve(f"dynafast serve --workers 2 --name {name}")
+        before = filled(machines)
+        for command in Page("monitoring.md").unused:
+            machines.run(command)
+        for procedure in (replace_a_machine, replace_a_worker, add, rebalance, cancel, decommission, remove):
+            with under_load(machines, procedure.__name__):
+                procedure(machines, page)
+        machines.assert_whole(before)
+    assert page.unused == []
+
+
+def replace_a_machine(machines, page):
+    old = machines.running["m3"]
+    machines.lose("m3")
+    assert "too-few-hosts" in machines.attempt("dynafast remove m3")[1]
+    command = page.command("--replace m3 ")
+    assert command.startswith(machines.advice("m3"))
+    machines.serve(command)
+    machines.settle()
+    old.launch()
+    assert old.process.wait(SETTLE_S) != 0
+    assert "was removed from its cluster" in old.log
+
+
+def replace_a_worker(machines, page):
+    machine = machines.running["m2"]
+    for manifest in (machine.folder / "0").glob("MANIFEST-*"):
+        manifest.write_bytes(b"x" * 500)
+    os.kill(machine.pids(0)[-1], signal.SIGKILL)
+    warning = "m2-1: worker m2-0 cannot open its store"
+    eventually(lambda: warning in machines.run("dynafast status"), warning, every_s=0.3)
+    command = page.command("--replace m2-0")
+    assert command.startswith(machines.advice("m2-0"))
+    machine.stop()
+    (machine.folder / "0").rename(machine.folder.parent / "corrupt")
+    machines.start(machine, command)
+
+
+def add(machines, page):
+    assert "(new)" in machines.run(page.command("plan join"))
+    machines.serve(page.command("--name m4"))
+
+
+def rebalance(machines, page):
+    assert "m4-1" in machines.run(page.command("plan weight")).partition("would move")[0]
+    machines.run(page.command("dynafast weight"))
+    workers = [member for member in machines.members() if member["host"] == "m4"]
+    assert [worker["weight"] for worker in workers] == [2, 2]
+    assert sum(worker["stored_partitions"] for worker in workers) == 64
+
+
+def cancel(machines, page):
+    """The departure cannot finish, because a machine that must take some of the data is down."""
+    away = machines.running["m3"]
+    assert away.stop() == 0
+    machines.run("dynafast leave m4")
+    assert "nodes: m4-0 m4-1" in machines.run(page.command("--cancel"))
+    away.start()  # still with --replace, which must do nothing now
+
+
+def decommission(machines, page):
+    assert "m4-" not in machines.run(page.command("plan leave")).partition("disk of")[2]
+    machines.run(page.command("dynafast leave"))
+    assert machines.running.pop("m4").process.wait(SETTLE_S) == 0
+
+
+def remove(machines, page):
+    machines.serve("dynafast serve --workers 2 --name m4")
+    machines.settle()
+    machines.lose("m3")
+    assert "m3-" not in machines.run(page.command("plan remove")).partition("disk of")[2]
+    command = page.command("dynafast remove")
+    assert "nodes: m3-0 m3-1" in machines.run(command)
+    machines.run(command)  # a script may repeat it
+
+
+def test_disasters(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    page = Page("disasters.md")
+    with Machines(tmp_path / "old") as machines, Machines(tmp_path / "new") as rebuilt:
+        for options in ("m1 --zone a --weight 2", "m2 --zone b --weight 2", "m3 --zone c", "m4 --zone c"):
+            machines.serve(f"dynafast serve --workers 2 --name {options}")
+        before = filled(machines)
+        with under_load(machines, "zone"):
+            replace_a_zone(machines)
+        machines.run("dynafast backup backups/")
+        meanwhile = recover_from_the_survivor(machines, page)
+        for load in (before, meanwhile):
+            machines.assert_whole(load)
+        machines.run(page.command("export"))
+        machines.close()
+
+        for name in ("m1", "m2", "m3"):
+            rebuilt.serve(f"dynafast serve --workers 2 --name {name}")
+        rebuilt.settle()
+        rebuilt.run(page.command("restore"))  # it needs an empty cluster, so the load begins afterwards
+        rebuilt.assert_whole(before)
+        with rebuilt.load(b"after") as after:
+            after.more(10)
+            rebuilt.run(page.command("import"))
+        for load in (before, meanwhile, after):
+            rebuilt.assert_whole(load)
+    assert page.unused == []
+
+
+def replace_a_zone(machines):
+    machines.lose("m3", "m4")
+    machines.increment()
+    machines.serve(machines.advice("m3"))
+    machines.serve("dynafast serve --workers 3 --replace m4")
+    machines.settle()
+    in_zone = [member["name"] for member in machines.members() if member["zone"] == "c"]
+    assert in_zone == ["m3-0", "m3-1", "m4-0", "m4-1", "m4-2"]
+
+
+def recover_from_the_survivor(machines, page):
+    """Return the load of the recovery. It begins after the loss, since the survivor may lack the last writes."""
+    machines.lose("m2", "m3", "m4")
+    with machines.client() as client, machines.load(b"survivor") as load:
+        client.put("degraded", b"kept", degrade=True)
+        with pytest.raises(UnavailableError):
+            client.atomic.get("counter")
+        assert machines.attempt("dynafast remove m2")[0] == 4
+        for command in (page.command("remove m2"), page.command("remove m3"), "dynafast remove m4 --accept-loss"):
+            machines.run(command)
+        for options in ("m2 --zone b", "m3 --zone c"):
+            machines.serve(f"dynafast serve --workers 2 --weight 2 --name {options}")
+            machines.settle()
+        load.more(10)
+        assert client.get("degraded").value == b"kept"
+    machines.increment()
+    return load
