@@ -46,7 +46,7 @@ _wait_option = click.option(
 @json_option
 @node_options()
 def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Decommission node or host NAME: it hands over its data and leaves.
+    """Decommission node or host NAME, which hands over its data.
 
     Its process exits with status 0 when that is done. The cluster refuses the change if fewer hosts than replicas would
     be left, unless another node stays on the host of this one. NAME may be the node's id, as `status` shows it.
@@ -92,7 +92,7 @@ def _are_up(found: list[dict[str, Any]]) -> bool:
 @json_option
 @node_options()
 def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Remove the dead node or host NAME from the cluster permanently.
+    """Remove the dead node or host NAME permanently.
 
     Other nodes take over what it served, and it can never come back. The cluster refuses the change while the node
     responds: use `leave` instead. It also refuses while the node may have the only copy of records, for example because
@@ -171,7 +171,7 @@ def plan_leave(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float)
 @json_option
 @node_options()
 def plan_remove(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Show what other nodes would take over if node or host NAME was removed."""
+    """Show what would move if node or host NAME was removed."""
     _show_plan(at, timeout, as_json=as_json, change="remove", name=name)
 
 
@@ -181,7 +181,7 @@ def plan_remove(*, name: str, as_json: bool, at: tuple[str, ...], timeout: float
 @json_option
 @node_options()
 def plan_weight(*, name: str, share: int, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
-    """Show what would move if node NAME, or each worker of host NAME, had the weight W."""
+    """Show what would move if node or host NAME had the weight W."""
     _show_plan(at, timeout, as_json=as_json, change="weight", name=name, weight=share)
 
 

@@ -10,6 +10,7 @@ from dynafast import Client
 from dynafast.cli.main import main
 from tests.cluster.load import Load, eventually
 from tests.cluster.workers import Crew
+from tests.storage.disks import small_disk
 
 SETTLE_S = 120
 LOCAL_OPTIONS = re.compile(r" --(data|listen|join) \S+| &$")
@@ -24,12 +25,14 @@ class Machines(contextlib.ExitStack):
         self._directory, self._numbers = directory, count()
         self._increments = 0
 
-    def serve(self, command):
+    def serve(self, command, *, has_small_disk=False):
         """Run a ``dynafast serve`` command on a new machine, with a directory and addresses of this test."""
         name = re.search(r"--(?:name|replace) (\S+)", command)[1]
         directory = self._directory / str(next(self._numbers))
         directory.mkdir(parents=True)
         machine = Crew(directory, name=name)
+        if has_small_disk:
+            self.enter_context(small_disk(machine.folder))
         self.callback(machine.end)
         self.start(machine, command)
 

@@ -4,6 +4,7 @@ Each page's procedures follow one another on one cluster, since starting process
 """
 
 import os
+import shutil
 import signal
 from contextlib import contextmanager
 
@@ -47,6 +48,10 @@ def filled(machines):
     return load
 
 
+def await_status(machines, text):
+    eventually(lambda: text in machines.run("dynafast status"), text, every_s=0.3)
+
+
 def test_membership(tmp_path):
     page = Page("membership.md")
     with Machines(tmp_path) as machines:
@@ -80,8 +85,7 @@ def replace_a_worker(machines, page):
     for manifest in (machine.folder / "0").glob("MANIFEST-*"):
         manifest.write_bytes(b"x" * 500)
     os.kill(machine.pids(0)[-1], signal.SIGKILL)
-    warning = "m2-1: worker m2-0 cannot open its store"
-    eventually(lambda: warning in machines.run("dynafast status"), warning, every_s=0.3)
+    await_status(machines, "m2-1: worker m2-0 cannot open its store")
     command = page.command("--replace m2-0")
     assert command.startswith(machines.advice("m2-0"))
     machine.stop()
@@ -125,6 +129,24 @@ def remove(machines, page):
     command = page.command("dynafast remove")
     assert "nodes: m3-0 m3-1" in machines.run(command)
     machines.run(command)  # a script may repeat it
+
+
+def test_a_departure_continues_once_space_is_freed(tmp_path):
+    with Machines(tmp_path) as machines:
+        for name in ("m1", "m2", "m3", "m4"):
+            machines.serve(f"dynafast serve --workers 2 --name {name}", has_small_disk=name == "m1")
+        before, ballast = filled(machines), machines.running["m1"].folder / "ballast"
+        disk = machines.members()[0]["disk"]
+        kept = disk["free"] - disk["spare"]  # with less than half of this, the node would refuse writes too
+        ballast.write_bytes(bytes(shutil.disk_usage(ballast.parent).free - kept * 9 // 10))
+        with under_load(machines, "space"):
+            await_status(machines, "host m1: the disk is nearly full")
+            assert "m1-0, m1-1 may be too small" in machines.run("dynafast plan leave m4")
+            machines.run("dynafast leave m4")
+            await_status(machines, "streaming: paused")
+            ballast.unlink()
+            assert machines.running.pop("m4").process.wait(SETTLE_S) == 0
+        machines.assert_whole(before)
 
 
 def test_disasters(tmp_path, monkeypatch):

@@ -23,7 +23,7 @@ def refuses(code: str, message: str = "pretended") -> list[object]:
     return [int(Op.ERROR), 1, code, message, {}]
 
 
-def enter(*answers: list[object], store: MemoryStore | None = None) -> Start:
+def enter(*answers: list[object], store: MemoryStore | None = None, **flags: str) -> Start:
     """Let a node start with seeds that answer so, in this order; *store*: what it has already."""
 
     async def answer(message: list[object], stream: trio.SocketStream) -> None:
@@ -38,7 +38,7 @@ def enter(*answers: list[object], store: MemoryStore | None = None) -> Start:
                 handler: Callable[[trio.SocketStream], Awaitable[None]] = partial(answer, message)
                 listeners = await nursery.start(partial(trio.serve_tcp, handler, 0, host="127.0.0.1"))
                 seeds.append(f"127.0.0.1:{listeners[0].socket.getsockname()[1]}")
-            settings = load({"data": "unused", "join": seeds}, environ={})
+            settings = load({"data": "unused", "join": seeds, **flags}, environ={})
             start = await begin(settings, store or MemoryStore(), name="new", address=Address("127.0.0.1", 1))
             nursery.cancel_scope.cancel()
         return start
@@ -52,6 +52,12 @@ def enter(*answers: list[object], store: MemoryStore | None = None) -> Start:
 @pytest.mark.parametrize("code", ["store-error", "stopping", "unavailable", "uncertain"])
 def test_a_seed_that_refuses_for_a_reason_of_its_own_is_not_the_last_to_be_asked(code: str) -> None:
     assert enter(refuses(code), LETS_IN).identity.facts == FACTS
+
+
+@pytest.mark.parametrize("answer", [LETS_IN, refuses("name-taken")])
+def test_a_machine_does_not_join_through_a_seed_that_cannot_replace_its_host(answer):
+    with pytest.raises(RefusedError, match="earlier release"):
+        enter(answer, workers="2", replace="m")
 
 
 def test_a_refusal_that_every_seed_would_give_is_raised_at_once() -> None:
