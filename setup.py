@@ -1,15 +1,15 @@
 """Build of the compiled modules: every ``_ext/ROOM/NAME.pyx`` becomes ``dynafast._ext.ROOM.NAME``.
 
 ``dynafast/_ext`` is a link to ``_ext``: the compiler finds a module's header beside its source only if it is given the
-source by the path through the package. The load generator's modules, ``bench/_ext``, are built in a checkout on Linux
-alone: they are in no wheel, since nobody who runs nodes needs them.
+source by the path through the package. The load generator's codecs for other stores, ``bench/_ext``, are built only in
+a checkout on Linux, and are in no wheel.
 
 Switches, read from the environment at build time:
 
 * ``DYNAFAST_DEBUG=1``: all checks on, even where the release build opts out, and no optimisation.
 * ``DYNAFAST_SANITIZE=1``: debug, for the address and undefined-behaviour sanitizers, and without freelists.
 * ``DYNAFAST_ANNOTATE=1``: writes ``_ext/NAME.html``, which shows where C calls into Python.
-* ``DYNAFAST_BENCH=0``: leaves the load generator out, as ``make demo`` and ``make test`` do.
+* ``DYNAFAST_BENCH=0``: leaves ``bench/_ext`` out, as ``make demo`` and ``make test`` do.
 * ``DYNAFAST_PREBUILT=1``: leaves the compiled modules out: ``make build`` compiles them meanwhile, with ``build_ext``.
 
 Checks are switched off here alone: a header or a decorator in a ``.pyx`` would override the debug build.
@@ -33,7 +33,6 @@ DEBUG = SANITIZE or os.environ.get("DYNAFAST_DEBUG") == "1"
 JOBS = os.cpu_count() or 1
 IN_PLACE = bool({"--inplace", "editable_wheel"} & set(sys.argv))  # a checkout, not a wheel to be taken elsewhere
 PREBUILT = os.environ.get("DYNAFAST_PREBUILT") == "1"
-# The load generator runs without the interpreter's lock, where Cython's checks cannot raise.
 BENCH = IN_PLACE and not DEBUG and sys.platform == "linux" and os.environ.get("DYNAFAST_BENCH") != "0"
 SANITIZERS = ["-fsanitize=address,undefined"] if SANITIZE else []
 
@@ -48,7 +47,8 @@ LEVELS = {
     "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
-LINUX_ONLY = {"flusher", "pacer", "reactor"}
+# `dynafast bench` does not run there.
+LINUX_ONLY = ("wire/flusher.pyx", "pacer.pyx", "wire/reactor.pyx", "load/*.pyx")
 LINUX_FLAGS = [
     "-fno-plt",  # saves a jump in each call into Python or libc
     '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))',  # a module's initialisation is long, and runs once
@@ -92,8 +92,6 @@ def skipped_checks(extension: Extension) -> tuple[str, ...]:
     """Return the directives that are off for a module."""
     if DEBUG:
         return ()
-    if extension.name.startswith("bench."):  # see BENCH
-        return ("boundscheck", "initializedcheck", "nonecheck")
     return ("nonecheck",) if extension.name.removeprefix("dynafast._ext.") in WITHOUT_NONECHECK else ()
 
 
@@ -106,7 +104,7 @@ def compile_args(source: Path) -> list[str]:
     if DEBUG:
         return ["-O0", "-g"]
     level = next((level for level, names in LEVELS.items() if source.stem in names), "-O1")
-    if source.parts[0] == "bench":  # the load generator must not be what limits a benchmark
+    if source.parts[0] == "bench" or source.parent.name == "load":  # the load generator must not limit a benchmark
         level = "-O2"
     return [level, "-g0", "-fvisibility=hidden", *(LINUX_FLAGS if sys.platform == "linux" else [])]
 
@@ -144,7 +142,7 @@ extensions = [
         libraries=["rt"] if path.stem == "pacer" else [],  # glibc before 2.34 has its timers there
     )
     for path in sources
-    if not PREBUILT and (sys.platform == "linux" or path.stem not in LINUX_ONLY)
+    if not PREBUILT and (sys.platform == "linux" or not any(map(path.match, LINUX_ONLY)))
 ]
 
 gc.set_threshold(200_000, 100)  # Cython spends a quarter of its time collecting syntax trees that it still needs

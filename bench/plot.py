@@ -9,15 +9,22 @@ mpl.use("svg")
 mpl.rcParams.update({"svg.hashsalt": "dynafast", "svg.fonttype": "none", "font.size": 9, "axes.grid": True})
 mpl.rcParams.update({"grid.alpha": 0.3, "figure.figsize": (7, 4), "lines.markersize": 4})
 
+from hdrh.histogram import HdrHistogram  # noqa: E402
 from matplotlib import pyplot  # noqa: E402 - must come after `mpl.use`
 from matplotlib.axes import Axes  # noqa: E402
 
-from bench.load.histogram import Histogram  # noqa: E402
+from dynafast.load.histogram import Histogram  # noqa: E402
 
 NINES = (0, 50, 90, 99, 99.9, 99.99)
 
 # Label of a line -> its points, each (x, y).
 Lines = Mapping[str, Sequence[tuple[float, float]]]
+
+
+def decode(hdr: str) -> Histogram:
+    """Return the histogram for the text that `Histogram.json` has returned under "hdr"."""
+    cells = HdrHistogram.decode(hdr).get_recorded_iterator()
+    return Histogram((cell.value_iterated_to, cell.count_added_in_this_iter_step) for cell in cells)
 
 
 def curves(path: Path, lines: Lines, *, x: str, y: str, title: str, log_x: bool = False, log_y: bool = True) -> None:

@@ -11,7 +11,7 @@ QUICK = [
     *("test_address.py", "test_backoff.py"),
     # A sample of each other layer.
     *("cli/test_members.py", "dynamodb/test_expressions.py", "net/test_transport.py", "sim/test_history.py"),
-    *("storage/test_conformance.py", "web/test_view.py"),
+    *("storage/test_conformance.py", "web/test_view.py", "load/test_verdicts.py"),
 ]
 SLOW_MARKS = {"slow", "alone", "hypothesis"}  # Hypothesis marks its property tests itself
 

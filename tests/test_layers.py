@@ -67,6 +67,7 @@ NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor", "wire/reading"]
 NATIVE_CLIENT = ["client/boottime", "client/dispatcher", "client/driver"]  # a clock, an event loop, threads, sockets
 NATIVE_GATEWAY = [f"dynamodb/{name}" for name in ("connections", "receipts", "runs", "shapes", "sized", "values")]
+NATIVE_LOAD = [f"load/{name}" for name in ("counts", "driver", "keys", "links", "native")]
 NATIVE_SIM = ["sim/timeline", "sim/wires"]
 
 # All that a deterministic core may know of, even for a type: what is not listed may hide a clock, a socket, a file,
@@ -165,11 +166,20 @@ def forbidden_c(names: _CythonNames) -> set[str]:
 
 def test_every_native_module_has_a_room() -> None:
     found = {path.relative_to(ROOT / "_ext").with_suffix("").as_posix() for path in (ROOT / "_ext").rglob("*.pyx")}
-    assert found == {*NATIVE_CORE, *NATIVE_STORAGE, *NATIVE_SHELL, *NATIVE_CLIENT, *NATIVE_GATEWAY, *NATIVE_SIM}
+    assert found == {
+        *NATIVE_CORE,
+        *NATIVE_STORAGE,
+        *NATIVE_SHELL,
+        *NATIVE_CLIENT,
+        *NATIVE_GATEWAY,
+        *NATIVE_LOAD,
+        *NATIVE_SIM,
+    }
 
 
 @pytest.mark.parametrize(
-    ("room", "names"), [("net", NATIVE_SHELL), ("storage", NATIVE_STORAGE), ("client", NATIVE_CLIENT)]
+    ("room", "names"),
+    [("net", NATIVE_SHELL), ("storage", NATIVE_STORAGE), ("client", NATIVE_CLIENT), ("load", NATIVE_LOAD)],
 )
 def test_only_its_own_room_knows_a_native_module_of_the_system(room: str, names: list[str]) -> None:
     native = dotted(names)
@@ -288,7 +298,8 @@ ROOMS = {
     "security": ["base", "native"],
     "client": ["base", "native", "security"],
     "sessions": ["base", "native", "client"],
-    "testing": ["base", "client", "security"],
+    "load": ["base", "native", "client", "security"],
+    "testing": ["base", "client", "security", "load"],
     "http": ["base", "client", "security"],
     "web": ["base", "client", "security", "http"],
     "dynamodb": ["base", "native", "client", "http"],
@@ -298,7 +309,7 @@ ROOMS = {
     "demo": ["base", "client", "testing", "cli"],
 }
 ROOMS["sim"] += ["copies", "sessions"]
-ROOMS["cli"].append("copies")
+ROOMS["cli"] += ["copies", "load"]
 
 
 def room(module: str) -> str:

@@ -1,1 +1,1 @@
-"""Compiled parts of the benchmarks. They are built in a checkout, and never shipped."""
+"""The load generator's codecs for other stores. They are built in a checkout, and never shipped."""

@@ -8,8 +8,9 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport malloc
 from libc.string cimport memset
 
-from bench._ext.wire cimport (
+from dynafast._ext.load.wire cimport (
     CONTROL, FOUND, MISSING, STORED, Answer, Buffer, Codec, Put, Wire, fail, put_byte, put_bytes, reserve,
+    wrap_codec,
 )
 
 cdef enum:
@@ -33,8 +34,8 @@ cdef enum:
     ROOM = 1 << 30  # after receiving so many bytes, allow the server to send as many again
 
 
-cdef Codec etcd_codec() noexcept:
-    return Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
+cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
+CODEC = wrap_codec(&codec)
 
 
 cdef int greet(Wire *wire) noexcept nogil:

@@ -6,9 +6,10 @@ Each request names a subject for its answer, which ends in the number of the req
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcmp, memset
 
-from bench._ext.wire cimport (
+from dynafast._ext.load.wire cimport (
     CONTROL, FOUND, MISSING, STORED, Answer, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal, put_text,
     reserve, take_decimal,
+    wrap_codec,
 )
 
 cdef extern from "<string.h>" nogil:
@@ -18,8 +19,8 @@ cdef enum:
     WORDS_MAX = 6
 
 
-cdef Codec nats_codec() noexcept:
-    return Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
+cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=False)
+CODEC = wrap_codec(&codec)
 
 
 cdef int greet(Wire *wire) noexcept nogil:

@@ -3,14 +3,15 @@
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memchr, memset
 
-from bench._ext.wire cimport (
+from dynafast._ext.load.wire cimport (
     CONTROL, FAILED, FOUND, MISSING, STORED, Answer, Buffer, Codec, Put, Wire, fail, line_end, put_bytes, put_decimal,
     put_text, reserve, take_decimal,
+    wrap_codec,
 )
 
 
-cdef Codec resp_codec() noexcept:
-    return Codec(greet=greet, get=get, put=put, next=next_answer, ordered=True)
+cdef Codec codec = Codec(greet=greet, get=get, put=put, next=next_answer, ordered=True)
+CODEC = wrap_codec(&codec)
 
 
 cdef int greet(Wire *wire) noexcept nogil:

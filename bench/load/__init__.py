@@ -9,15 +9,16 @@
     result = run(target, workload, connections=50, paces=[(10, 2000)])  # open loop: 2,000 requests/s for 10 s
     print(result.rate, result.all.ms(99.9), result.failed)
 
-The loop that sends requests and reads answers is compiled (``bench/_ext``), so the client needs little processor time.
-`Result.client_cores` says how much.
+The generator is that of ``dynafast bench``, in `dynafast.load`. ``bench/_ext`` adds the protocols of other stores.
 """
 
-from bench.load.errors import LoadError
-from bench.load.histogram import Histogram
-from bench.load.run import Result, Tick, fill, run
-from bench.load.target import Target, atomic, etcd, native, nats, owners, resp
-from bench.load.workload import YCSB, Workload
+from bench.load.run import Result, fill, run
+from bench.load.target import atomic, etcd, native, nats, owners, resp
+from dynafast.load.errors import LoadError
+from dynafast.load.histogram import Histogram
+from dynafast.load.result import Tick
+from dynafast.load.target import Target
+from dynafast.load.workload import YCSB, Workload
 
 __all__ = [
     "YCSB",

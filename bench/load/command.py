@@ -1,4 +1,7 @@
-"""``python -m bench load``: runs one load, or measures latency against load, on a new cluster or a running one."""
+"""``python -m bench load``: runs one load, or measures latency against load, on a new cluster or a running one.
+
+With --at it overwrites the keys from key-000000000000 on, and leaves them there. Beside real data, use dynafast bench.
+"""
 
 import argparse
 import sys
@@ -8,15 +11,16 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bench import disks, load
+from bench import load
+from bench.conditions import disks
 from bench.load import YCSB, Result, Target, Workload, fill, native, owners, resp
 from bench.load.crews import crews
 from bench.load.show import plots, tables
-from bench.load.workload import DISTRIBUTIONS
 from bench.output import progress, save
 from dynafast.address import split_addresses
 from dynafast.config import DURABILITIES
 from dynafast.errors import ConfigError, DynafastError
+from dynafast.load.workload import DISTRIBUTIONS
 from dynafast.testing import Cluster
 
 FRACTIONS = (0.1, 0.25, 0.5, 0.65, 0.8, 0.9, 0.95)  # the loads of --curve, as parts of the saturation rate
@@ -27,7 +31,7 @@ def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench load", description=__doc__)
     where = parser.add_argument_group("the cluster: a new one, unless --at names a running one")
-    where.add_argument("--at", metavar="HOST:PORT", action="append", help="a node of a running cluster; repeatable")
+    where.add_argument("--at", metavar="HOST:PORT", action="append", help="a node of a test cluster; repeatable")
     where.add_argument("--protocol", choices=("native", "resp"), default="native", help="resp: that of redis clients")
     where.add_argument("--pid", type=int, action="append", default=[], help="with --at: process to measure; repeatable")
     where.add_argument("--nodes", type=int, default=3, help="number of nodes; default 3")

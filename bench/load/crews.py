@@ -11,10 +11,10 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.load.errors import LoadError
 from bench.machine import children
 from dynafast import Client
 from dynafast.errors import DynafastError
+from dynafast.load.errors import LoadError
 from dynafast.testing import COMMAND
 
 START_S = 60.0

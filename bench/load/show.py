@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.load.histogram import NAMED, Histogram
 from bench.output import table
+from dynafast.load.histogram import NAMED
 
 Loads = Sequence[Mapping[str, Any]]  # the JSON of each result, and its name under "load"
 
@@ -49,10 +49,10 @@ def plots(folder: Path, stem: str, loads: Loads) -> list[Path]:
     if len(curve) > 1:
         lines = {f"p{p}": [(load["offered"], load["all"][f"p{p}_ms"]) for load in curve] for p in (50, 99, 99.9)}
         plot.curves(paths[0], lines, x="requests/s", y="ms", title="Latency against load, open loop")
-        whole = {load["load"]: Histogram.decode(load["all"]["hdr"]) for load in curve}
+        whole = {load["load"]: plot.decode(load["all"]["hdr"]) for load in curve}
         plot.percentiles(paths[1], whole, title="Latency at each load")
         return paths
-    kinds = {kind: Histogram.decode(one["hdr"]) for kind, one in loads[0]["latency"].items()}
+    kinds = {kind: plot.decode(one["hdr"]) for kind, one in loads[0]["latency"].items()}
     plot.histogram(paths[0], kinds, title=f"How long requests took: {loads[0]['load']}")
     plot.percentiles(paths[1], kinds, title=f"Latency: {loads[0]['load']}")
     return paths

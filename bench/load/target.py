@@ -1,58 +1,26 @@
-"""The target of a load: the nodes, their protocol, and the parts of each request that are always the same."""
+"""The targets of the benchmarks' loads: dynafast, and the stores that it is compared with."""
 
-import socket
 import time
 from array import array
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 
-from bench._ext.keys import Keys
-from bench.load.errors import LoadError
-from bench.load.workload import Workload
 from dynafast import Client
-from dynafast._ext.client.messages import hello
 from dynafast._ext.client.ring import RingMap
-from dynafast._ext.codec import dumps, frame
-from dynafast.address import parse_address
-from dynafast.errors import ConfigError
+from dynafast._ext.load.keys import Keys
+from dynafast.load.errors import LoadError
+from dynafast.load.target import Endpoint, Target, atomic_target, ordinary_target, resolve
+from dynafast.load.workload import Workload
 from dynafast.protocol import ATOMIC_PREFIX
 
 INSERTS = 200_000  # new records for which `owners` looks up the node beforehand
 RING_S = 20.0  # a node learns by gossip who has taken over a seat, so a ring can lack nodes for some seconds
 POLL_S = 0.05
+ETCD = "bench._ext.etcd:CODEC"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Target:
-    """The servers of a load. Use `native`, `atomic`, `resp`, `etcd` or `nats` to make one.
-
-    Attributes:
-        protocol: the name of the protocol in the driver.
-        nodes: (numeric host, port) of each server.
-        greeting, get_tail, put_tail, need: what the driver needs to write requests; see `bench._ext.driver.Driver`.
-        owners: for each record, and for some new ones, the index of the node to ask, 2 bytes each; empty: any node.
-    """
-
-    protocol: str
-    nodes: tuple[tuple[str, int], ...]
-    greeting: bytes = b""
-    get_tail: bytes = b""
-    put_tail: bytes = b""
-    need: int = 0
-    owners: bytes = b""
-
-
-def _nodes(addresses: Sequence[str]) -> tuple[tuple[str, int], ...]:
-    """Return numeric addresses, which are all that the driver can connect to."""
-    nodes = []
-    for address in addresses:
-        host, port = parse_address(address)
-        try:
-            _, _, _, _, found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-        except OSError as error:
-            raise ConfigError(f"{address}: {error}") from error
-        nodes.append((str(found[0]), port))
-    return tuple(nodes)
+def _nodes(addresses: Sequence[str]) -> tuple[Endpoint, ...]:
+    return tuple(map(resolve, addresses))
 
 
 def native(addresses: Sequence[str], *, owners: bytes = b"", overwrite: bool = True, **options: int | bool) -> Target:
@@ -66,29 +34,12 @@ def native(addresses: Sequence[str], *, owners: bytes = b"", overwrite: bool = T
             (A change, which reads first, always replaces what it has read.)
         options: options of the requests, as in docs/reference/protocol.md: r, pr; w, pw, dw, ttl; sloppy, timeout.
     """
-    both = {name: value for name, value in options.items() if name in ("sloppy", "timeout")}
-    reads = {name: options[name] for name in ("r", "pr") if name in options} | both
-    writes = {name: options[name] for name in ("w", "pw", "dw", "ttl") if name in options} | both
-    return Target(
-        protocol="native",
-        nodes=_nodes(addresses),
-        greeting=frame(hello(None, None)),
-        get_tail=dumps(reads or None),
-        put_tail=dumps((writes | {"overwrite": True} if overwrite else writes) or None),
-        owners=owners,
-    )
+    return replace(ordinary_target(_nodes(addresses), options, overwrite=overwrite), owners=owners)
 
 
 def atomic(addresses: Sequence[str], workload: Workload) -> Target:
     """Return the atomic keys of dynafast nodes as a target. As with the client library, each key has its node."""
-    return Target(
-        protocol="atomic",
-        nodes=_nodes(addresses),
-        greeting=frame(hello(None, None)),
-        get_tail=dumps("get") + dumps(None) * 2 + dumps({}),
-        put_tail=dumps({}),
-        owners=owners(addresses, workload, prefix=ATOMIC_PREFIX),
-    )
+    return replace(atomic_target(_nodes(addresses), {}), owners=owners(addresses, workload, prefix=ATOMIC_PREFIX))
 
 
 def owners(addresses: Sequence[str], workload: Workload, *, prefix: bytes = b"") -> bytes:
@@ -116,14 +67,14 @@ def owners(addresses: Sequence[str], workload: Workload, *, prefix: bytes = b"")
 def resp(addresses: Sequence[str], *, wait: int = 0) -> Target:
     """Return servers with Redis's protocol as a target. *wait*: replicas that must have a write before it counts."""
     tail = b"*3\r\n$4\r\nWAIT\r\n$1\r\n%d\r\n$4\r\n5000\r\n" % wait if wait else b""
-    return Target(protocol="resp", nodes=_nodes(addresses), put_tail=tail, need=wait)
+    return Target(codec="bench._ext.resp:CODEC", nodes=_nodes(addresses), put_tail=tail, need=wait)
 
 
 def nats(addresses: Sequence[str], *, bucket: str) -> Target:
     """Return a key-value bucket of NATS JetStream as a target."""
     options = b'{"verbose":false,"pedantic":false,"headers":true,"no_responders":true,"lang":"bench","version":"1"}'
     return Target(
-        protocol="nats",
+        codec="bench._ext.nats:CODEC",
         nodes=_nodes(addresses),
         greeting=b"CONNECT " + options + b"\r\n",
         get_tail=f"$JS.API.DIRECT.GET.KV_{bucket}.$KV.{bucket}.".encode(),
@@ -139,7 +90,7 @@ def etcd(addresses: Sequence[str]) -> Target:
     greeting = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + len(setting).to_bytes(3, "big") + b"\x04\x00" + bytes(4) + setting
     greeting += b"\x00\x00\x04\x08\x00" + bytes(4) + (window - 65535).to_bytes(4, "big")
     return Target(
-        protocol="etcd",
+        codec=ETCD,
         nodes=_nodes(addresses),
         greeting=greeting,
         get_tail=_header_block("Range"),

@@ -10,10 +10,10 @@ from typing import Any
 
 import xxhash
 
-from bench._ext.keys import Keys
 from bench.output import table
 from bench.paper.experiment import Claim, Experiment, Found
 from dynafast._ext.data.ring import Ring, equal_tokens
+from dynafast._ext.load.keys import Keys
 from dynafast.core.cluster.placement import Member, place
 
 NODES, REPLICAS = 30, 3  # S and N of the paper's figure 8

@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from statistics import median
 from typing import Any
 
-from bench._ext.keys import Keys
 from bench.load import Histogram, Workload, fill, native, owners
 from bench.output import table
 from bench.paper.experiment import Claim, Experiment, Found, give, percentile_plots, summary
 from dynafast._ext.client.ring import RingMap
+from dynafast._ext.load.keys import Keys
 from dynafast.testing import Cluster
 
 NODES = 6

@@ -70,7 +70,7 @@ def percentile_plots(title: str) -> Callable[[Path, str, Found], list[Path]]:
         from bench import plot  # here, as in all experiments, since matplotlib is slow to import
 
         path = folder / f"{name}.svg"
-        plot.percentiles(path, {line: Histogram.decode(hdr) for line, hdr in found["hdr"].items()}, title=title)
+        plot.percentiles(path, {line: plot.decode(hdr) for line, hdr in found["hdr"].items()}, title=title)
         return [path]
 
     return plots

@@ -18,7 +18,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from bench import faults
+from bench.conditions import faults
 from bench.failover.lab import Machine, lab, wait_for
 from bench.load import LoadError
 from bench.output import save

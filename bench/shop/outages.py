@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import NamedTuple
 
-from bench import faults
+from bench.conditions import faults
 from bench.failover.lab import Machine
 from bench.shop.stores import Store
 

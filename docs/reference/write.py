@@ -21,7 +21,7 @@ from dynafast.core.redis import table
 from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.sim import registry
 from dynafast.sim.checks.excuses import Excuse
-from dynafast.testing import Cluster, Gateway, Node
+from dynafast.testing import Cluster, Gateway, LoadResult, Node, run_load, run_load_async
 
 FOLDER = Path(__file__).parent
 COMMON_MIN = 6  # commands with the same option, from which on it is described once for all
@@ -252,7 +252,10 @@ def _python() -> str:
     for name in ("AsyncSessions", "Session", "State", "SessionEndedError"):
         text += _class(f"sessions.{name}", getattr(sessions, name), methods=name == "Session", signature=False)
     text += _class("testing.Cluster", Cluster) + _class("testing.Node", Node)
-    return text + _class("testing.Gateway", Gateway, methods=False)
+    text += _class("testing.Gateway", Gateway, methods=False)
+    for function in (run_load, run_load_async):
+        text += f"## testing.{function.__name__}\n\n{_signature(function.__name__, function)}{_prose(function)}"
+    return text + _class("testing.LoadResult", LoadResult, signature=False)
 
 
 if __name__ == "__main__":

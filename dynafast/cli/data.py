@@ -98,6 +98,11 @@ def _write_options(command: Function) -> Function:
     return command
 
 
+def quorum_options(command: Function) -> Function:
+    """Give a command the quorums of both reads and writes."""
+    return _r_option(_pr_option(_write_options(command)))
+
+
 @click.command()
 @key_argument
 @click.argument("value", metavar="VALUE|-|@FILE")

@@ -45,6 +45,7 @@ class Exit(IntEnum):
     REFUSED = 4
     UNKNOWN = 5  # a write may or may not have happened
     NOT_REACHED = 6
+    SLA_MISSED = 7
     BUG = 70  # EX_SOFTWARE of sysexits.h; Python's own status for a crash, 1, would mean "not found"
     OUTPUT = 74  # EX_IOERR of sysexits.h: stdout could not be written
     REMOVED = 78  # EX_CONFIG of sysexits.h; only for ``serve --if-removed halt``
@@ -79,7 +80,7 @@ _TASKS = {
         "demote": "standby",
     },
     "Maintain": {"upgrade": "upgrade", "compact": "compact", "reset-clock": "clock"},
-    "Try it out": {"demo": "dynafast.demo.command", "sim": "sim"},
+    "Try it out": {"demo": "dynafast.demo.command", "bench": "bench", "sim": "sim"},
 }
 _COMMANDS = {name: module for commands in _TASKS.values() for name, module in commands.items()}
 _COMMANDS["worker"] = "worker"  # hidden from users: `serve --workers` starts it
@@ -163,7 +164,7 @@ def cli() -> None:
     """Run and use dynafast, a highly available key-value store.
 
     Exit status: 0 done, 1 not found, 2 usage, 3 several versions, 4 refused, 5 outcome unknown,
-    6 not reached.
+    6 not reached, 7 SLA missed.
     """
 
 

@@ -63,7 +63,12 @@ rate_option = click.option(
 
 
 def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
-    """Give a command the options ``--at`` and ``--timeout``, whose default is *timeout_s*."""
+    """Give a command the options ``--at`` and those of `connection_options`."""
+    return lambda command: at_option(connection_options(timeout_s=timeout_s)(command))
+
+
+def connection_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
+    """Give a command the options ``--ca``, ``--token`` and ``--timeout``, whose default is *timeout_s*."""
     timeout = click.option(
         "--timeout",
         metavar="SECONDS",
@@ -75,7 +80,7 @@ def node_options(*, timeout_s: float = 5.0) -> Callable[[Function], Function]:
     )
     ca = _key_option("ca", "FILE", "the CA's authority.crt")
     token = _key_option("token", "TOKEN|@FILE", "a token from dynafast certs token")
-    return lambda command: at_option(timeout(ca(token(command))))
+    return lambda command: timeout(ca(token(command)))
 
 
 def _key_option(name: str, form: str, what: str) -> Callable[[Function], Function]:

@@ -24,7 +24,7 @@ GAP = ".."  # marks the place where a text was shortened
 COLUMN_GAP = "  "
 TEXT_MIN = 8  # characters to which a table shortens a text at most, however narrow the terminal is
 
-_Draw = Callable[[str, float | None], None]
+Draw = Callable[[str, float | None], None]
 _NUMBER = re.compile(r"-|~?\d+(\.\d+)?( [kMGT]?B|[kMG%])?")
 
 
@@ -132,7 +132,7 @@ def reporting() -> Iterator[OnProgress]:
     A step begins at the last report of the one before. A part of 1 ends it.
     """
     step: str | None = None
-    draw: _Draw | None = None
+    draw: Draw | None = None
     began = reported = shown = time.monotonic()
 
     def report(done: Progress) -> None:
@@ -148,7 +148,7 @@ def reporting() -> Iterator[OnProgress]:
         if done.part:
             text += f", {timedelta(seconds=round(min(1e9, (now - began) * (1 - done.part) / done.part)))} left"
         if sys.stderr.isatty():
-            draw = draw or bar.enter_context(_bar(step))
+            draw = draw or bar.enter_context(progress_bar(step))
             draw(text, done.part)
         elif now - shown >= LINE_S:
             shown = now
@@ -159,7 +159,8 @@ def reporting() -> Iterator[OnProgress]:
 
 
 @contextmanager
-def _bar(step: str) -> Iterator[_Draw]:
+def progress_bar(step: str) -> Iterator[Draw]:
+    """Show a bar on stderr. Yield the function that sets its text, and its part from 0 to 1."""
     from rich import console, progress  # here: few commands run long enough, and on a terminal
 
     columns = progress.TextColumn(step), progress.BarColumn(), progress.TextColumn("{task.description}")

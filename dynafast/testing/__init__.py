@@ -9,15 +9,31 @@
 
 In pytest, the fixture ``dynafast_cluster`` gives a test such a cluster of three nodes, and ``dynafast_dynamodb`` an
 endpoint for boto3. The marker ``dynafast`` passes them the arguments of `Cluster`, and ``shared=True`` to reuse one.
+
+`run_load` and `run_load_async` call a function at a fixed rate while nodes fail, and their result asserts an SLA.
 """
 
 from importlib.util import find_spec
 
 from dynafast.children import python_command
 from dynafast.testing.cluster import POLL_S, Cluster
+from dynafast.testing.load import run_load, run_load_async
 from dynafast.testing.processes import LAST_WORDS_LINES, STOP_TIMEOUT_S, ClusterError, Gateway, Node
+from dynafast.testing.results import LoadResult
 
-__all__ = ["COMMAND", "LAST_WORDS_LINES", "POLL_S", "STOP_TIMEOUT_S", "Cluster", "ClusterError", "Gateway", "Node"]
+__all__ = [
+    "COMMAND",
+    "LAST_WORDS_LINES",
+    "POLL_S",
+    "STOP_TIMEOUT_S",
+    "Cluster",
+    "ClusterError",
+    "Gateway",
+    "LoadResult",
+    "Node",
+    "run_load",
+    "run_load_async",
+]
 
 COMMAND = (*python_command("dynafast"), "serve")  # a program may replace it before it creates a `Cluster`
 

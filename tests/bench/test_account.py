@@ -2,7 +2,7 @@
 
 import json
 
-from bench import account
+from bench.cost import account
 
 
 def test_the_account_without_perf(tmp_path, capsys, monkeypatch):

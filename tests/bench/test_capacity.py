@@ -5,9 +5,11 @@ import json
 
 import pytest
 
-from bench import capacity, disks, load
-from bench.applications import Shop, Threads
+from bench import load
+from bench.conditions import disks
 from bench.load import LoadError, command
+from bench.throughput import capacity
+from bench.throughput.applications import Shop, Threads
 from dynafast import AsyncClient
 from dynafast.testing import Cluster
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench import churn
-from bench.churn_load import Writers, latency_during
+from bench.storage import churn
+from bench.storage.churn_load import Writers, latency_during
 
 
 def store_that(*, writes, collects, collects_in_the_long_run=None, failed=0):

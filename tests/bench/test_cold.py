@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.cold import BESIDE, PLAIN_DISK, SLOW_DISK, measure, run, tables
-from bench.slow_disk import READ_S
+from bench.storage.cold import BESIDE, PLAIN_DISK, SLOW_DISK, measure, run, tables
+from bench.storage.slow_disk import READ_S
 
 
 def test_cold_reads_hold_up_no_hot_ones(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,6 +1,6 @@
 """``python -m bench feed`` measures a real consumer, and judges each figure by its target."""
 
-from bench import feed
+from bench.copying import feed
 from dynafast.testing import Cluster
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.footprint import AIMS, run, tables
+from bench.cost.footprint import AIMS, run, tables
 
 
 def test_footprint_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from bench import items
+from bench.cost import items
 
 
 def test_every_item_call_gets_a_ratio_and_a_verdict(tmp_path: Path) -> None:

@@ -42,8 +42,8 @@ def test_ycsb_workloads_mix_as_they_should(name: str) -> None:
         server.do(server[0].seen.clear)
         result = run(target, workload, **SHORT).must_be_right()
         assert len(result.all) == result.done == REQUESTS
-        shares = {kind: 100 * len(one) / REQUESTS for kind, one in result.latency.items()}
-        wanted = dict(zip(("read", "update", "insert", "change"), (share / 100 for share in workload.mix), strict=True))
+        shares = {kind: 100 * len(one) / REQUESTS for kind, one in result.latency.items() if kind != "failed"}
+        wanted = {kind: getattr(workload, f"{kind}s") for kind in shares}
         assert shares == pytest.approx(wanted, abs=15)
         assert result.rate == pytest.approx(result.done / result.seconds, rel=0.2)
         puts = server[0].requests(Op.PUT)
@@ -146,7 +146,7 @@ def test_request_without_answer_fails_after_its_time() -> None:
         result = run(
             native(server.addresses), replace(FEW, reads=100, updates=0), **{**SHORT, "requests": 4}, timeout=0.2
         )
-        assert set(result.errors) == {"no answer in time"}
+        assert set(result.errors) == {"no response in time"}
         assert result.all.ms(100) >= 200
 
 

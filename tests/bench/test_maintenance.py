@@ -1,6 +1,6 @@
 """``python -m bench maintenance`` judges each size, and the growth from the first. Its parts take minutes."""
 
-from bench.maintenance import tables, verdicts
+from bench.storage.maintenance import tables, verdicts
 
 SMALL = {
     "records": 1000,

@@ -2,8 +2,10 @@
 
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
+from bench.__main__ import BENCHMARKS, main
 from bench.micro.run import regressions, table
 
 ROOT = Path(__file__).parents[2]
@@ -22,6 +24,15 @@ def test_bench_without_name_is_usage_error() -> None:
     done = subprocess.run([sys.executable, "-m", "bench"], cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert "micro" in done.stderr
+
+
+def test_help_describes_benchmarks_and_a_missing_module_gets_advice(capsys, monkeypatch) -> None:
+    assert main(["--help"]) == 0
+    assert "the speed of the simulator" in capsys.readouterr().out
+    assert all(callable(import_module(module).run) for module in BENCHMARKS.values())
+    monkeypatch.setitem(BENCHMARKS, "load", "not_installed")
+    assert main(["load", "--help"]) == 2
+    assert "needs the module not_installed. Run `make build`" in capsys.readouterr().err
 
 
 def test_table_shows_ratio_of_turns() -> None:

@@ -23,7 +23,7 @@ from bench.paper.balance import (
 )
 from bench.paper.command import EXPERIMENTS, run
 from bench.paper.experiment import Claim, Experiment
-from bench.report import ROOT
+from bench.publishing.report import ROOT
 from dynafast._ext.client.ring import RingMap
 from dynafast._ext.data.ring import Ring
 from dynafast.core.background import admission

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from bench.redis_import import run
+from bench.copying.redis_import import run
 
 
 def test_a_small_import_is_measured(tmp_path: Path) -> None:

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from bench import report
 from bench.load import Histogram
 from bench.machine import describe
 from bench.peers.systems import KVROCKS, ONE, VALKEY
+from bench.publishing import report
 from bench.shop import results as shop
 
 LATENCY = {"failed": 3, "p50_ms": 1.0, "p99_ms": 20.0, "p99.9_ms": 41.0, "max_ms": 90.0}

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.scale import QUICK, STUDIES, run, show
+from bench.throughput.scale import QUICK, STUDIES, run, show
 
 
 def test_study_of_two_points_prints_and_writes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

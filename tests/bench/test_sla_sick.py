@@ -2,11 +2,12 @@
 
 import pytest
 
-from bench import report, sla_sick
+from bench.publishing import report
+from bench.sla import sick
 
 
 def test_both_clients_are_measured_after_the_fault():
-    rows = sla_sick.measure(["dead"], sla_sick.Plan(rate=50, seconds=1, grace_s=1))
+    rows = sick.measure(["dead"], sick.Plan(rate=50, seconds=1, grace_s=1))
     assert [(row["client"], row["count"], row["failures"]) for row in rows] == [("Python", 50, []), ("gateway", 10, [])]
     assert "| gateway | dead " in report.RENDERERS["sla"]({"sick": rows})
 
@@ -25,4 +26,4 @@ def test_both_clients_are_measured_after_the_fault():
 def test_each_target_can_be_missed(condition, dead_ms, met, missed):
     dead = {"client": "Python", "condition": "dead", "failed": 0, "p99_ms": dead_ms, "p99.9_ms": 200, "hedged": 0}
     for results, count in ((met, 0), (missed, 1)):
-        assert len(list(sla_sick.missed_targets([dead, dead | {"condition": condition} | results]))) == count
+        assert len(list(sick.missed_targets([dead, dead | {"condition": condition} | results]))) == count

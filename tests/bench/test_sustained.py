@@ -1,7 +1,7 @@
 """``python -m bench sustained`` reports each period, and a failure or a slow tail misses the target."""
 
 from bench.load import Histogram, Result, Tick
-from bench.sustained import summary, tables
+from bench.throughput.sustained import summary, tables
 
 
 def result(*, slow_ms: int = 5, failed: int = 0) -> Result:

@@ -39,8 +39,9 @@ def test_every_option_for_addresses_keeps_them_all_or_warns(capsys, monkeypatch)
         elif option.name in ("at", "to"):
             assert found == NODES, command.name
             with monkeypatch.context() as patch:
-                patch.setenv(option.envvar, ", ".join(NODES))
-                assert parsed(command)[option.name] == NODES, command.name
+                patch.setenv(f"DYNAFAST_{option.name.upper()}", ", ".join(NODES))
+                expected = () if command.name == "bench" else NODES  # it loads only a cluster that is named
+                assert parsed(command)[option.name] == expected, command.name
         else:
             assert str(found) == NODES[2]
             assert f"{flag} takes one address" in capsys.readouterr().err

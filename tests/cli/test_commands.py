@@ -488,6 +488,7 @@ def test_help_is_there_for_every_command(run: Command) -> None:
         "plan",
         "check",
         "demo",
+        "bench",
     ):
         assert f"  {command} " in overview
         done = run(command, "--help")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.sla import LIMIT_MS, Outcome, measure
+from bench.sla.command import is_kept, measure
 
 SECONDS = 18.0
 TRIES = 3
@@ -31,28 +31,11 @@ def test_99_9_percent_within_300_ms_while_nodes_come_and_go() -> None:
     """
     for _ in range(TRIES):
         before_s = _others_s()
-        outcome = measure(SECONDS)
+        result = measure(SECONDS)
         others = (_others_s() - before_s) / (SECONDS * (os.cpu_count() or 1))
-        if outcome.kept or others < OTHERS_MAX:
+        if is_kept(result) or others < OTHERS_MAX:
             break
-    assert outcome.kept, f"{outcome}\nother programs had {others:.0%} of the processors"
-    assert len(outcome.latency) == 500 * SECONDS
-    assert [what for _, what in outcome.events] == ["n2 killed", "n2 started", "a node joins"]
-
-
-def test_promise_is_broken_by_one_failure_or_two_in_a_thousand() -> None:
-    outcome = Outcome()
-    assert not outcome.kept  # of nothing nothing is promised
-    for number in range(1000):
-        outcome.add(number / 100, 0.001)
-    outcome.add(10.0, 1.0)
-    assert outcome.kept
-    outcome.add(10.0, 1.0)
-    assert outcome.latency.ms(99.9) > LIMIT_MS
-    assert not outcome.kept
-    assert "broken" in str(outcome)
-    for number in range(1000):
-        outcome.add(number / 100, 0.001)
-    outcome.failures.append("0.10 s: TimeoutError")
-    assert outcome.latency.ms(99.9) < LIMIT_MS
-    assert not outcome.kept
+    print(f"other programs had {others:.0%} of the processors")
+    result.assert_sla("p99.9=300ms")
+    assert (result.requests, result.errors) == (500 * SECONDS, {})
+    assert [name for _, name in result.events] == ["n2.kill", "n2.start", "add_node"]

@@ -16,6 +16,9 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+from dynafast.access import Level
+from dynafast.testing import Cluster
+
 ROOT = Path(__file__).resolve().parents[2]
 
 pytestmark = pytest.mark.packaging
@@ -129,8 +132,10 @@ def test_wheel_holds_compiled_modules_stubs_and_type_marker(wheel: Path) -> None
     assert not [name for name in names if name.endswith((".pyx", ".c")) or name.startswith("tests")]
 
 
-def test_wheel_in_empty_environment_imports_every_module_and_runs(wheel: Path, tmp_path: Path) -> None:
-    """The declared dependencies suffice: the new environment has those and nothing else, and finds no compiler."""
+@pytest.fixture(scope="module")
+def home(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An environment that has the wheel, its declared dependencies and nothing else, and finds no compiler."""
+    tmp_path = tmp_path_factory.mktemp("installed")
     home = tmp_path / "environment"
     venv.create(home, with_pip=False)
     python = home / "bin" / "python"
@@ -142,6 +147,11 @@ def test_wheel_in_empty_environment_imports_every_module_and_runs(wheel: Path, t
         _closure(requirement, needed)
     for found in needed.values():
         _copy_distribution(found, site)
+    return home
+
+
+def test_wheel_in_empty_environment_imports_every_module_and_runs(home: Path, tmp_path: Path) -> None:
+    python = home / "bin" / "python"
     origin, *names = _call(python, "-c", IMPORT_ALL, cwd=tmp_path).split()
     assert Path(origin).is_relative_to(home)
     assert {"dynafast.testing", "dynafast.net.server", "dynafast.demo.steps", "dynafast._ext.data.ring"} <= set(names)
@@ -149,3 +159,28 @@ def test_wheel_in_empty_environment_imports_every_module_and_runs(wheel: Path, t
     assert _call(home / "bin" / "dynafast", "--version", cwd=tmp_path) == f"dynafast {version}\n"
     put_and_get = runpy.run_path(str(ROOT / "packaging" / "wheels.py"))["PUT_AND_GET"]  # as `make wheels` tries a wheel
     _call(python, "-c", put_and_get, cwd=tmp_path, path=home / "bin")
+
+
+@pytest.mark.parametrize("tls", [False, True])
+def test_wheel_runs_the_guide_to_benchmarks(home: Path, tmp_path: Path, *, tls: bool) -> None:
+    """The loads are shortened and the limits raised, so that the machine's speed does not matter."""
+    guide = re.sub(r"p99\.9=\d+ms", "p90=60s", (ROOT / "docs/guide/benchmarks.md").read_text(encoding="utf-8"))
+    commands, test = re.findall(r"(?s)```\w+\n(.*?)```", guide)
+    light = ["--records=50", "--seconds=0.2", "--warmup=0", "--rate=100"]
+    with Cluster(1, keys=tls) as cluster:
+        at, temporary = cluster.addresses[0], "--nodes=1"
+        if tls:
+            ca, token = cluster.authority.folder / "authority.crt", cluster.authority.token("bench", Level.WRITE)
+            at, temporary = f"tls://{at} --ca={ca} --token={token}", f"{temporary} --tls"
+        for line, verdict in zip(
+            commands.splitlines(), ["All requests succeeded", "met:", "Highest rate"], strict=True
+        ):
+            command = line.replace("127.0.0.1:7411", at) if "--at" in line else f"{line} {temporary}"
+            assert verdict in _call(*command.split(), *light, cwd=tmp_path, path=home / "bin")
+    needed: dict[str, metadata.Distribution] = {}
+    _closure("pytest", needed)
+    for found in needed.values():
+        _copy_distribution(found, tmp_path)
+    test = test.replace("rate=200, seconds=5, events={2:", "rate=50, seconds=1, events={0.4:")
+    (tmp_path / "test_sla.py").write_text(f"import pytest\npytestmark = pytest.mark.dynafast(keys={tls})\n{test}")
+    assert "1 passed" in _call("python", "-m", "pytest", "test_sla.py", cwd=tmp_path, path=home / "bin")

@@ -102,7 +102,7 @@ class Caller:
         self.interruptions = 0
         for _ in range(attempts if declared else 1):
             arguments = {each.name: self.values.plausible(each.annotation) for each in declared if not each.is_optional}
-            arguments |= self.examples.get(getattr(function, "__name__", ""), {})
+            arguments |= self.examples.get(getattr(function, "__name__", ""), {}) | self.examples.get(label, {})
             result = self._call(f"{label}(plausible arguments)", _bind(function, declared, arguments))
             if result is not FAILED or self.interruptions:
                 break

@@ -1,0 +1,1 @@
+"""The loop of the load generator, which `dynafast.load` runs."""

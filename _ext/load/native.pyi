@@ -1,0 +1,3 @@
+ORDINARY: object
+ATOMIC: object
+COUNTERS: object

@@ -1,6 +1,0 @@
-from typing import final
-
-@final
-class Counts:
-    def add(self, ns: int) -> None: ...
-    def take(self) -> list[tuple[int, int]]: ...

@@ -1,1 +1,0 @@
-# Codecs have nothing for Python: the driver calls them.

@@ -1,3 +1,0 @@
-from bench._ext.wire cimport Codec
-
-cdef Codec resp_codec() noexcept

@@ -1,0 +1,1 @@
+"""Faults and slow disks, which several benchmarks impose on their servers."""

@@ -1,0 +1,1 @@
+"""What a request, a call of the client or an idle node costs."""

@@ -1,0 +1,1 @@
+"""Writes the results into the README and the manual."""

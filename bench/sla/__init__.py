@@ -1,0 +1,1 @@
+"""The paper's latency promise, while nodes fail or are sick."""

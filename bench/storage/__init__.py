@@ -1,0 +1,1 @@
+"""Expiry, garbage collection, scans, and reads from the disk."""

@@ -1,0 +1,1 @@
+"""Rate and latency with the workloads of applications, and as cluster and data grow."""

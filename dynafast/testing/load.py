@@ -1,0 +1,248 @@
+"""Calls a test's own function at a fixed rate, and times each call from when it was due."""
+
+import inspect
+import threading
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from math import inf
+
+from dynafast.testing.results import LoadResult
+
+Events = Mapping[float, Callable[[], object]]
+
+_USE_ASYNC = "the function is async: use await run_load_async(...)"
+
+
+def run_load(
+    function: Callable[[int], object],
+    *,
+    rate: float,
+    seconds: float,
+    events: Events | None = None,
+    warmup: float = 0.0,
+    concurrency: int = 100,
+    timeout: float = 10.0,
+) -> LoadResult:
+    """Call a blocking function at a fixed rate, in threads, and return the latencies and errors.
+
+    Each call is timed from when it was due, so a stall counts for every call that it delays.
+
+    Args:
+        function: makes one request, and gets the number of the call, from 0. It has failed if it raises.
+        rate: calls per second.
+        seconds: the length of the load.
+        events: seconds from the start -> a function to call then, such as ``node.kill``. Events run one after the
+            other. If one raises, the load ends with that exception.
+        warmup: seconds of calls before the start, which do not count.
+        concurrency: the most calls at a time. Further ones wait, and their wait counts.
+        timeout: seconds after the end of the load at which the remaining calls count as failed.
+    """
+    schedule = _Schedule(function, rate, seconds, events or {}, warmup, concurrency, timeout)
+    if any(map(inspect.iscoroutinefunction, [function, *(events or {}).values()])):
+        raise TypeError(_USE_ASYNC)
+    _Threads(function, schedule).run(concurrency)
+    return schedule.result
+
+
+async def run_load_async(
+    function: Callable[[int], Awaitable[object]],
+    *,
+    rate: float,
+    seconds: float,
+    events: Events | None = None,
+    warmup: float = 0.0,
+    concurrency: int = 1000,
+    timeout: float = 10.0,
+) -> LoadResult:
+    """Do as `run_load` for an async function, in tasks of trio or asyncio.
+
+    An event may be async too. A blocking one runs in a thread, so that it does not hold up the calls.
+    """
+    import anyio  # here: pytest imports this module in every project that has dynafast installed
+
+    schedule = _Schedule(function, rate, seconds, events or {}, warmup, concurrency, timeout)
+    slots = anyio.Semaphore(concurrency)
+
+    async def call(number: int) -> None:
+        with schedule.timing(number):
+            pending: object = function(number)
+            if not inspect.isawaitable(pending):
+                raise _WrongFunctionError("the function is not async: use run_load")
+            await pending
+        slots.release()
+
+    async def run_events() -> None:
+        for at_s, event in schedule.events:
+            await anyio.sleep(schedule.until(at_s))
+            schedule.note_event(event)
+            pending = event() if inspect.iscoroutinefunction(event) else await anyio.to_thread.run_sync(event)
+            if inspect.isawaitable(pending):
+                await pending
+
+    schedule.start(anyio.current_time)
+    try:
+        async with anyio.create_task_group() as background:
+            background.start_soon(run_events)
+            with anyio.move_on_after(schedule.until(schedule.deadline_s)):
+                async with anyio.create_task_group() as calls:
+                    while (number := schedule.take()) is not None:
+                        if wait_s := schedule.until(schedule.due_s(number)):
+                            await anyio.sleep(wait_s)
+                        try:
+                            slots.acquire_nowait()  # does not yield, so that a backlog begins all at once
+                        except anyio.WouldBlock:
+                            await slots.acquire()
+                        calls.start_soon(call, number)
+    except BaseExceptionGroup as group:
+        failure: BaseException = group
+    else:
+        schedule.close()
+        return schedule.result
+    while isinstance(failure, BaseExceptionGroup):
+        failure = failure.exceptions[0]
+    raise failure
+
+
+class _WrongFunctionError(TypeError):
+    """A mistake in the test, which must not pass for a failed request."""
+
+
+class _Schedule:
+    """When the calls and events of one load are due, and what became of them. Times are seconds after the warm-up."""
+
+    def __init__(
+        self,
+        function: Callable[[int], object],
+        rate: float,
+        seconds: float,
+        events: Events,
+        warmup: float,
+        concurrency: int,
+        timeout: float,
+    ) -> None:
+        if not (rate > 0 and 1 <= rate * seconds < inf):
+            raise ValueError(f"rate and seconds must be positive and give at least one call, got {rate} and {seconds}")
+        if not (0 <= warmup < inf and 0 <= timeout < inf and concurrency >= 1):
+            raise ValueError("warmup and timeout must be finite and not negative, and concurrency at least 1")
+        if not all(0 <= at_s <= seconds and callable(event) for at_s, event in events.items()):
+            raise ValueError(f"events must map times from 0 to {seconds} to functions, as in {{1: node.kill}}")
+        try:
+            with suppress(ValueError):  # some built-in functions have no signature
+                inspect.signature(function, follow_wrapped=False).bind(0)
+        except TypeError:
+            raise TypeError("the function must take one argument, the number of the call") from None
+        self.result = LoadResult(rate, round(rate * seconds))
+        self.events = sorted(events.items())
+        self.deadline_s = seconds + timeout
+        self._rate, self._warmup_calls = rate, round(rate * warmup)
+        self._numbers = iter(range(self._warmup_calls + self.result.requests))
+        self._lock = threading.Lock()
+        self._begun = 0
+        self._is_closed = False
+
+    def start(self, clock: Callable[[], float]) -> None:
+        """Make the first call due now."""
+        self._clock, self._zero = clock, clock() - self.due_s(0)
+
+    def due_s(self, number: int) -> float:
+        return (number - self._warmup_calls) / self._rate
+
+    def until(self, at_s: float) -> float:
+        """Return for how many seconds to wait for a time; 0 if it has come."""
+        return max(0.0, at_s - self._now_s())
+
+    def take(self) -> int | None:
+        """Return the number of the next call, or None after the last."""
+        with self._lock:
+            return next(self._numbers, None)
+
+    @contextmanager
+    def timing(self, number: int) -> Iterator[None]:
+        """Count the call in a ``with`` statement, and catch its exception."""
+        index, failure = number - self._warmup_calls, None
+        if index >= 0:
+            with self._lock:
+                self._begun += 1
+        try:
+            yield
+        except _WrongFunctionError:
+            raise
+        except Exception as error:  # noqa: BLE001 - the result reports it
+            failure = error
+        now_s = self._now_s()
+        with self._lock:
+            if index >= 0 and now_s <= self.deadline_s and not self._is_closed:
+                self.result._add(index, now_s - self.due_s(number), failure)
+
+    def note_event(self, event: Callable[[], object]) -> None:
+        """Record that an event begins, under a name such as "n2.kill"."""
+        function = event.func if isinstance(event, partial) else event
+        name = getattr(function, "__name__", type(function).__name__)
+        owner = getattr(getattr(function, "__self__", None), "name", None)
+        self.result.events.append((self._now_s(), f"{owner}.{name}" if owner else name))
+
+    def close(self) -> None:
+        """Count the remaining calls as failed. The result no longer changes."""
+        with self._lock:
+            self._is_closed = True
+            result, unsent = self.result, self.result.requests - self._begun
+            result.errors += Counter(unsent=unsent, unfinished=result.failed - result.errors.total() - unsent)
+
+    def _now_s(self) -> float:
+        return self._clock() - self._zero
+
+
+class _Threads:
+    """Runs a blocking load. Each thread takes the next call, waits until that is due, and makes it."""
+
+    def __init__(self, function: Callable[[int], object], schedule: _Schedule) -> None:
+        self._function, self._schedule = function, schedule
+        self._started, self._ended = threading.Event(), threading.Event()
+        self._failure: BaseException | None = None
+
+    def run(self, concurrency: int) -> None:
+        schedule = self._schedule
+        threads = [threading.Thread(target=self._work, daemon=True) for _ in range(concurrency)]  # a call may hang
+        try:
+            for thread in threads:
+                thread.start()
+            schedule.start(time.monotonic)
+            self._started.set()
+            for at_s, event in schedule.events:
+                if self._wait_for(at_s):
+                    schedule.note_event(event)
+                    _refuse_awaitable(event())
+            for thread in threads:
+                thread.join(schedule.until(schedule.deadline_s))
+        finally:
+            self._ended.set()
+            self._started.set()
+            schedule.close()
+        if self._failure is not None:
+            raise self._failure
+
+    def _work(self) -> None:
+        schedule = self._schedule
+        self._started.wait()
+        try:
+            while (number := schedule.take()) is not None and self._wait_for(schedule.due_s(number)):
+                with schedule.timing(number):
+                    _refuse_awaitable(self._function(number))
+        except BaseException as error:  # noqa: BLE001 - such as that of pytest.fail, which `run` raises again
+            self._failure = error
+            self._ended.set()
+
+    def _wait_for(self, at_s: float) -> bool:
+        """Wait for a time. Return False if the load ends first."""
+        return not (self._ended.is_set() or self._ended.wait(self._schedule.until(at_s)))
+
+
+def _refuse_awaitable(returned: object) -> None:
+    """A lambda around an async call returns at once without doing anything, and so would meet every SLA."""
+    if inspect.iscoroutine(returned):
+        returned.close()
+    if inspect.isawaitable(returned):
+        raise _WrongFunctionError(_USE_ASYNC)

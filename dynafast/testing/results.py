@@ -1,0 +1,92 @@
+"""`LoadResult`: what `run_load` has measured, and the assertion of an SLA."""
+
+from collections import Counter
+from collections.abc import Iterator
+from math import ceil
+
+from dynafast.load.histogram import Histogram
+from dynafast.load.sla import Sla, ms_text
+from dynafast.wording import count_text
+
+PERIODS_MAX = 12  # rows of the table
+MESSAGE_MAX = 200
+
+
+class LoadResult:
+    """The outcome of all calls of a load. As text, it is a table of latency over time, with the events and errors.
+
+    Attributes:
+        requests: how many calls were due.
+        errors: name of an exception class -> how many calls raised it. Calls that had not ended when the load timed
+            out are under "unfinished", and those that had not begun under "unsent".
+        first_errors: name of an exception class -> the first such exception.
+        events: (seconds from the start, name) of each event that was run.
+    """
+
+    def __init__(self, rate: float, requests: int) -> None:
+        self.requests = requests
+        self.errors: Counter[str] = Counter()
+        self.first_errors: dict[str, Exception] = {}
+        self.events: list[tuple[float, str]] = []
+        self.latency = Histogram()  # of the calls that succeeded
+        self._rate = rate
+        self._period_calls = ceil(rate * ceil(requests / rate / PERIODS_MAX))
+        self._periods = [Histogram() for _ in range(0, requests, self._period_calls)]
+
+    @property
+    def failed(self) -> int:
+        """How many calls did not succeed."""
+        return self.requests - len(self.latency)
+
+    def percentile_ms(self, percentile: float) -> float:
+        """Return the milliseconds within which *percentile* percent of all calls succeeded; infinity if fewer did."""
+        if not 0 <= percentile <= 100:
+            raise ValueError(f"a percentile must be from 0 to 100, got {percentile}")
+        return self.latency.ms(percentile, failures=self.failed)
+
+    def assert_sla(self, sla: str, *more: str) -> None:
+        """Raise AssertionError unless all targets were met. Write each as in ``"p99.9=300ms"``.
+
+        Calls that did not succeed count as too slow. It also fails if there were too few calls for a percentile, or if
+        an ``assert`` failed in any call.
+        """
+        __tracebackhide__ = True  # pytest shows the test's line instead
+        verdicts = [Sla.parse(text).judge(self.latency, self.failed) for text in (sla, *more)]
+        problems = [verdict.text for verdict in verdicts if not verdict.met]
+        assertion = next((error for error in self.first_errors.values() if isinstance(error, AssertionError)), None)
+        if assertion is not None:
+            problems.append("An assertion failed in the function, which no SLA allows.")
+        if problems:
+            raise AssertionError("\n".join([*problems, "", str(self)])) from assertion
+
+    def __repr__(self) -> str:
+        return f"<LoadResult of {count_text(self.requests, 'call')}, {self.failed:,} failed>"
+
+    def __str__(self) -> str:
+        lines = ["".join(f"{cell:>9}" for cell in cells) + f"  {events}".rstrip() for *cells, events in self._rows()]
+        for name, count in self.errors.most_common():
+            example = f", first: {self.first_errors[name]!s:.{MESSAGE_MAX}}" if name in self.first_errors else ""
+            lines.append(f"{count:,} {name}{example}")
+        return "\n".join(lines)
+
+    def _rows(self) -> Iterator[tuple[object, ...]]:
+        yield "due from", "calls", "failed", "p50 ms", "p99 ms", "max ms", "events" if self.events else ""
+        period_s, last = self._period_calls / self._rate, len(self._periods) - 1
+        for index, latency in enumerate(self._periods):
+            calls = min(self._period_calls, self.requests - index * self._period_calls)
+            events = [f"{name} at {at_s:.1f} s" for at_s, name in self.events if min(at_s // period_s, last) == index]
+            yield f"{index * period_s:.0f} s", *_cells(calls, latency), ", ".join(events)
+        yield "all", *_cells(self.requests, self.latency), ""
+
+    def _add(self, index: int, took_s: float, error: Exception | None) -> None:
+        """Count the call with this index, from 0."""
+        if error is None:
+            for histogram in (self.latency, self._periods[index // self._period_calls]):
+                histogram.add([(round(took_s * 1e9), 1)])
+        else:
+            self.errors[type(error).__name__] += 1
+            self.first_errors.setdefault(type(error).__name__, error)
+
+
+def _cells(calls: int, latency: Histogram) -> list[object]:
+    return [calls, calls - len(latency), *(ms_text(latency.ms(p)) if latency else "-" for p in (50, 99, 100))]

@@ -1,0 +1,115 @@
+"""`run_load` and `run_load_async` give the percentiles that arithmetic predicts, and hide no failure."""
+
+import asyncio
+import threading
+from math import inf
+
+import pytest
+import trio
+
+from dynafast import AsyncClient
+from dynafast.testing import run_load, run_load_async
+
+
+def predicted_ms(percentile, pause_s, seconds):
+    """A call that is due x seconds into a pause waits for the rest of it."""
+    return 1000 * max(0, pause_s - seconds * (1 - percentile / 100))
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("concurrency", [1, 1000])
+async def test_a_pause_in_virtual_time_gives_the_predicted_percentiles(autojump_clock, concurrency):
+    resumed, start = trio.Event(), trio.current_time()
+
+    async def request(_):
+        if trio.current_time() >= start + 4:
+            await resumed.wait()
+
+    async def resume():
+        resumed.set()
+
+    result = await run_load_async(request, rate=100, seconds=10, warmup=1, events={5: resume}, concurrency=concurrency)
+    for percentile in (50, 80, 85, 90, 99, 99.9, 100):
+        assert result.percentile_ms(percentile) == pytest.approx(predicted_ms(percentile, 2, 10), rel=0.001, abs=0.01)
+    result.assert_sla("p80=1ms", "p99.9=2s")
+    with pytest.raises(AssertionError, match=r"(?s)p90=505ms missed.*150 exceeded.*allows 100.*resume at 5\.0 s"):
+        result.assert_sla("p80=1ms", "p90=505ms")
+
+
+@pytest.mark.alone
+@pytest.mark.trio
+@pytest.mark.dynafast(nodes=1)
+@pytest.mark.parametrize("blocking", [True, False])
+async def test_a_paused_node_gives_the_predicted_percentiles(dynafast_cluster, blocking):
+    [node] = dynafast_cluster.nodes
+    load = {"rate": 100, "seconds": 3, "events": {0.5: node.pause, 2.5: node.resume}, "concurrency": 10}
+    if blocking:
+        with dynafast_cluster.client(timeout=30) as client:
+            result = run_load(lambda _: client.get("key"), **load)
+    else:
+        async with AsyncClient(node.address, timeout=30) as client:
+            result = await run_load_async(lambda _: client.get("key"), **load)
+    at_s = {name: at_s for at_s, name in result.events}
+    for percentile in (25, 50, 75, 90, 99):
+        found, predicted = (
+            result.percentile_ms(percentile),
+            predicted_ms(percentile, at_s["n1.resume"] - at_s["n1.pause"], 3),
+        )
+        print(f"p{percentile}: {found:.0f} ms, predicted {predicted:.0f} ms")
+        assert found == pytest.approx(predicted, abs=600)  # the machine may pause too
+
+
+@pytest.mark.trio
+async def test_errors_count_against_the_sla_but_a_failed_assertion_always_fails(autojump_clock):
+    async def request(number):
+        if number == 7:
+            raise error
+
+    error = OSError("no route")
+    result = await run_load_async(request, rate=100, seconds=1)
+    assert (result.errors, result.failed, result.percentile_ms(100)) == ({"OSError": 1}, 1, inf)
+    result.assert_sla("p99=1ms")
+    with pytest.raises(AssertionError, match="1 OSError, first: no route"):
+        result.assert_sla("p100=1s")
+    error = AssertionError("wrong cart")
+    with pytest.raises(AssertionError, match=r"(?s)no SLA allows.*wrong cart"):
+        (await run_load_async(request, rate=100, seconds=1)).assert_sla("p99=1ms")
+
+
+def test_calls_that_hang_end_the_load_as_unfinished_and_unsent():
+    load, released = {"rate": 1000, "seconds": 0.01, "concurrency": 2, "timeout": 0.7}, threading.Event()
+    blocking = run_load(lambda _: released.wait(), **load)
+    released.set()
+    on_asyncio = asyncio.run(run_load_async(lambda _: asyncio.sleep(60), **load))
+    for result in (blocking, on_asyncio):
+        assert (result.errors, result.failed) == ({"unfinished": 2, "unsent": 8}, 10)
+
+
+def test_each_number_is_called_once_and_the_warm_up_does_not_count():
+    numbers = []
+    result = run_load(numbers.append, rate=1000, seconds=0.05, warmup=0.01)
+    assert (sorted(numbers), result.requests, result.failed) == (list(range(60)), 50, 0)
+
+
+def on_trio(function, **load):
+    return trio.run(lambda: run_load_async(function, **load))
+
+
+@pytest.mark.parametrize(
+    ("run", "function", "options", "error", "message"),
+    [
+        (run_load, trio.sleep, {}, TypeError, "run_load_async"),
+        (run_load, lambda _: trio.sleep(0), {}, TypeError, "run_load_async"),
+        (on_trio, abs, {}, TypeError, "not async"),
+        (run_load, lambda: None, {}, TypeError, "one argument"),
+        (run_load, abs, {"rate": 0}, ValueError, "rate"),
+        (run_load, abs, {"events": {61: print}}, ValueError, "events"),
+        (run_load, abs, {"events": {1: None}}, ValueError, "events"),
+        (run_load, abs, {"events": {0: lambda: 1 / 0}}, ZeroDivisionError, "zero"),
+        (on_trio, trio.sleep, {"events": {0: lambda: 1 / 0}}, ZeroDivisionError, "zero"),
+        (run_load, lambda _: pytest.fail("stop"), {}, pytest.fail.Exception, "stop"),
+    ],
+)
+def test_a_mistake_in_the_test_ends_the_load(run, function, options, error, message):
+    with pytest.raises(error, match=message):
+        run(function, **{"rate": 10, "seconds": 60} | options)
