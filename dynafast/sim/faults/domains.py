@@ -9,8 +9,10 @@ from dynafast.sim.faults.operators import enter
 from dynafast.sim.faults.registry import assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.joining import Joiner
 
 RETURNING = 0.4  # share of the domains that come back with their disks
+AS_A_WHOLE = 0.5  # share of the destroyed hosts that one request replaces with all their workers
 
 
 @fault("domains")
@@ -47,7 +49,7 @@ def _interrupt(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
 
 
 def _replace(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
-    """Destroy some nodes. Their replacements join at different times, so the first ones meet dead members."""
+    """Destroy some nodes. If they are replaced one by one, the first replacements meet dead members."""
     budget = Budget(sim, together=nodes)
     assume(all(map(budget.allows_death, nodes)) and sim.begin_change(*nodes))
     for node in nodes:
@@ -56,4 +58,27 @@ def _replace(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
         node.kill()
         node.counts = False
         sim.forget(node)
-        sim.heal_later(a_while(rng), partial(enter, sim, sim.make_heir(node), node.name, change=node))
+    heirs = {node: sim.make_heir(node) for node in nodes}
+    if len({node.label for node in nodes}) == 1 and rng.random() < AS_A_WHOLE:
+        sim.heal_later(a_while(rng), partial(_replace_host, sim, heirs))
+        return
+    for node, heir in heirs.items():
+        sim.heal_later(a_while(rng), partial(enter, sim, heir, node.name, change=node))
+
+
+def _replace_host(sim: SimulatedCluster, heirs: dict[Host, Host]) -> None:
+    """Let the first new worker replace the host, and the others join. If that fails, replace each node by its name."""
+    (dead, first), *others = heirs.items()
+
+    def done(code: str | None) -> None:
+        sim.world.trace(f"replace host {dead.label} {code or 'ok'}")
+        if code is None:
+            sim.welcome(first)
+            sim.end_change(dead)
+            for node, heir in others:
+                enter(sim, heir, None, change=node)
+        else:
+            for node, heir in heirs.items():
+                enter(sim, heir, node.name, change=node)
+
+    Joiner(first, [seed.address for seed in sim.hosts], done, replace_host=dead.label)
