@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum, unique
 from itertools import zip_longest
-from typing import TYPE_CHECKING
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import REPLACED_MAX_COUNT, name_of
@@ -22,11 +21,9 @@ from dynafast.sim.checks.atomic import AtomicHistory
 from dynafast.sim.checks.clocks import offset_of
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before, unreplaced
+from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.world import SECOND
-
-if TYPE_CHECKING:
-    from dynafast.sim.machines.cluster import SimulatedCluster
 
 GUARANTEES = "guide/guarantees.md"
 FEED = "reference/feed-guarantees.md"
@@ -157,7 +154,7 @@ def union(reasons: Reasons) -> int:
 # ---- durability and availability
 
 
-def for_lower_quorum(sim: "SimulatedCluster") -> Excuse | None:
+def for_lower_quorum(sim: SimulatedCluster) -> Excuse | None:
     """Excuse a receipt that needs fewer hosts than usual. While members change, fewer may serve a partition."""
     return Excuse.FEW_HOSTS if sim.members_change else None
 
@@ -167,7 +164,7 @@ def for_degrading(options: dict[str, object]) -> Excuse | None:
     return Excuse.DEGRADED if options.get("degrade") else None
 
 
-def for_missing_copies(sim: "SimulatedCluster", history: KeyHistory, write: Write) -> Excuse | None:
+def for_missing_copies(sim: SimulatedCluster, history: KeyHistory, write: Write) -> Excuse | None:
     """Excuse that fewer disks have a write than its receipt says, by the time that the receipt arrives."""
     if sim.lost_data_ns >= write.started_ns:
         return Excuse.LOST_DISK
@@ -177,7 +174,7 @@ def for_missing_copies(sim: "SimulatedCluster", history: KeyHistory, write: Writ
     return None
 
 
-def for_missing_hints(sim: "SimulatedCluster") -> Excuse | None:
+def for_missing_hints(sim: SimulatedCluster) -> Excuse | None:
     """Excuse that only the fallbacks' copies are missing.
 
     A hint for a node that has gone is delivered to its successors, which the receipt may have counted already.
@@ -185,17 +182,17 @@ def for_missing_hints(sim: "SimulatedCluster") -> Excuse | None:
     return Excuse.MOVED_HINT if sim.members_change else None
 
 
-def for_lost_state(sim: "SimulatedCluster") -> Excuse | None:
+def for_lost_state(sim: SimulatedCluster) -> Excuse | None:
     """Excuse what relies on synced data, as Paxos and the feed do, once a snapshot has passed for a power cut."""
     return Excuse.RESTORED_DIRECTORY if sim.votes_lost else None
 
 
-def for_lost_tail(sim: "SimulatedCluster") -> Excuse | None:
+def for_lost_tail(sim: SimulatedCluster) -> Excuse | None:
     """Excuse stale data once a replica has lost acknowledged writes, and has kept its seats."""
     return for_lost_state(sim) or (Excuse.LOST_TAIL if sim.tails_lost else None)
 
 
-def for_hiding_response(sim: "SimulatedCluster", end: End) -> Excuse | None:
+def for_hiding_response(sim: SimulatedCluster, end: End) -> Excuse | None:
     """Keep a response from the client at *end* if it comes from a removed node that cannot know of its removal.
 
     That node reaches no member, and had never been told when it accepted the connection.
@@ -207,7 +204,7 @@ def for_hiding_response(sim: "SimulatedCluster", end: End) -> Excuse | None:
     return None if any(peer.id in members for peer in process.node.cluster.linked_peers()) else Excuse.UNTOLD_REMOVAL
 
 
-def for_withholding_write(sim: "SimulatedCluster", process: object) -> Excuse | None:
+def for_withholding_write(sim: SimulatedCluster, process: object) -> Excuse | None:
     """Keep a write with W=1 from a *process* that may leave its only copy on a removed node, and cannot know better.
 
     It is that node, or is linked to it. Neither the node nor a member that is linked to it has heard of the removal.
@@ -225,7 +222,7 @@ def for_withholding_write(sim: "SimulatedCluster", process: object) -> Excuse | 
     return None
 
 
-def _is_removed(sim: "SimulatedCluster", host: Host) -> bool:
+def _is_removed(sim: SimulatedCluster, host: Host) -> bool:
     return not host.counts and host not in sim.hosts
 
 
@@ -234,7 +231,7 @@ def for_failed_call(sick_for_ns: int) -> Excuse | None:
     return Excuse.NEWLY_SICK if sick_for_ns < SICK_NS else None
 
 
-def for_overdue_response(sim: "SimulatedCluster", end: End, asked_ns: int) -> Excuse | None:
+def for_overdue_response(sim: SimulatedCluster, end: End, asked_ns: int) -> Excuse | None:
     """Excuse a response that a fault has held up. The promise is that of a running node, and not of the network."""
     process, network = end.far.owner, sim.network
     if not isinstance(process, Process) or not process.alive or process.paused or process.disturbed_ns >= asked_ns:
@@ -247,7 +244,7 @@ def for_overdue_response(sim: "SimulatedCluster", end: End, asked_ns: int) -> Ex
 # ---- reads
 
 
-def for_weak_quorum(sim: "SimulatedCluster", op: Op, receipt: list[int]) -> Excuse | None:
+def for_weak_quorum(sim: SimulatedCluster, op: Op, receipt: list[int]) -> Excuse | None:
     """Say why the quorum of a response need not meet others. Without an excuse, the response is *strict*."""
     needed, _, _, fallbacks, _, flags = receipt
     options = sim.options
@@ -256,6 +253,11 @@ def for_weak_quorum(sim: "SimulatedCluster", op: Op, receipt: list[int]) -> Excu
     else:
         is_enough = needed >= options.r and options.r + options.w > options.replicas
     return Excuse.SLOPPY_READ if fallbacks or flags & NOT_BY_REPLICAS or not is_enough else for_lost_tail(sim)
+
+
+def is_strict(sim: SimulatedCluster, op: Op, receipt: list[int]) -> bool:
+    """Whether a response rests on so many seats that any read quorum meets any write quorum."""
+    return for_weak_quorum(sim, op, receipt) is None
 
 
 def for_stale_read(history: KeyHistory, began_ns: int, *, strict: bool) -> Excuse | None:
@@ -368,7 +370,7 @@ def for_crossing(history: KeyHistory, write: Write) -> Excuse | None:
     return None
 
 
-def for_late_refusals(sim: "SimulatedCluster", host: Host, count: int) -> Excuse | None:
+def for_late_refusals(sim: SimulatedCluster, host: Host, count: int) -> Excuse | None:
     """Excuse that a healthy node has responded with ``late`` so often.
 
     Only writes that it can have refused count: it is their replica or was sent them, and their first attempt has not
@@ -537,12 +539,12 @@ def for_other_atomic_values(history: AtomicHistory, value: bytes | None, expiry:
     return {None: Excuse.SHIFTED_EXPIRY} if expiry else {}
 
 
-def for_uncopied_sloppy_writes(sim: "SimulatedCluster") -> Excuse | None:
+def for_uncopied_sloppy_writes(sim: SimulatedCluster) -> Excuse | None:
     """Excuse that a mirror has copied only the strict writes, if clients choose quorums of their own."""
     return Excuse.FEWER_LOGS if sim.options.habits.odd_quorum else None
 
 
-def for_gap(sim: "SimulatedCluster", named: list[str], lost: set[str], quorum: int) -> Excuse | None:
+def for_gap(sim: SimulatedCluster, named: list[str], lost: set[str], quorum: int) -> Excuse | None:
     """Excuse a gap in the feed if it has *named* a *quorum* of hosts, all of which have *lost* a log."""
     return Excuse.LOST_LOGS if set(named) <= lost and len(named) >= quorum else for_lost_state(sim)
 

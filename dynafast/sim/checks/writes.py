@@ -7,12 +7,9 @@ and what that node's clock shows then. Nothing here looks at the ranks that node
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Any
 
 from dynafast._ext.data.record import name_of
-
-if TYPE_CHECKING:
-    from dynafast.sim.checks.excuses import Reasons
 
 Dot = tuple[int, int]
 
@@ -107,7 +104,7 @@ class Deletion:
 
     ended_ns: int
     earlier: int
-    spared: "Reasons"
+    spared: dict[Any, int]
     strict: bool
     borrowed: int = 0
 

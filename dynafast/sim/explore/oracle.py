@@ -15,12 +15,13 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from dynafast.sim.checks.atomic import describe, linearizable
+from dynafast.sim.checks.excuses import Excuse
 from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.explore.history import History, Read, Write, names
 
 # The exceptions that the guarantees make.
-RETRIED_OVERWRITE = "retried-overwrite"  # timestamps decide whether it beats an earlier write
-STRANDED_RETRY = "stranded-retry"  # it can reappear once the key has forgotten that it was replaced
+RETRIED_OVERWRITE = Excuse.RETRIED_OVERWRITE.label  # timestamps decide whether it beats an earlier write
+STRANDED_RETRY = Excuse.STRANDED_RETRY.label  # it can reappear once the key has forgotten that it was replaced
 EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY)
 REMEMBERED_WRITES = 4
 

@@ -7,11 +7,9 @@ from math import lcm
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
-from dynafast._ext.sim.wires import End
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
-from dynafast.protocol import Op, partition_at
-from dynafast.sim.checks import excuses
+from dynafast.protocol import partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.history import KeyHistory, Kind, ViolationError
@@ -263,12 +261,3 @@ class SimulatedCluster:
         self.world.trace(name)
         if self.options.is_healthy and outcome not in HEALTHY:
             raise ViolationError("healthy-serves", f"without any fault, a call has ended as {name!r}")
-
-    def overdue(self, end: End, asked_ns: int, text: str) -> None:
-        """Handle a request that was not answered in time. *text* says who asked whom."""
-        if not excuses.granted(excuses.for_overdue_response(self, end, asked_ns)):
-            raise ViolationError("answered-by-deadline", f"{end.far.owner.place} did not answer: {text}")
-
-    def is_strict(self, op: Op, receipt: list[int]) -> bool:
-        """Whether an answer rests on so many seats that any read quorum meets any write quorum."""
-        return excuses.for_weak_quorum(self, op, receipt) is None

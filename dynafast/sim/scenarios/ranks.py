@@ -10,6 +10,7 @@ from dynafast._ext.data.record import name_of
 from dynafast._ext.sim.wires import End
 from dynafast.client.calls import Call
 from dynafast.protocol import Op
+from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import NOTHING, Shown
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
@@ -47,7 +48,7 @@ class _Sender:
         self._stage.as_soon_as(lambda: self._responses, "the write gets a response")
         response = self._responses[0]
         if told(response) == "ok" and not self._write.acked_ns:
-            strict = self._stage.sim.is_strict(Op.PUT, response[5])
+            strict = excuses.is_strict(self._stage.sim, Op.PUT, response[5])
             self._stage.history(KEY).acknowledge(self._write, tuple(response[2][:2]), response[2][2], strict=strict)
         elif told(response) == "late":
             self.options["time"] = response[4]["time"]

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Self, TypeVar
 
 from dynafast.client.calls.keys import MAY_BE_SPLIT
 from dynafast.protocol import Op
-from dynafast.sim.checks import invariants, judge
+from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.draw import draw
 from dynafast.sim.faults.operators import OperatorRequest, ask, enter, start_over, told
@@ -178,7 +178,7 @@ class Stage:
         history = self.history(key)
         reading = history.begin_read()
         answer = self._served(host, Op.GET, key, options or None)
-        strict = self.sim.is_strict(Op.GET, answer[4])
+        strict = excuses.is_strict(self.sim, Op.GET, answer[4])
         return judge.check_read(history, reading, answer[2], answer[3], strict=strict, client="story")
 
     def put(self, host: Host, key: bytes, value: bytes | None, basis: Shown = NOTHING, **options: Any) -> Shown:
@@ -192,7 +192,7 @@ class Stage:
         answer = self._served(host, Op.PUT, key, value, basis.context, id, options or None)
         _, _, dot, _, context, receipt, write.told, versions = answer
         write.sent, write.quorum = options.get("time", dot[2]), receipt[0]
-        strict = self.sim.is_strict(Op.PUT, receipt)
+        strict = excuses.is_strict(self.sim, Op.PUT, receipt)
         judge.acknowledge(history, write, (dot[0], dot[1]), dot[2], strict=strict)
         self._sent.setdefault(key, [key, value, basis.context, id, {**options, "repeat": True, "time": dot[2]}])
         invariants.check_receipt(self.sim, history, write, receipt)
@@ -206,7 +206,7 @@ class Stage:
         history, options = self.history(key), self.sim.options
         reading = history.begin_read()
         _, _, versions, context, receipt, _ = self._served(host, Op.GET, key, None)
-        strict = self.sim.is_strict(Op.GET, receipt)
+        strict = excuses.is_strict(self.sim, Op.GET, receipt)
         shown = judge.check_read(history, reading, versions, context, strict=strict, client="story")
         if versions or receipt[5] & MAY_BE_SPLIT:
             self.put(host, key, None, shown, overwrite=True)
@@ -221,7 +221,7 @@ class Stage:
         history.begin_touch(id, basis, "story", ttl_ms * MS)
         options |= {"only": True, "touch": True, "ttl": ttl_ms}
         answer = self._served(host, Op.PUT, key, *basis.values, basis.context, id, options)
-        history.acknowledge_touch(basis, strict=self.sim.is_strict(Op.PUT, answer[5]))
+        history.acknowledge_touch(basis, strict=excuses.is_strict(self.sim, Op.PUT, answer[5]))
 
     def update(self, host: Host, value: bytes | None, *keys: bytes) -> None:
         """Read each key, and replace what it has."""

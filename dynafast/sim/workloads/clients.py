@@ -109,7 +109,7 @@ class _ToldCall(Call):
             invariants.check_options(self.client._sim, self.history, op, lowered, _listed(receipt))
             return False
         invariants.check_options(self.client._sim, self.history, op, options, _listed(receipt))
-        return self.client._sim.is_strict(op, _listed(receipt))
+        return excuses.is_strict(self.client._sim, op, _listed(receipt))
 
 
 class Client(Program):
@@ -285,7 +285,7 @@ class Client(Program):
         if pages is None:
             return
         found = [key for keys, _, _ in pages for key in keys]
-        strict = all(self._sim.is_strict(Op.GET, [replicas, 0, 0, 0, 0, 0]) for _, _, replicas in pages)
+        strict = all(excuses.is_strict(self._sim, Op.GET, [replicas, 0, 0, 0, 0, 0]) for _, _, replicas in pages)
         for history, acked in zip(self._keys, before, strict=True):
             listed = strict and not item_start(history.key)  # a scan of keys leaves items out
             judge.check_listed(history, acked if listed else 0, found.count(history.key))
@@ -306,7 +306,7 @@ class Client(Program):
         if pages is None:
             return
         found = read.check([page.items for page in pages], [history.key for _, history in inside])
-        strict = "r" not in quorum and self._sim.is_strict(Op.GET, [self._sim.options.r, 0, 0, 0, 0, 0])
+        strict = "r" not in quorum and excuses.is_strict(self._sim, Op.GET, [self._sim.options.r, 0, 0, 0, 0, 0])
         if quorum.get("sloppy", True) and any(page.sloppy for page in pages):
             strict = False
         if quorum.get("degrade") and any(page.degraded for page in pages):

@@ -19,6 +19,7 @@ from dynafast.errors import DynafastError, PeerProtocolError
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.checks import excuses
+from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.network import REGIONS, Owner
 from dynafast.sim.machines.world import MS, SECOND
@@ -231,7 +232,9 @@ class Program(Owner):
     def _is_answered(self, ticket: Ticket, asked_ns: int) -> None:
         end = self._ends.get(ticket.link)
         if end is not None and ticket.handed and not ticket.settled:
-            self._sim.overdue(end, asked_ns, f"{self.name} asked {ticket.link.address}")
+            detail = f"{end.far.owner.place} did not answer: {self.name} asked {ticket.link.address}"
+            if not excuses.granted(excuses.for_overdue_response(self._sim, end, asked_ns)):
+                raise ViolationError("answered-by-deadline", detail)
 
     # ---- the owner of ends
 
