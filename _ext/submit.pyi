@@ -1,17 +1,36 @@
 from collections.abc import Callable
 
 from rocksdict import ColumnFamily, Rdict, WriteBatch
+from typing_extensions import disjoint_base
 
-from dynafast.errors import StoreError
+from dynafast._ext.wire.flusher import LogFlusher
 from dynafast.storage.interface import Family, Journal
 
-__all__ = ["submit"]
+__all__ = ["Committer", "StoreFlusher"]
 
-def submit(
-    database: Rdict,
-    handles: dict[Family, ColumnFamily],
-    staged: dict[bytes, bytes],
-    journal: Journal | None,
-    add_more: Callable[[WriteBatch], int] | None,
-    refused: Callable[[Exception], StoreError],
-) -> int: ...
+@disjoint_base
+class Committer:
+    sequence: int
+    accepted_bytes: int
+    staged: dict[bytes, bytes]
+    journal: Journal | None
+    _database: Rdict
+    _handles: dict[Family, ColumnFamily]
+    _allowed: int
+    @property
+    def unsynced_bytes(self) -> int: ...
+    def _finish_sync(self, sync: Callable[[], object], covered_bytes: int) -> object: ...
+    def commit(self) -> None: ...
+    def _submit(
+        self, add_more: Callable[[WriteBatch], int] | None, *, frees_space: bool = False, can_wait: bool = False
+    ) -> int: ...
+
+@disjoint_base
+class StoreFlusher:
+    def __init__(self, store: Committer, logs: LogFlusher) -> None: ...
+    @property
+    def done(self) -> int: ...
+    def begin(self) -> None: ...
+    def accepted(self) -> None: ...
+    def end(self) -> int: ...
+    def close(self) -> None: ...

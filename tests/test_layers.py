@@ -27,6 +27,7 @@ PURE = [
 ]
 # These use a store.
 REPLICA = [
+    "outcomes",
     "full_disk",
     "reaping",
     "records",

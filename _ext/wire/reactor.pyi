@@ -34,7 +34,7 @@ class Reactor:
         most: int,
         reserved: int,
         flusher: Flusher,
-        flushed: Callable[[], None],
+        flushed: Callable[[int], None],
         read: Callable[[], None],
         read_fd: int,
         arrived: Callable[[], None],

@@ -153,7 +153,7 @@ cdef class FlushEnd(Watched):
 
     cdef int ready(self, uint32_t events) except -1:
         self.home.flushing = False
-        self.done()
+        self.done(self.home.flusher.end())
         return 0
 
 
@@ -308,7 +308,7 @@ cdef class Reactor:
         most: how many connections clients may open.
         reserved: how many more the node takes, which may turn out to be from peers.
         flusher: a `dynafast.storage.flushing.Flusher`; the caller closes it.
-        flushed: called when a flush has ended; must call the flusher's ``end``.
+        flushed: called with the sequence number that a sync has made durable.
         read: called while requests wait for records on the disk that no thread is reading yet.
         read_fd: a descriptor that is readable when threads have read records; the caller closes it.
         arrived: called when *read_fd* is readable; must make it unreadable again.

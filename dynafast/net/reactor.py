@@ -30,7 +30,6 @@ class ReactorSockets:
     """See `dynafast.net.sockets.Sockets`."""
 
     def __init__(self, node: Node, flusher: Flusher, reader: Reader, throttle: Throttle) -> None:
-        self._node = node
         self._flusher = flusher
         self._reader = reader
         self._limit = ConnectionLimit()
@@ -40,7 +39,7 @@ class ReactorSockets:
             most=self._limit.most,
             reserved=PEERS_MAX,
             flusher=flusher,
-            flushed=self._flushed,
+            flushed=node.coordinator.flushed,
             read=partial(reader.begin, node.coordinator),
             read_fd=reader.done,
             arrived=partial(reader.end, node.coordinator),
@@ -91,9 +90,6 @@ class ReactorSockets:
         self._reactor.close()
         self._reader.close()
         self._flusher.close()
-
-    def _flushed(self) -> None:
-        self._node.flushed(self._flusher.end())
 
     async def _check(self) -> None:
         while True:

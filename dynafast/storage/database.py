@@ -23,6 +23,7 @@ from typing import NamedTuple
 from rocksdict import Rdict, WriteBatch
 
 from dynafast._ext.lookup import Lookup
+from dynafast._ext.submit import Committer
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.budget import Budget
 from dynafast.storage.directory import can_open, check_present, opening_error, prepare
@@ -66,11 +67,11 @@ class BlobFile(NamedTuple):
     garbage: int
 
 
-class Database:
+class Database(Committer):
     """The open column families of the RocksDB database in *path*.
 
     Attributes:
-        corrupt_files, sequence, staged: see `Store`.
+        corrupt_files: see `Store`.
         budget: the memory that the store may use, and the share that it leaves to the record cache.
         blob_cutoff: see `dynafast.storage.blobs`.
         in_use: held by a thread that compacts; the database is neither closed nor reopened meanwhile.
@@ -81,8 +82,6 @@ class Database:
     def __init__(self, path: Path, budget: Budget) -> None:
         self.budget = budget
         self.corrupt_files: list[CorruptFile] = []
-        self.sequence = 0
-        self.staged: dict[bytes, bytes] = {}
         self.in_use = threading.Lock()
         self.fatal: CorruptRecordError | None = None
         self.reserve = Reserve(path, budget.disk)

@@ -7,7 +7,7 @@ accepted, and a power cut loses only what no `sync` has covered. All errors of r
 
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ from rocksdict import WriteBatch
 
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
 from dynafast._ext.lookup import Lookup
-from dynafast._ext.submit import submit
+from dynafast._ext.submit import StoreFlusher
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import Budget
@@ -28,7 +28,7 @@ from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
 from dynafast.storage.freeing import FileFreer
 from dynafast.storage.headroom import COPIES, Headroom
-from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Journal, Space, Until
+from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Space, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import PLENTY, RESERVE_MAX
@@ -51,7 +51,6 @@ class RocksStore(Database):
     """A `Store` in the folder *path*, which is made if it does not exist.
 
     Attributes:
-        accepted_bytes: the bytes of all keys and values written since the store was opened.
         eraser: erases deleted data from the disk, if the owner runs it.
         throttle: slows writers down while compaction is behind. The owner must call `tick` for that.
 
@@ -64,9 +63,6 @@ class RocksStore(Database):
     def __init__(self, path: Path, budget: Budget | None = None) -> None:
         super().__init__(path, budget or Budget())
         self._logs: LogFlusher | None = None  # syncs the logs on Linux; None on other systems
-        self._lost: StoreError | None = None  # the error of a failed sync, for which no later sync can make up
-        self.accepted_bytes = self._synced_bytes = 0
-        self.journal: Journal | None = None
         self.glance = self._lookup.glance  # see `Store`; bound here so that no Python code runs for a lookup
         self._scans = ScanWaits()
         self.throttle = Throttle(lambda: self.accepted_bytes)
@@ -80,7 +76,6 @@ class RocksStore(Database):
         )
         self._freer = FileFreer(path)
         self._watched = 0.0  # when `_watch_space` last looked
-        self._allowed = 0  # `accepted_bytes` at which the free space is checked again
         self._cramped = False  # whether that check has failed since `_watch_space` last looked
         self._granted = START_BYTES  # `accepted_bytes` up to which writes are taken even then
         self._is_open = True
@@ -101,11 +96,6 @@ class RocksStore(Database):
         finally:
             self.reserve.restore(leave=START_BYTES)  # RocksDB preallocates nothing, and the node's start must write
         self.sequence = 0
-
-    @property
-    def unsynced_bytes(self) -> int:
-        """See `Store`."""
-        return self.accepted_bytes - self._synced_bytes
 
     @property
     def lookups(self) -> int:
@@ -140,18 +130,6 @@ class RocksStore(Database):
             return [self.failure(error)] if len(keys) == 1 else [self.get_many([key])[0] for key in keys]
         return [None if stored is None else try_unseal(key, stored) for key, stored in zip(keys, found, strict=True)]
 
-    def commit(self) -> None:
-        """See `Store`."""
-        if not self.staged:
-            return
-        try:
-            self._submit(None)
-        except BaseException:
-            self.staged.clear()
-            if self.journal is not None:
-                self.journal.refused()
-            raise
-
     def put(self, key: bytes, value: bytes) -> int:
         """See `Store`."""
         return self._submit(partial(self._add, Batch([(Family.OBJECTS, key, value)])))
@@ -179,22 +157,15 @@ class RocksStore(Database):
         )
         return sequence
 
-    def _submit(
-        self, add_more: Callable[[WriteBatch], int] | None, *, frees_space: bool = False, can_wait: bool = False
-    ) -> int:
-        """Write the staged writes and what *add_more* adds as one change. Return its sequence number."""
+    def _admit(self, *, frees_space: bool, can_wait: bool) -> bool:
+        """See `Committer`."""
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
-        is_full = self.accepted_bytes >= self._allowed and not self._has_space()
+        is_full = not self._has_space()
         if is_full and not (frees_space and self._reclaimer.admits_deletions(can_wait=can_wait)):
             raise self._withheld()
-        size = submit(self._database, self._handles, self.staged, self.journal, add_more, self._refused)
-        self.accepted_bytes += size
-        self.sequence += 1
-        if is_full:
-            self._withheld()  # it stays full for other writes
-        return self.sequence
+        return is_full
 
     def _has_space(self) -> bool:
         """Allow as many more bytes as the disk has room for. Return whether the write that is being submitted fits."""
@@ -267,34 +238,18 @@ class RocksStore(Database):
         """See `Store`."""
         sequence, accepted_bytes = self.sequence, self.accepted_bytes
         self._check_open()
+        self._finish_sync(self._sync_in_rocksdb if self._logs is None else self._logs.sync, accepted_bytes)
+        return sequence
 
-        def sync() -> int:
-            if self._logs is None:
-                self._database.flush_wal(sync=True)
-            else:
-                self._logs.sync()
-            return sequence
-
-        return self._synced(sync, accepted_bytes)
+    def _sync_in_rocksdb(self) -> None:
+        try:
+            self._database.flush_wal(sync=True)
+        except Exception as error:
+            raise store_error(error) from error
 
     def flusher(self) -> Flusher:
         """Return a `Flusher` that syncs this store. Close it before the store."""
-        return ThreadFlusher(self.sync) if self._logs is None else _StoreFlusher(self, self._logs)
-
-    def _synced(self, sync: Callable[[], int], accepted_bytes: int) -> int:
-        """Call *sync* and return its result, the sequence number up to which changes are durable.
-
-        *accepted_bytes*: how many of the accepted bytes it covers at least.
-        """
-        if self._lost is not None:
-            raise StoreError(f"an earlier sync failed: {self._lost}") from self._lost
-        try:
-            sequence = sync()
-        except Exception as error:
-            self._lost = store_error(error)
-            raise self._lost from error
-        self._synced_bytes = accepted_bytes
-        return sequence
+        return ThreadFlusher(self.sync) if self._logs is None else StoreFlusher(self, self._logs)
 
     def compact(self) -> None:
         """See `Store`."""
@@ -413,31 +368,3 @@ class RocksStore(Database):
     def _check_open(self) -> None:
         if not self._is_open:
             raise StoreError("the store is closed")
-
-
-class _StoreFlusher:
-    """A `Flusher` that syncs the logs of a `RocksStore` in a thread without Python."""
-
-    def __init__(self, store: RocksStore, logs: "LogFlusher") -> None:
-        self._store = store
-        self._logs = logs
-        self._accepted_bytes = 0
-        self.done = logs.done
-
-    def begin(self) -> None:
-        """See `Flusher`."""
-        self._accepted_bytes = self._store.accepted_bytes
-        self.accepted()
-        self._logs.begin()
-
-    def accepted(self) -> None:
-        """See `Flusher`."""
-        self._logs.accepted(self._store.sequence)
-
-    def end(self) -> int:
-        """See `Flusher`."""
-        return self._store._synced(self._logs.end, self._accepted_bytes)
-
-    def close(self) -> None:
-        """See `Flusher`."""
-        self._logs.stop()

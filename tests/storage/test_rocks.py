@@ -1,13 +1,16 @@
 """What only the store on disk can meet: other people's folders, another process, stalls and damaged files."""
 
+import gc
 import os
 import random
 import resource
+import select
 import shutil
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -527,3 +530,21 @@ def test_a_store_that_is_closed_under_a_read_says_so(tmp_path: Path) -> None:
         over.set()
         thread.join()
     assert said in ("", "the store is in use by another thread, and cannot be closed")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems sync in a Python thread")
+def test_a_commit_and_its_fsync_run_no_python(tmp_path):
+    events = []
+    with closing(RocksStore(tmp_path)) as store, closing(store.flusher()) as flusher:
+        store.staged[b"key"] = seal(b"key", b"value")
+        gc.collect()  # or a finalizer might run meanwhile
+        sys.setprofile(lambda _frame, event, _argument: events.append(event))
+        try:
+            store.commit()
+            flusher.begin()
+            select.select([flusher.done], [], [], 30)
+            synced = flusher.end()
+        finally:
+            sys.setprofile(None)
+        assert (synced, store.unsynced_bytes, store.get(b"key")) == (1, 0, b"value")
+    assert set(events) == {"c_call", "c_return"}
