@@ -58,8 +58,9 @@ class StateSource:
         try:
             found = yield from of_source(consumer.packed_page)
         except UnavailableError as error:
-            if "unread" in error.details and (yield from of_source(_has_quorums)):
-                hosts = ", ".join(error.details["unread"])
+            unread = error.details.get("unread")
+            if isinstance(unread, list) and (yield from of_source(_has_quorums)):
+                hosts = ", ".join(unread)
                 raise UnreadLogsError(f"the change feed cannot be read without the hosts {hosts}") from error
             if "lost" in error.details:
                 raise StalledError(str(error), {"hosts": error.details["lost"]}) from error
