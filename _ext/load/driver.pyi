@@ -4,6 +4,8 @@ from typing import final
 from dynafast._ext.load.keys import Keys
 from dynafast._ext.load.links import Links
 
+__all__ = ["KIND_NAMES", "Driver", "clock_ns"]
+
 KIND_NAMES: tuple[str, ...]
 
 def clock_ns() -> int: ...

@@ -59,6 +59,8 @@ cdef int64_t CATCH_UP_NS = 500_000_000  # after the end of a load, to send what 
 cdef double NEVER = 1e300
 cdef double RATE_MAX = 1e8
 
+__all__ = ["KIND_NAMES", "Driver", "clock_ns"]
+
 KIND_NAMES = ("read", "update", "insert", "change", "range", "delete", "failed")
 
 

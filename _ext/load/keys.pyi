@@ -1,6 +1,8 @@
 from array import array
 from typing import final
 
+__all__ = ["DISTRIBUTIONS", "Keys"]
+
 DISTRIBUTIONS: dict[str, int]
 
 @final

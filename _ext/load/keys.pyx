@@ -24,6 +24,8 @@ cdef enum:
 
 cdef uint64_t RECORDS_MAX = 100_000_000_000  # leaves numbers for inserts
 
+__all__ = ["DISTRIBUTIONS", "Keys"]
+
 DISTRIBUTIONS = {"uniform": UNIFORM, "zipfian": ZIPFIAN, "latest": LATEST, "sequence": SEQUENCE}
 
 cdef enum:

@@ -111,7 +111,7 @@ class Generator:
             latency = Histogram().merge(*kinds.values())
             done += len(latency) - len(kinds[FAILED])
             failed += len(kinds[FAILED])
-            yield Tick(at_s, done, failed, latency, kinds)
+            yield Tick(at_s, done, failed - self.result.unsent, latency, kinds)
 
     def route(self, routes: Routes) -> None:
         """Give the workers the current routes."""

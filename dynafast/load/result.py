@@ -21,8 +21,8 @@ class Tick:
 
     Attributes:
         at_s: seconds since the end of the warm-up.
-        done, failed: the number of requests since then. In the last tick, *failed* includes the unsent ones.
-        latency: that of the requests that have ended since the tick before.
+        done, failed: the number of requests since then.
+        latency: that of the requests that have ended since the tick before. The last tick includes unsent ones.
         kinds: the same for each kind of request, and for `FAILED`.
     """
 
