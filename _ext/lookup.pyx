@@ -188,7 +188,7 @@ cdef class Lookup:
         return wait
 
     cdef object without_waiting(self, bytes key, int64_t now):
-        """Do as `glance`, while threads have the reads."""
+        """Look a key up in memory alone. Return `on_disk` if a reader thread must fetch it."""
         if key is self.last_deferred:       # a request asks again when it falls back from a shortcut
             self.last_deferred = None
             return self.on_disk

@@ -229,7 +229,7 @@ cdef class HotRecords:
         return guest is not None and guest.epoch == epoch
 
     cdef int arrive(self, bytes key, bytes stored, uint32_t epoch) except -1:
-        """Let `find` return *stored* until `depart`, or until the key is written."""
+        """Keep the result of a background read for the requests that wait for it. A write or `depart` drops it."""
         self.expect(key, epoch)
         (<Guest>self.guests[key]).stored = stored
         return 0

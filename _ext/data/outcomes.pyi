@@ -1,1 +1,1 @@
-# Only compiled code uses this module: see full_disk.pxd.
+# Only compiled code uses this module: see outcomes.pxd.

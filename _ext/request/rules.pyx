@@ -97,7 +97,10 @@ cdef inline Verdict refusal(const Attempt *attempt) noexcept:
 
 
 cdef inline bint is_sure(const Version *version, Record known, Record found, const Attempt *attempt) noexcept:
-    """Rule 5: whether the write has, or is beaten by, a rank above all that were acknowledged before it began."""
+    """Rule 5: whether the write cannot lose to a write that was acknowledged before it began.
+
+    That holds if it outranks all such writes, or if the overwrite that beats it does.
+    """
     if attempt.asked == QUORUM and not has_rival(found, version, heirs=False):
         return True
     return attempt.bound.source == QUORUM and _clears(attempt.bound, version, known)

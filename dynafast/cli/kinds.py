@@ -33,8 +33,8 @@ def mention_other_kinds(client: Client, prefix: bytes, *, atomic: bool, items: b
     """Say what else has a prefix for which a listing with the flags *atomic* and *items* has found nothing."""
     kinds = {
         (False, False): ("there are ordinary keys: use neither --atomic nor --items", prefix),
-        (True, False): ("there are atomic keys: use only --atomic", ATOMIC_PREFIX + prefix),
-        (False, True): ("there are items: use only --items", items_prefix(prefix)),
+        (True, False): ("there are atomic keys: list them with --atomic alone", ATOMIC_PREFIX + prefix),
+        (False, True): ("there are items: list them with --items alone", items_prefix(prefix)),
         (True, True): ("there are atomic items: use --atomic --items", ATOMIC_PREFIX + items_prefix(prefix)),
     }
     del kinds[atomic, items]

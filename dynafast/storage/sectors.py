@@ -87,7 +87,10 @@ class BadSectors:
 
 
 def _is_bad(read: _Read) -> bool:
-    """The disk must respond before and after the failure. Otherwise an outage may have just ended, or just begun."""
+    """Return whether a read fails although its disk works.
+
+    The disk must respond before and after the failure. Otherwise an outage may have just ended, or just begun.
+    """
     return _disk_responds(read) and _fails(read) and _disk_responds(read)
 
 

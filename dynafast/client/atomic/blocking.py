@@ -118,7 +118,7 @@ class Atomic:
     ) -> int:
         """Add *by* to the number that a key has, and return the sum. A key without a value counts as 0.
 
-        Values are decimal numbers of 64 bits. *ttl*: seconds after which the value expires; None: when it would have.
+        Values are decimal numbers of 64 bits. The value expires after *ttl* seconds. Without *ttl*, its expiry stays.
         With *keep_ttl*, *ttl* applies only to a key without a value, as the window of a rate limiter needs.
         """
         return self._run(lambda call: increment(call, key, by, ttl=ttl, keep_ttl=keep_ttl, timeout=timeout))

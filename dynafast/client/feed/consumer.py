@@ -59,7 +59,8 @@ class Phase(Enum):
 class _Deadline:
     """When an iteration fails. Time that the caller spends between two pages does not count.
 
-    With *follow*, each page has *timeout_s*. Otherwise each step towards the end has, however many pages come between.
+    With *follow*, each page must arrive within *timeout_s*. Otherwise the consumer must get closer to the end of the
+    feed within that time, however many pages it reads meanwhile.
     """
 
     timeout_s: float

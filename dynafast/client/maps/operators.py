@@ -9,7 +9,7 @@ _Assigned = TypeVar("_Assigned")  # what ``m[item] = ...`` takes
 
 
 class Operators(Generic[_Name, _Value, _Assigned]):
-    """Makes a blocking map behave like a dict. Each operator calls the map's public methods."""
+    """Gives a blocking map the operators of a dict, except ``len``. Each operator calls the map's public methods."""
 
     def __bool__(self: Any) -> bool:
         return bool(self.count(limit=1))

@@ -109,7 +109,10 @@ def refuse(context: Context, address: Address, old: State, version: int, error: 
 
 
 def lapsed(state: State, now: float) -> State:
-    """Return what is left of a state once its item has expired. One with a stream needs a record for that."""
+    """Return what is left of a state once its item has expired.
+
+    An item with a stream stays as it is, because its expiry must first become a record of that stream.
+    """
     return state if state.pinned or state.outbox else State(receipts=receipts.inherited(state.receipts, now))
 
 

@@ -123,7 +123,7 @@ class Select:
         self._ranges = self._plan()
 
     def _needs_table(self, index: Index) -> bool:
-        """Whether a local index lacks columns. Refuses what else an index lacks."""
+        """Whether columns that a local index lacks must come from the table. Other missing attributes are an error."""
         statement, projected = self._statement, index.attributes
         if projected is None:
             return False
