@@ -74,7 +74,9 @@ def assert_lacking(refused: list[Any]) -> None:
     message, details = refused
     (have,) = (number for name, number in details.items() if name != "needed")
     assert details["needed"] > have, refused
-    if message.startswith(f"{LOST} ("):  # a relay has retried the write, and quotes why that failed
+    if message.startswith(
+        "the write may or may not have been applied: "
+    ):  # a relay has retried the write, and quotes why that failed
         if match := MESSAGE.search(message):
             assert int(match[1]) > int(match[2] or match[3].replace("none", "0")), refused
         else:

@@ -97,6 +97,8 @@ class Pair:
         name, connection = name_of(words), self.ours.connection
         in_multi, replica = connection.in_multi, self.ours.member.node.cluster.replica
         paged = name.endswith(b"SCAN") and b"COUNT" in map(bytes.upper, words)
+        if name == b"SCAN" and words[1:2] != [b"0"] and b"".join(words[1:2]).lstrip(b"+-").isdigit():
+            paged = True  # a cursor that the server has not given out starts anywhere
         if in_multi and (paged or name == b"SPOP"):
             return
         if connection.session.watch is None:
