@@ -158,7 +158,7 @@ WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up w
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
 AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
-FULL_COPY_TRIPS = 100  # between regions, which a mirror may need for a full copy and its sweep
+FULL_COPY_TRIPS = 250  # between regions, which a mirror may need for a full copy and its sweep
 IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
 SOURCES = (failures, operators, clock_faults, sickness, domains)  # importing these modules registers their faults
 
