@@ -1,6 +1,6 @@
 """The load generator's loop: drives many connections of one process, times each request and checks each answer.
 
-There are two kinds of load. Closed: a fixed number of requests is always under way, and each is timed from when it is
+There are two kinds of load. Closed: a fixed number of requests is always in flight, and each is timed from when it is
 sent. Open: requests are due at given times, whether answers come or not, and are timed from when they were due. If no
 connection is free then, the request waits, and the time that it waits counts.
 
@@ -298,7 +298,7 @@ cdef class Driver(Links):
     # ---- the loop
 
     cdef int loop(self, int64_t until, bint sending, bint stopping) except -1:
-        """Run until *until*. *stopping*: return as soon as no request is under way and none will be sent."""
+        """Run until *until*. *stopping*: return as soon as no request is in flight and none will be sent."""
         cdef epoll_event events[EVENTS]
         cdef int64_t now = clock()
         cdef int i, got
@@ -376,7 +376,7 @@ cdef class Driver(Links):
         self.ready_count += 1
 
     cdef void lost(self, int index, int64_t now, const char *why) noexcept:
-        """A connection has ended: the requests under way on it have failed."""
+        """A connection has ended: the requests in flight on it have failed."""
         cdef int i, kept = 0, other
         for i in range(self.ready_count):
             other = self.ready[(self.ready_first + i) % self.slot_count]

@@ -66,10 +66,14 @@ cdef void close_frame(Buffer *out, size_t start) noexcept nogil:
         out.data[start + i] = <uint8_t>(size >> (24 - 8 * i))
 
 
-cdef size_t open_frame(Buffer *out) noexcept nogil:
-    """Leave 4 bytes for the length of a frame; return where the frame begins, which `close_frame` needs."""
-    out.end += 4
-    return out.end - 4
+cdef inline size_t open_request(Buffer *out, int op, int fields, int64_t id) noexcept nogil:
+    """Begin a request's frame, up to its id. Return where the frame begins, which `close_frame` needs."""
+    cdef size_t start = out.end
+    out.end += 4  # for the frame's length
+    head(out, ARRAY, fields)
+    head(out, UINT, op)
+    head(out, UINT, <uint64_t>id + 1)
+    return start
 
 
 cdef int get(Wire *wire, int64_t id, const uint8_t *key, size_t key_size) noexcept nogil:
@@ -86,10 +90,7 @@ cdef int ask(Wire *wire, int op, int fields, int64_t id, const uint8_t *key, siz
     cdef size_t start
     if reserve(out, 40 + key_size + wire.settings.get_tail_size):
         return -1
-    start = open_frame(out)
-    head(out, ARRAY, fields)
-    head(out, UINT, op)
-    head(out, UINT, <uint64_t>id + 1)
+    start = open_request(out, op, fields, id)
     head(out, BYTES, key_size)
     put_bytes(out, key, key_size)
     put_bytes(out, wire.settings.get_tail, wire.settings.get_tail_size)
@@ -113,10 +114,7 @@ cdef int ask_range(Wire *wire, int64_t id, const Range *items) noexcept nogil:
     cdef size_t start, options_size = wire.settings.get_tail_size
     if not options_size or reserve(out, 100 + items.key_size + items.start_size + options_size):
         return -1
-    start = open_frame(out)
-    head(out, ARRAY, 4)
-    head(out, UINT, 45)
-    head(out, UINT, <uint64_t>id + 1)
+    start = open_request(out, 45, 4, id)
     put_string(out, BYTES, items.key, items.key_size)
     head(out, MAP, 2 if options[0] == NULL_ITEM else 2 + (options[0] & 31))
     put_bytes(out, options + 1, options_size - 1)
@@ -136,10 +134,7 @@ cdef int put(Wire *wire, int64_t id, const Put *put) noexcept nogil:
         options, options_size = wire.settings.replace_tail, wire.settings.replace_tail_size
     if reserve(out, 100 + put.key_size + put.value_size + put.context_size + options_size):
         return -1
-    start = open_frame(out)
-    head(out, ARRAY, 7)
-    head(out, UINT, 3)
-    head(out, UINT, <uint64_t>id + 1)
+    start = open_request(out, 3, 7, id)
     put_string(out, BYTES, put.key, put.key_size)
     put_string(out, BYTES, put.value, put.value_size)
     put_string(out, BYTES, put.context, put.context_size)
@@ -162,10 +157,7 @@ cdef int change(Wire *wire, int64_t id, const Put *put, bint is_counter) noexcep
     cdef size_t start
     if reserve(out, 100 + put.key_size + put.value_size + wire.settings.put_tail_size):
         return -1
-    start = open_frame(out)
-    head(out, ARRAY, 7)
-    head(out, UINT, 7)
-    head(out, UINT, <uint64_t>id + 1)
+    start = open_request(out, 7, 7, id)
     put_string(out, BYTES, put.key, put.key_size)
     if put.value is NULL:
         put_string(out, TEXT, b"delete", 6)

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from dynafast.storage.budget import MIB
 from dynafast.storage.descriptors import for_freeing
+from dynafast.storage.locking import sync_directory
 
 STEP_BYTES = MIB
 STEP_S = 0.02
@@ -101,7 +102,7 @@ class FileFreer:
         try:
             status = os.fstat(self._held[name])
             if status.st_nlink == 0 and status.st_size > STEP_BYTES and not self.hurried:
-                _sync_directory(self._directory)  # or a power cut could bring the name back, with half of the file
+                sync_directory(self._directory)  # or a power cut could bring the name back, with half of the file
                 self._deleted.append(_open_alone(self._held[name]))
         except BlockingIOError:
             self._tries[name] = self._tries.get(name, 0) + 1
@@ -127,14 +128,6 @@ def _open_alone(held: int) -> int:
         _close(file)
         raise
     return file
-
-
-def _sync_directory(path: Path) -> None:
-    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        _close(directory)
 
 
 def _close(descriptor: int) -> None:
