@@ -2,9 +2,9 @@
 
 Eight clients write, each one new key after the other. Meanwhile the machine in charge is killed and started again; then
 the one in charge is cut off from the others, though clients still reach it; then all are restarted in turn. Every
-system has its defaults. Every client has a timeout of 1 s per attempt, and a write is retried for 5 s before it counts
-as failed. At the end, every acknowledged write must be there. Needs root and iproute2; bench/peers/README.md says how
-to install the other stores.
+system has its defaults, and Redis with Sentinel also runs tuned, as in ``python -m bench shop``. Every client has a
+timeout of 1 s per attempt, and a write is retried for 5 s before it counts as failed. At the end, every acknowledged
+write must be there. Needs root and iproute2; bench/peers/README.md says how to install the other stores.
 """
 
 import argparse
@@ -157,7 +157,7 @@ def _cut(system: System, machines: Lab, workers: list[Worker], *, seconds: float
 
 def _restart(system: System, machines: Lab, workers: list[Worker]) -> None:
     for machine in machines.machines:
-        machine.stop()
+        system.stop(machine)
         system.start(machine)
         _calm(workers, time.monotonic())
 

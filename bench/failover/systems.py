@@ -9,16 +9,20 @@ from contextlib import closing
 from typing import Any, Protocol
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 from redis.sentinel import Sentinel
 
 from bench.failover.lab import Lab, Machine, wait_for
 from bench.load import LoadError
+from bench.shop import stores as shop
 from dynafast import Client, lww
 from dynafast.testing import COMMAND
 
 TIMEOUT_S = 1.0  # of one attempt, for the client of every system
 REDIS_TIMEOUTS: dict[str, Any] = {"socket_timeout": TIMEOUT_S, "socket_connect_timeout": TIMEOUT_S}
-MASTER = "mymaster"
+WAIT_MS = 800  # for a Redis replica to confirm a write, which must fit into one attempt
+MASTER = shop.MASTER
 
 
 class Store(Protocol):
@@ -32,7 +36,7 @@ class Store(Protocol):
 
 
 class System:
-    """One system with its defaults. *machines*: how many it needs."""
+    """One system and its settings. *machines*: how many it needs."""
 
     name = ""
     machines = 3
@@ -49,6 +53,10 @@ class System:
         """Start a machine, and wait until it is ready."""
         machine.start()
         wait_for(lambda: self.is_ready(machine), machine.name)
+
+    def stop(self, machine: Machine) -> None:
+        """Stop a machine as an operator does for a planned restart."""
+        machine.stop()
 
     def leader(self, lab: Lab) -> Machine:
         """Return a machine that is in charge of some keys."""
@@ -232,6 +240,67 @@ class RedisSentinel(System):
         return RedisStore(self._sentinel(lab).master_for(MASTER, **REDIS_TIMEOUTS))
 
 
+class ConfirmedRedisStore(RedisStore):
+    """redis-py with Sentinel. A write counts only once a replica has confirmed it."""
+
+    def __init__(self, addresses: Sequence[str]) -> None:
+        attempt = REDIS_TIMEOUTS | {"retry": Retry(NoBackoff(), 0)}  # the caller retries, and does not back off
+        self._manager = Sentinel([(address, 26379) for address in addresses], sentinel_kwargs=attempt)
+        super().__init__(self._manager.master_for(MASTER, **attempt))
+
+    def put(self, key: str, number: int) -> None:
+        try:
+            _, replicas = self._client.pipeline(transaction=False).set(key, number).wait(1, WAIT_MS).execute()
+        except redis.RedisError:
+            self._find_primary()
+            raise
+        if not replicas:
+            self._find_primary()
+            raise LoadError("no replica has confirmed the write")
+
+    def _find_primary(self) -> None:
+        """Make the next attempt ask the best informed sentinel. redis-py would stay with one that is cut off."""
+        self._manager.sentinels.sort(key=_config_epoch, reverse=True)
+        self._client.connection_pool.disconnect()
+
+
+def _config_epoch(sentinel: Any) -> int:
+    """Return the number of the last failover that a sentinel knows of, or -1 if it does not respond."""
+    try:
+        return int(sentinel.sentinel_master(MASTER)["config-epoch"])
+    except redis.RedisError:
+        return -1
+
+
+class RedisTuned(RedisSentinel):
+    """The servers of ``python -m bench shop``, which sync each write, need a replica, and fail over after 2 s."""
+
+    name = "Redis, Sentinel, tuned"
+
+    def prepare(self, lab: Lab) -> None:
+        self._servers = shop.RedisSentinel(lab.machines)
+        self._sentinels = self._sentinel(lab).sentinels
+        self._servers.start(zones=())
+        self._servers.wait_until_whole()
+
+    def is_ready(self, machine: Machine) -> bool:
+        return _has_data(machine) and self._servers.is_whole()
+
+    def stop(self, machine: Machine) -> None:
+        self._servers.wait_until_whole()  # a primary that was cut off must become a replica first
+        wait_for(self._sentinels_see_replicas, "the sentinels")
+        self._servers.prepare_stop(machine)
+        machine.stop()
+
+    def _sentinels_see_replicas(self) -> bool:
+        """Return whether all sentinels know the replicas' present role. They ask for it only every ten seconds."""
+        replicas = [replica for sentinel in self._sentinels for replica in sentinel.sentinel_slaves(MASTER)]
+        return all(one["role-reported"] == "slave" and one["master-link-status"] == "ok" for one in replicas)
+
+    def store(self, lab: Lab) -> Store:
+        return ConfirmedRedisStore([machine.address for machine in lab.machines])
+
+
 class DynafastRedis(Dynafast):
     """dynafast, with the same client as `RedisSentinel`."""
 
@@ -324,4 +393,12 @@ class Etcd(System):
         return EtcdStore([machine.address for machine in lab.machines])
 
 
-SYSTEMS: tuple[System, ...] = (Dynafast(), DynafastAtomic(), DynafastRedis(), RedisCluster(), RedisSentinel(), Etcd())
+SYSTEMS: tuple[System, ...] = (
+    Dynafast(),
+    DynafastAtomic(),
+    DynafastRedis(),
+    RedisCluster(),
+    RedisSentinel(),
+    RedisTuned(),
+    Etcd(),
+)

@@ -133,13 +133,14 @@ class RedisSentinel(Store):
         """Move the primary elsewhere. Its writes are paused meanwhile, so that none is lost."""
         sentinel = _connect(next(other for other in reversed(self.machines) if other is not machine), 26379)
 
-        def has_moved() -> bool:
-            return bool(sentinel.sentinel_get_master_addr_by_name(MASTER)[0] != machine.address)
-
-        if not has_moved():
+        def move() -> bool:
+            if sentinel.sentinel_get_master_addr_by_name(MASTER)[0] != machine.address:
+                return True
             _connect(machine, 6379).client_pause(10_000, all=False)
-            wait_for(lambda: sentinel.sentinel_failover(MASTER), "a replica to promote")
-            wait_for(has_moved, "the new primary")
+            sentinel.sentinel_failover(MASTER)  # is refused while one runs, and starts again if that was aborted
+            return False
+
+        wait_for(move, "the new primary")
 
 
 class RedisAlone(RedisSentinel):

@@ -1,14 +1,17 @@
 """What a client of ``python -m bench failover`` counts. The systems themselves need root, and minutes."""
 
 import threading
+from unittest.mock import Mock
 
 import pytest
+import redis
 
-from bench.failover import command
+from bench.failover import command, systems
 from bench.failover.command import Worker, losses, tables
 from bench.failover.lab import Lab
-from bench.failover.systems import System
+from bench.failover.systems import ConfirmedRedisStore, System
 from bench.load import LoadError
+from bench.shop import stores
 
 
 class Forgetful:
@@ -85,3 +88,29 @@ def test_the_table_has_a_row_for_each_system() -> None:
     names = ("killed: failed", "killed: pause s", "cut off: failed", "cut off: pause s", "restarts: failed")
     row: dict[str, object] = {"system": "one", "restarts: pause s": 0.5, "acknowledged": 9, "writes lost": 0}
     assert "| one " in tables([row | dict.fromkeys(names, 1)])
+
+
+@pytest.mark.parametrize("outcome", [[True, 0], redis.ConnectionError()])
+def test_the_tuned_redis_client_needs_a_replica_and_follows_the_latest_failover(monkeypatch, outcome):
+    views = (redis.ConnectionError(), {"config-epoch": 1}, {"config-epoch": 2})
+    dead, cut_off, informed = (Mock(sentinel_master=Mock(side_effect=[view])) for view in views)
+    manager = Mock(sentinels=[dead, cut_off, informed])
+    monkeypatch.setattr(systems, "Sentinel", Mock(return_value=manager))
+    primary = manager.master_for()
+    primary.pipeline().set().wait().execute.side_effect = [outcome, [True, 1]]
+    store = ConfirmedRedisStore([])
+    with pytest.raises((LoadError, redis.ConnectionError)):
+        store.put("key", 1)
+    store.put("key", 1)
+    assert manager.sentinels == [informed, cut_off, dead]
+    primary.connection_pool.disconnect.assert_called_once()
+
+
+def test_a_planned_failover_is_requested_again_if_sentinel_aborts_it(monkeypatch):
+    server = Mock()
+    server.sentinel_get_master_addr_by_name.side_effect = [(address, 6379) for address in "aaab"]
+    server.sentinel_failover.side_effect = [True, redis.ResponseError("INPROG"), True]
+    monkeypatch.setattr(stores, "_connect", Mock(return_value=server))
+    machines = [Mock(address=address) for address in "abc"]
+    stores.RedisSentinel(machines).prepare_stop(machines[0])
+    assert server.sentinel_failover.call_count == 3
