@@ -41,6 +41,26 @@ def curves(path: Path, lines: Lines, *, x: str, y: str, title: str, log_x: bool 
     _finish(path, axes, x=x, y=y, title=title)
 
 
+def timeline(
+    path: Path, lines: Lines, *, end_s: float, events: Sequence[tuple[float, str]], limit_ms: float, title: str
+) -> None:
+    """Draw latencies over time, with the events and the limit of an SLA. Each point holds until the next one."""
+    _, axes = pyplot.subplots(figsize=(8, 3))
+    for label, points in lines.items():
+        axes.stairs([ms for _, ms in points], [*(at_s for at_s, _ in points), end_s], baseline=None, label=label)
+    axes.axhline(limit_ms, color="tab:red", linestyle="--", linewidth=1, label=f"SLA: {limit_ms:g} ms")
+    for at_s, label in events:
+        axes.axvline(at_s, color="black", linestyle=":", linewidth=1)
+        axes.text(at_s + end_s / 200, 0.96, label, transform=axes.get_xaxis_transform(), verticalalignment="top")
+    axes.set_yscale("log")
+    axes.yaxis.set_major_formatter("{x:g}")
+    axes.set_xlim(0, end_s)
+    lowest, highest = axes.get_ylim()
+    axes.set_ylim(min(lowest, 1), 2.5 * max(highest, limit_ms))  # leaves space for the labels of the events
+    axes.legend(loc="upper left", bbox_to_anchor=(1, 1), frameon=False)
+    _finish(path, axes, x="seconds", y="ms", title=title)
+
+
 def percentiles(path: Path, histograms: Mapping[str, Histogram], *, title: str) -> None:
     """Draw latency by percentile, as is usual for HdrHistogram: a step to the right is a ten times rarer latency."""
     _, axes = pyplot.subplots()
@@ -82,7 +102,7 @@ def _finish(path: Path, axes: Axes, *, x: str, y: str, title: str) -> None:
     axes.set_xlabel(x)
     axes.set_ylabel(y)
     axes.set_title(title)
-    if axes.get_legend_handles_labels()[1]:
+    if axes.get_legend() is None and axes.get_legend_handles_labels()[1]:
         axes.legend()
     path.parent.mkdir(parents=True, exist_ok=True)
     axes.figure.savefig(path, format="svg", bbox_inches="tight", metadata={"Date": None})

@@ -2,6 +2,7 @@
 
 Five nodes get 500 requests per second from dynafast's own client. Each request is timed from the moment at which it was
 due. Meanwhile a node is killed and started again, and a sixth node joins. A request has failed if the client gives up.
+The results have the latency over time, which ``python -m bench report`` plots.
 
 Then one of three nodes is dead, starved of CPU, losing packets or out of disk space, and last all are overloaded.
 The parts "lossy" and "disk-full" need root, iproute2 and nftables.
@@ -18,8 +19,8 @@ import trio
 
 from bench.load import LoadError
 from bench.output import save
-from bench.sla import sick
-from bench.sla.load import LIMIT_MS, WARMUP_S, failures, fill, get_or_put
+from bench.sla import results, sick
+from bench.sla.load import LIMIT_MS, WARMUP_S, fill, get_or_put
 from dynafast import AsyncClient, lww
 from dynafast.load.sla import Sla
 from dynafast.testing import Cluster, LoadResult, run_load_async
@@ -67,7 +68,7 @@ def run(arguments: list[str]) -> int:
         result = measure(seconds, rate=options.rate)
         text = f"{result}\n\n{PROMISE.judge(result.latency, result.failed).text}"
         print(text, flush=True)
-        found.update(failures(result), events=result.events, latency=result.latency.json(), text=text)
+        found.update(results.summarize(result), rate=options.rate, text=text)
         if not is_kept(result):
             missed.append(f"the promise of {LIMIT_MS:.0f} ms was broken")
     if conditions := [part for part in parts if part != CHANGES]:

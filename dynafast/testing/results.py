@@ -9,6 +9,7 @@ from dynafast.load.sla import Sla, ms_text
 from dynafast.wording import count_text
 
 PERIODS_MAX = 12  # rows of the table
+SLICES_PER_PERIOD = 5  # a plot needs more points than the table has rows
 MESSAGE_MAX = 200
 
 
@@ -31,7 +32,8 @@ class LoadResult:
         self.latency = Histogram()  # of the calls that succeeded
         self._rate = rate
         self._period_calls = ceil(rate * ceil(requests / rate / PERIODS_MAX))
-        self._periods = [Histogram() for _ in range(0, requests, self._period_calls)]
+        self._period_count = ceil(requests / self._period_calls)
+        self._slices = [Histogram() for _ in range(self._period_count * SLICES_PER_PERIOD)]
 
     @property
     def failed(self) -> int:
@@ -71,17 +73,27 @@ class LoadResult:
 
     def _rows(self) -> Iterator[tuple[object, ...]]:
         yield "due from", "calls", "failed", "p50 ms", "p99 ms", "max ms", "events" if self.events else ""
-        period_s, last = self._period_calls / self._rate, len(self._periods) - 1
-        for index, latency in enumerate(self._periods):
+        period_s, last = self._period_calls / self._rate, self._period_count - 1
+        for index in range(self._period_count):
+            latency = Histogram().merge(*self._slices[index * SLICES_PER_PERIOD : (index + 1) * SLICES_PER_PERIOD])
             calls = min(self._period_calls, self.requests - index * self._period_calls)
             events = [f"{name} at {at_s:.1f} s" for at_s, name in self.events if min(at_s // period_s, last) == index]
             yield f"{index * period_s:.0f} s", *_cells(calls, latency), ", ".join(events)
         yield "all", *_cells(self.requests, self.latency), ""
 
+    def _timeline(self) -> Iterator[tuple[float, int, Histogram]]:
+        """Yield for each slice when its first call was due, how many were due, and the latencies of the successes."""
+        first = 0
+        for number, latency in enumerate(self._slices, 1):
+            end = min(ceil(number * self._period_calls / SLICES_PER_PERIOD), self.requests)
+            if end > first:
+                yield first / self._rate, end - first, latency
+            first = end
+
     def _add(self, index: int, took_s: float, error: Exception | None) -> None:
         """Count the call with this index, from 0."""
         if error is None:
-            for histogram in (self.latency, self._periods[index // self._period_calls]):
+            for histogram in (self.latency, self._slices[index * SLICES_PER_PERIOD // self._period_calls]):
                 histogram.add([(round(took_s * 1e9), 1)])
         else:
             self.errors[type(error).__name__] += 1
