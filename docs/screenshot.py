@@ -1,4 +1,4 @@
-"""Takes the README's screenshot: `make screenshot`. A real cluster, under load, with one node killed.
+"""Takes the dashboard's screenshot: `make screenshot`. A real cluster, under load, with one node killed.
 
 Needs Chromium.
 """

@@ -1,27 +1,35 @@
-"""The README's two tables. Both compare stores that give the same guarantee, and round to what the noise allows."""
+"""The README's figures: tail latency, pauses and rates. Counts are exact, and rates are rounded for their noise."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from bench.failover import systems as failover
+from bench.machine import hardware
 from bench.output import table
 from bench.peers import command as peers
 from bench.peers import systems
 from bench.peers.targets import Sample
-from bench.shop import results as shop
-from bench.shop.outages import OUTAGES
-from bench.shop.stores import Dynafast, RedisSentinel
+from bench.sla import results as sla
+from bench.sla.command import NODES, RATE
+from bench.sla.load import KEYS, LIMIT_MS
+from bench.storage.maintenance import LIGHT_RATE
 
 Found = Mapping[str, Any]  # the content of a results file
 
-FAULTS = ("killed", "frozen", "restart", "starved", "two-of-three")  # by their names in `OUTAGES`
+SOURCES = ("sla", "maintenance", "sustained", "failover", "peers")
+# The name of a system in the failover benchmark -> its title. Each of these syncs and replicates every write.
+FAILING_OVER = {
+    failover.Dynafast.name: "dynafast, ordinary keys",
+    failover.Etcd.name: "etcd, defaults",
+    failover.RedisTuned.name: "Redis Sentinel, tuned to 2 s",
+}
 # What is measured, dynafast, the other store, and the load. Every system here syncs each write.
 COMPARED = (
-    ("one node, SET", systems.ONE, systems.KVROCKS, "SET"),
-    ("one node, SET", systems.ONE, systems.VALKEY, "SET"),
-    ("one node, pipelined SET", systems.ONE, systems.VALKEY, "SET, pipeline 16"),
-    ("three nodes, linearizable put", systems.ATOMIC, systems.ETCD, "put"),
-    ("three nodes, linearizable get", systems.ATOMIC, systems.ETCD, "get"),
+    ("3 nodes, ordinary put", systems.THREE, systems.ETCD, "put"),
+    ("3 nodes, ordinary get", systems.THREE, systems.ETCD, "get"),
+    ("3 nodes, atomic put", systems.ATOMIC, systems.ETCD, "put"),
+    ("1 node, Redis SET", systems.ONE, systems.VALKEY, "SET"),
 )
 
 
@@ -30,33 +38,46 @@ def rounded(number: float, digits: int) -> str:
     return f"{float(f'{number:.{digits}g}'):,.0f}"
 
 
-def _counted(count: int, name: str) -> str:
-    return f"{rounded(count, 1)} {name.removesuffix('s') if count == 1 else name}"
+def _latency_row(title: str, rate: float, failed: int, tail_ms: float) -> list[object]:
+    verdict = ", missed" if failed or tail_ms > LIMIT_MS else ""
+    return [title, round(rate), failed, f"{tail_ms:,.0f} ms{verdict}"]
 
 
-def _pages(row: shop.Row) -> str:
-    counts = [_counted(row[name], name) for name in ("failed", "slow", "stale", *shop.HARM) if row[name]]
-    return ", ".join(counts) or "none"
+def _latency_rows(results: Mapping[str, Found]) -> Iterator[list[object]]:
+    if "latency" in (found := results.get("sla", {})):
+        _, failed = sla.counts(found)
+        title = f"{NODES} nodes, {KEYS:,} keys: kill, restart, join"
+        yield _latency_row(title, found.get("rate", RATE), failed, found["latency"]["p99.9_ms"])
+    for size in results.get("maintenance", {}).get("sizes", ()):
+        if replace := size.get("replace"):
+            title = f"3 nodes, {size['records']:,} keys: node replaced"
+            yield _latency_row(title, LIGHT_RATE, replace["failed"], replace["p99.9_ms"])
+    if found := results.get("sustained", {}):
+        load = min(found["loads"], key=lambda load: load["offered"])  # the other one may be an overload
+        title = f"3 nodes, {found['records']:,} keys: read from disk"
+        yield _latency_row(title, load["offered"], load["all"]["failed"], load["all"]["p99.9_ms"])
 
 
-def availability(found: Found) -> str:
-    """Return the table of the shop's pages, with its explanation."""
-    rows = {(row["fault"], row["store"]): row for row in found["rows"]}
-    titles = {outage.name: outage.title for outage in OUTAGES}
-    stores = (Dynafast.name, RedisSentinel.name)
-    lines = [
-        [title, *(_pages(rows[title, store]) for store in stores)]
-        for title in map(titles.__getitem__, FAULTS)
-        if all((title, store) in rows for store in stores)
-    ]
+def latency(results: Mapping[str, Found]) -> Iterator[str]:
+    """Yield the paragraphs about tail latency."""
+    if rows := list(_latency_rows(results)):
+        yield f"Dynamo's target is that 99.9 % of requests take at most {LIMIT_MS:.0f} ms."
+        yield table(["gets and puts", "per second", "failed", "p99.9"], rows)
+    if "timeline" in results.get("sla", {}):
+        yield f"![{sla.PLOT_TITLE}](bench/results/{sla.PLOT})"
+
+
+def pauses(found: Found) -> str:
+    """Return the table of pauses and lost writes, with its explanation."""
+    rows = {row["system"]: row for row in found["rows"]}
+    lines = []
+    for name, title in FAILING_OVER.items():
+        if row := rows.get(name):
+            seconds = [f"{row[f'{phase}: pause s']:.2f} s" for phase in ("killed", "cut off")]
+            lines.append([title, *seconds, f"{row['writes lost']:,} of {row['acknowledged']:,}"])
     return (
-        f"A [Django shop](docs/reference/benchmarks.md#a-web-shop) serves {found['visitors']} visitors through a fault "
-        f"of {found['fault_s']:g} s. Both stores sync each write on two machines. Redis runs with Sentinel, tuned to "
-        "fail over after 2 s. The faults always hit its primary, which is its worst case. The table counts the pages "
-        f"that failed or took over {shop.SLOW_S:g} s in one run, rounded to one digit.\n\n"
-        f"{table(['machines', 'dynafast', 'Redis'], lines)}\n\n"
-        "One machine of three is too few for either store. dynafast refuses at once, so its visitors try more pages. "
-        "With `degrade=True`, it serves from that machine."
+        "Next, one of three machines fails under writes. In the other stores it is the leader, their worst case.\n\n"
+        f"{table(['longest pause', 'killed', 'cut off', 'writes lost'], lines)}"
     )
 
 
@@ -78,9 +99,20 @@ def speed(found: Found) -> str:
             lines.append([title, _rate(ran[0]), f"{other}: {_rate(ran[1])}"])
             busy = [(peers.middle(rounds, "client_cores") or 0) >= peers.BUSY for rounds in ran]
             limited |= {name for name, is_busy in zip(names, busy, strict=True) if is_busy}
-    notes = [f"Each store has {found['keys']:,} keys and syncs every write. A range spans the rounds of one run."]
+    notes = [f"Each store has {found['keys']:,} keys and syncs every write. Ranges span the rounds of a run."]
+    notes.append("etcd is linearizable, and ordinary keys are not.")
     if limited:
-        notes.append(f"The benchmark's client may have been the bottleneck for {' and '.join(sorted(limited))}.")
+        notes.append(f"The client may have limited {' and '.join(sorted(limited))}.")
     if len(lines) < len(COMPARED):
         notes.append(f"{len(COMPARED) - len(lines)} of {len(COMPARED)} comparisons have no result.")
     return f"{' '.join(notes)}\n\n{table(['requests per second', 'dynafast', 'other store'], lines)}"
+
+
+def paragraphs(results: Mapping[str, Found]) -> list[str]:
+    """Return the README's section, given the results of those `SOURCES` that were measured."""
+    parts = list(latency(results))
+    parts += [render(results[name]) for name, render in (("failover", pauses), ("peers", speed)) if name in results]
+    if parts:
+        machines = dict.fromkeys(hardware(found["machine"]) for found in results.values())
+        parts.append(f"All servers and clients shared one machine: {' or '.join(machines)}.")
+    return parts

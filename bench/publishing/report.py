@@ -1,27 +1,27 @@
 """``python -m bench report``: writes the figures of the README and the manual from the files in bench/results.
 
 Benchmarks write those files with the option --json. The text for NAME.json, or for several NAME-*.json, goes between
-the lines ``<!-- bench: NAME -->`` and ``<!-- end -->`` of a page, with the command, commit and machine. A section
-without results says so: a page never keeps a figure that no file has.
+the lines ``<!-- bench: NAME -->`` and ``<!-- end -->`` of a page, with the missed targets, command, commit and machine.
+A section without results says so: a page never keeps a figure that no file has.
 """
 
 import argparse
 import json
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
 from bench.failover import command as failover
-from bench.machine import hardware, sentence
+from bench.machine import sentence
 from bench.output import table
 from bench.paper import command as paper
 from bench.peers import command as peers
-from bench.publishing import headline
+from bench.publishing import headline, targets
 from bench.shop import results as shop
-from bench.sla import sick
+from bench.sla import results as sla
 
 ROOT = Path(__file__).parents[2]
 RESULTS = ROOT / "bench" / "results"
@@ -39,10 +39,10 @@ Found = Mapping[str, Any]  # the content of a results file
 
 def _sustained(found: Found) -> str:
     fields = ("failed", "p50_ms", "p99_ms", "p99.9_ms", "max_ms")
-    rows = [
-        [one["load"], one["offered"], *(one["all"][name] for name in fields), one["unsent"], one["stalls"]]
-        for one in found["loads"]
-    ]
+    rows = []
+    for one in found["loads"]:
+        title = f"{one['load']} (overload)" if one["offered"] > found["capacity"] else one["load"]
+        rows.append([title, one["offered"], *(one["all"][name] for name in fields), one["unsent"], one["stalls"]])
     head = ["load", "requests/s", "failed", "p50 ms", "p99", "p99.9", "max", "unsent", "write stalls"]
     return (
         f"{table(head, rows)}\n\n{found['records']:,} records, {found['disk_mb']:,.0f} MB on disk per node; "
@@ -50,18 +50,6 @@ def _sustained(found: Found) -> str:
         f"Capacity: {found['capacity']:,.0f} requests/s, at {found['capacity_us']:,.0f} µs of CPU time each on all "
         f"nodes together. Peak memory of a node: {found['peak_mb']:,.0f} MB."
     )
-
-
-def _sla(found: Found) -> str:
-    tables = []
-    if latency := found.get("latency"):
-        failed = found.get("failed", len(found["failures"]))
-        requests = latency["count"] + found.get("failed", 0)  # files without "failed" have all requests in "count"
-        row = [requests, failed, *(latency[f"{name}_ms"] for name in ("p50", "p99", "p99.9", "max"))]
-        tables.append(table(["requests", "failed", "p50 ms", "p99", "p99.9", "max"], [row]))
-    if "sick" in found:
-        tables += [sick.LEGEND, sick.as_table(found["sick"])]
-    return "\n\n".join(tables)
 
 
 def _paper(found: Found) -> str:
@@ -86,7 +74,7 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
     "sustained": _sustained,
     "shop": lambda found: shop.details(found["rows"]),
     "failover": lambda found: failover.tables(found["rows"]),
-    "sla": _sla,
+    "sla": sla.tables,
     "client": lambda found: table(["call", "dynafast µs", "redis-py µs", "ratio"], [row[:4] for row in found["rows"]]),
     "feed": lambda found: table(["figure", "measured"], [row[:2] for row in found["rows"]]),
     "paper": _paper,
@@ -99,26 +87,25 @@ def _read(name: str, results: Path) -> list[Found]:
     return sorted(found, key=lambda one: [list(paper.EXPERIMENTS).index(name) for name in one.get("experiments", ())])
 
 
-def _headline(results: Path) -> Iterator[str]:
-    """Yield the paragraphs of the README's figures."""
-    for name, render in (("shop", headline.availability), ("peers", headline.speed)):
-        if files := _read(name, results):  # further files have rows that were measured apart
-            found = {**files[0], "rows": [row for one in files for row in one.get("rows", ())]}
-            yield render(found)
-            yield f"Commit {found['machine']['commit']} on {hardware(found['machine'])}, for all servers and clients."
-
-
 def _paragraphs(name: str, results: Path) -> Sequence[str]:
     if name == "headline":
-        return list(_headline(results))
-    return [
-        paragraph
-        for found in _read(name, results)
-        for paragraph in (
-            RENDERERS.get(found["benchmark"], itemgetter("text"))(found),
-            f"`{found['command']}`<br>{sentence(found['machine'])}.",
-        )
-    ]
+        return headline.paragraphs({one: files[0] for one in headline.SOURCES if (files := _read(one, results))})
+    paragraphs = []
+    for found in _read(name, results):
+        paragraphs.append(RENDERERS.get(found["benchmark"], itemgetter("text"))(found))
+        if missed := targets.missed(found):
+            paragraphs += ["**Missed targets:**", "\n".join(f"- {line}." for line in missed)]
+        paragraphs.append(f"`{found['command']}`<br>{sentence(found['machine'])}.")
+    return paragraphs
+
+
+def draw(results: Path) -> None:
+    """Write the plots beside the files of results."""
+    for found in _read("paper", results):
+        paper.plots(results, "paper", found["experiments"])
+    for found in _read("sla", results):
+        if "timeline" in found:
+            sla.draw(results, found)
 
 
 def fill_in(text: str, results: Path) -> tuple[str, list[str]]:
@@ -144,6 +131,5 @@ def run(arguments: Sequence[str]) -> int:
         page.write_text(text, encoding="utf-8")
         for name in missing:
             print(f"{page.relative_to(ROOT)}: no results for {name}", file=sys.stderr)
-    for found in _read("paper", RESULTS):
-        paper.plots(RESULTS, "paper", found["experiments"])
+    draw(RESULTS)
     return 0

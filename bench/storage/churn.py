@@ -246,13 +246,13 @@ def run(arguments: list[str]) -> int:
         paragraphs.append("These runs ended before any garbage was due, so they do not show what a store sustains.")
     text = "\n\n".join([*paragraphs, *problems])
     print(text)
-    save(options.json, "churn", arguments, text=text)
     missed = [f"{STORES[name]}, {load}: no rate held" for (name, load), held in rates.items() if held is None]
     missed += [
         f"{STORES[name]}: the mass expiry left garbage, failed requests, or added over {P99_SLACK_MS} ms to the p99"
         for name, found in expiries.items()
         if found.failed or found.collected_s is None or found.during_ms > found.before_ms + P99_SLACK_MS
     ]
+    save(options.json, "churn", arguments, text=text, missed=missed)
     for line in missed:
         print(f"missed: {line}", file=sys.stderr)
     return 2 if problems else 1 if missed else 0

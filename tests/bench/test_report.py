@@ -11,6 +11,8 @@ from bench.machine import describe
 from bench.peers.systems import KVROCKS, ONE, VALKEY
 from bench.publishing import report
 from bench.shop import results as shop
+from bench.sla import results as sla
+from dynafast.testing import LoadResult
 
 LATENCY = {"failed": 3, "p50_ms": 1.0, "p99_ms": 20.0, "p99.9_ms": 41.0, "max_ms": 90.0}
 SAMPLE = {"rate": 1000.0, "server_us": 20.0, "per_cpu_s": 50_000.0, "client_cores": 0.2}
@@ -34,13 +36,15 @@ RESULTS: dict[str, dict[str, object]] = {
         "capacity": 9000.0,
         "capacity_us": 200.0,
         "fill": {"errors": {"timeout": 7}},
-        "loads": [{"load": "fixed rate", "offered": 2000.0, "all": LATENCY, "unsent": 0, "stalls": 0}],
+        "loads": [{"load": "fixed rate", "offered": 2000.0, "all": LATENCY, "unsent": 0, "stalls": 0, "met": False}],
     },
     "failover": {
         "cut_s": 45.0,
         "rows": [
             {"system": "Redis Cluster", "acknowledged": 9000, "writes lost": 1200}
-            | {"killed: pause s": 20.0, "cut off: pause s": 34.4}
+            | {"killed: pause s": 20.0, "cut off: pause s": 34.4},
+            {"system": "Redis, Sentinel, tuned", "acknowledged": 8765, "writes lost": 12}
+            | {"killed: pause s": 2.5, "cut off: pause s": 3.25},
         ],
     },
     "shop": {
@@ -50,14 +54,22 @@ RESULTS: dict[str, dict[str, object]] = {
             dict.fromkeys(shop.HEAD, 0) | {"fault": "one of three killed", "pages": 2000} | row
             for row in (
                 {"store": "dynafast", "failed": 48, "lost logins": 3, "wrong carts": 1},
-                {"store": "dynafast, `degrade`"},  # the README compares the stores without such options
+                {"store": "dynafast, `degrade`"},
                 {"store": "Redis"},
             )
         ],
     },
-    "maintenance": {"text": "| replace | 12 s |"},
+    "maintenance": {
+        "text": "| replace | 12 s |",
+        "targets": {"agree in 15 s": False, "read little": True},
+        "sizes": [{"records": 1000, "replace": {"failed": 0, "p99.9_ms": 301.0}}],
+    },
+    "churn": {"text": "", "missed": ["no rate held"]},
+    "feed": {"rows": [["delay", 120.0, "at most 100", "missed"], ["memory", 9.0, "at most 150", "met"]]},
+    "redis-import": {"text": "", "ratio": 0.4},
+    "dynamodb-files": {"text": "", "steps": {"export": {"memory_mb": 900}, "import": {"memory_mb": 9}}},
     "sla": {"failures": ["timeout", "timeout"], "latency": Histogram([(4_000_000, 77)]).json()},
-    "client": {"rows": [["get", 50.0, 100.0, 0.5, 0.6]]},
+    "client": {"rows": [["get", 50.0, 100.0, 0.5, 0.6], ["put", 70.0, 100.0, 0.7, 0.6]]},
 }
 
 
@@ -83,12 +95,56 @@ def filled(section: str, directory: Path, *names: str) -> tuple[str, list[str]]:
         ("client", "| get | 50.0 | 100 | 0.50 |\n"),
     ],
 )
-def test_a_section_has_its_figures_with_their_origin_and_no_targets(tmp_path: Path, name: str, shown: str) -> None:
+def test_a_section_has_its_figures_with_their_origin(tmp_path: Path, name: str, shown: str) -> None:
     text, missing = filled(name, tmp_path, name)
     assert missing == []
     assert shown in text
     assert f"`python -m bench {name}`<br>Commit {describe()['commit']} on " in text
-    assert "target" not in text
+
+
+@pytest.mark.parametrize(
+    ("name", "missed"),
+    [
+        ("peers", []),
+        ("failover", []),
+        ("sustained", ["with 3 failed"]),
+        ("shop", ["48 failed", "3 lost logins", "1 wrong cart"]),
+        ("maintenance", ["agree in 15 s"]),
+        ("churn", ["no rate held"]),
+        ("sla", ["2 failed"]),
+        ("client", ["put: the ratio is 0.70; the target is at most 0.6"]),
+        ("feed", ["delay: 120.00; the target is at most 100"]),
+        ("redis-import", ["0.40"]),
+        ("dynamodb-files", ["export: 900 MB"]),
+    ],
+)
+def test_a_section_lists_the_targets_that_were_missed(tmp_path: Path, name: str, missed: list[str]) -> None:
+    text, _ = filled(name, tmp_path, name)
+    assert ("Missed targets" in text) == bool(missed)
+    for part, line in zip(missed, re.findall(r"^- .*", text, re.M), strict=True):
+        assert part in line
+
+
+def test_a_rate_above_the_capacity_is_called_overload() -> None:
+    assert "fixed rate (overload)" in report.RENDERERS["sustained"](RESULTS["sustained"] | {"capacity": 1999.0})
+
+
+def test_latency_over_time_is_plotted_if_the_results_have_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "sla.svg" not in filled("headline", tmp_path, "sla")[0]
+    result = LoadResult(rate=10, requests=595)
+    result.events += [(10.0, "n2.kill"), (20.0, "n2.start"), (30.0, "add_node")]
+    for index in range(result.requests):
+        result._add(index, 0.2 if index == 309 else 0.002, OSError() if 100 <= index < 111 else None)
+    found = sla.summarize(result)
+    assert {one["from_s"]: one["failed"] for one in found["timeline"] if one["failed"]} == {10: 10, 11: 1}
+    assert [one["from_s"] for one in found["timeline"] if one.get("max_ms", 0) > 100] == [30]
+
+    monkeypatch.setitem(RESULTS, "sla", found | {"rate": 10, "limit_ms": 300})
+    assert "](bench/results/sla.svg)" in filled("headline", tmp_path, "sla")[0]
+    assert "](../../bench/results/sla.svg)" in filled("sla", tmp_path)[0]
+    report.draw(tmp_path)
+    picture = (tmp_path / "sla.svg").read_text(encoding="utf-8")
+    assert all(label in picture for label in ("11 of 595 requests failed", *sla.EVENTS.values()))
 
 
 @pytest.mark.parametrize("name", ["peers", "headline"])
@@ -98,15 +154,17 @@ def test_a_section_without_results_says_so(tmp_path: Path, name: str) -> None:
     assert report.UNMEASURED in text
 
 
-def test_the_headline_shows_rounded_ranges_losses_and_harm(tmp_path: Path) -> None:
-    text, _ = filled("headline", tmp_path, "peers")
-    assert re.findall(r"^\| one node.*", text, re.M) == [
-        "| one node, SET | 1,000 to 3,000 | Kvrocks: 2,000 |",
-        "| one node, SET | 1,000 to 3,000 | Valkey 9.1: 5,000 |",
+def test_the_headline_has_latency_then_pauses_then_rates_with_exact_counts(tmp_path: Path) -> None:
+    text, _ = filled("headline", tmp_path, "peers", "failover", "sla", "maintenance", "sustained")
+    assert re.findall(r"^\| (?:\d|Redis).*", text, re.M) == [
+        "| 5 nodes, 2,000 keys: kill, restart, join | 500 | 2 | 4 ms, missed |",
+        "| 3 nodes, 1,000 keys: node replaced | 500 | 0 | 301 ms, missed |",
+        "| 3 nodes, 5,000 keys: read from disk | 2,000 | 3 | 41 ms, missed |",
+        "| Redis Sentinel, tuned to 2 s | 2.50 s | 3.25 s | 12 of 8,765 |",
+        "| 1 node, Redis SET | 1,000 to 3,000 | Valkey 9.1: 5,000 |",
     ]
-    assert "may have been the bottleneck for Valkey. 3 of 5 comparisons have no result." in text
-    text, _ = filled("headline", tmp_path, "shop")
-    assert "| one of three killed | 50 failed, 3 lost logins, 1 wrong cart | none |" in text
+    assert "may have limited Valkey. 3 of 4 comparisons have no result." in text
+    assert text.count(" cores, ") == 1
 
 
 @pytest.mark.parametrize("page", report.PAGES, ids=lambda page: page.name)

@@ -49,8 +49,8 @@ def test_the_tutorial_keeps_a_shop_through_a_crash_a_partition_and_a_mistake(tmp
     assert not (tmp_path / "shop").exists()
 
 
-def test_the_readme_works_from_python_redis_cli_and_boto3(tmp_path: Path) -> None:
-    here = {f"127.0.0.1:{port}": free_address() for port in (7411, 6379, 8000)}
+def test_the_readme_works_from_python_and_redis_cli(tmp_path: Path) -> None:
+    here = {f"127.0.0.1:{port}": free_address() for port in (7411, 6379)}
     here["dynafast serve"] = f"dynafast serve --listen {here['127.0.0.1:7411']}"
     here["redis-cli"] = f"redis-cli -u redis://{here['127.0.0.1:6379']}"
     with Typist(tmp_path, here) as reader:
