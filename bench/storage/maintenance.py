@@ -155,20 +155,36 @@ def _delete(lab: Lab) -> Found:
     return {**used, "seconds": lab.delete_s, "by_data": used["written_mb"] * 1e6 / (lab.records * RECORD_SIZE)}
 
 
+def write_without_hints(cluster: Cluster, keys: Sequence[bytes]) -> tuple[Node, Node]:
+    """Kill the last node, write items of one key, and kill the node with their hints. Return that one and the survivor.
+
+    The hints are at the coordinator, which the client chooses by the ring, whatever address it was given.
+    """
+    *others, last = cluster.nodes
+    last.kill()
+    with cluster.client(timeout=30) as client:
+        for key in keys:
+            client.put(key, b"v")
+
+        def hints(node: Node) -> int:
+            return sum(row["count"] for row in client.status(at=node.address)["hints"])
+
+        survivor, coordinator = sorted(others, key=hints)
+    coordinator.kill()
+    return coordinator, survivor
+
+
 def _large(lab: Lab) -> Found:
     """Fill one key with items. Then a node misses some of them, whose hints wait at a node that is down."""
-    client, (first, second, third) = lab.client, lab.cluster.nodes
+    client, third = lab.client, lab.cluster.nodes[-1]
     count = min(ITEMS_MAX, lab.records)
     if errors := client.put_many((item_key(b"large", b"%07d" % number), b"v") for number in range(count)):
         raise LoadError(f"put_many: {len(errors)} of {count} items failed")
     lab.cluster.wait_until_clean(WAIT_S)
     lab.settle()
     keys = [item_key(b"large", b"%07d+" % (number * count // MISSED)) for number in range(MISSED)]
-    third.kill()
-    with Client(first.address) as near:
-        for key in keys:
-            near.put(key, b"v")
-    first.kill()
+    coordinator, survivor = write_without_hints(lab.cluster, keys)
+    survivor_before = lab.usage(survivor)
     begun = time.monotonic()
     third.start()
     while any(not client.ring(key, at=third.address)["here"]["versions"] for key in reversed(keys)):
@@ -176,9 +192,10 @@ def _large(lab: Lab) -> Found:
             raise LoadError("anti-entropy has not repaired the items")
         time.sleep(POLL_S)
     found = {**lab.usage(third), "seconds": time.monotonic() - begun, "items": count}
-    first.start()
+    found["peer_read"] = lab.usage_since(survivor, survivor_before)["records_read"]
+    coordinator.start()
     lab.cluster.wait_until_clean(WAIT_S)
-    before = [lab.usage(node) for node in (first, second, third)]
+    before = [lab.usage(node) for node in lab.cluster.nodes]
     listed = sum(1 for _ in client.scan())
     read = sum(
         lab.usage_since(node, used)["records_read"] for node, used in zip(lab.cluster.nodes, before, strict=True)
@@ -217,8 +234,9 @@ ROWS = {
     ("delete", "by_data"): "… times the size of the data",
     ("large", "items"): "items under one key",
     ("large", "seconds"): f"… a node is killed and misses {MISSED} of them: seconds until it has them",
-    ("large", "records_read"): "… records that it reads",
+    ("large", "records_read"): "… records that it reads, with the start",
     ("large", "cpu_s"): "… its CPU seconds, with the start",
+    ("large", "peer_read"): "… records that its peer reads",
     ("large", "scanned"): "… records that a scan of all keys reads but does not list",
 }
 

@@ -1,6 +1,10 @@
 """``python -m bench maintenance`` judges each size, and the growth from the first. Its parts take minutes."""
 
-from bench.storage.maintenance import tables, verdicts
+import pytest
+
+from bench.storage.maintenance import tables, verdicts, write_without_hints
+from dynafast._ext.keys import item_key
+from dynafast.testing import Cluster
 
 SMALL = {
     "records": 1000,
@@ -28,3 +32,16 @@ def test_table_has_a_column_for_each_size_and_names_what_failed() -> None:
     [rate] = [line for line in lines if "… records/s" in line]
     assert [cell.strip() for cell in rate.split("|")[2:4]] == ["900", "-"]
     assert lines[-1] == "Failed with 9,000 records: expire: timeout"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("preferred", [0, 1])
+def test_no_hint_is_left_to_do_the_work_of_anti_entropy_whichever_node_coordinates(preferred: int) -> None:
+    with Cluster(3) as cluster, cluster.client() as client:
+        name = cluster.nodes[preferred].name
+        keys = (b"%d" % number for number in range(1000))
+        key = next(key for key in keys if client.ring(item_key(key, b"0"))["preference"][0] == name)
+        coordinator, survivor = write_without_hints(cluster, [item_key(key, b"%d" % number) for number in range(20)])
+        assert coordinator.name == name
+        assert [node for node in cluster.nodes if node.running] == [survivor]
+        assert client.status(at=survivor.address)["hints"] == []
