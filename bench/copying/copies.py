@@ -10,10 +10,11 @@ import resource
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory, TemporaryFile
 
 from bench import load
@@ -26,6 +27,9 @@ from dynafast.testing import Cluster
 SETTLE_S = 60.0
 LOAD_S = 10.0
 RATE = 40_000  # keys per second of a limited backup
+# A row of the table of latencies -> the options of its backups.
+BACKUPS = {"no backup": None, f"--rate {RATE}": ["--rate", str(RATE)], "a backup without a limit": []}
+LATENCY_HEAD = ["median p99 ms", "worst p99 ms", "median p99.9 ms", "failed"]
 HEAD = ["keys/s", "CPU µs per key", "... of the command", "its peak MB", "CPU against a replacement"]
 
 
@@ -97,24 +101,41 @@ def costs(source: Cluster, keys: int, directory: Path) -> list[list[object]]:
     return [[name, *row, row[1] / yardstick] for name, row in found.items()]
 
 
+def latency_rows(measure: Callable[[str], load.Result]) -> list[list[object]]:
+    """Measure each row of `BACKUPS` once in each place of their order, and return the rows of the table.
+
+    The nodes flush after a certain amount of writes, and so at about the same point of every benchmark. One stall
+    decides the p99 of a short run. With one run for each row, the same row would be blamed for it again and again.
+    """
+    names = list(BACKUPS)
+    results: dict[str, list[load.Result]] = {name: [] for name in names}
+    for first in range(len(names)):
+        for name in names[first:] + names[:first]:
+            results[name].append(measure(name))
+    rows: list[list[object]] = []
+    for name, runs in results.items():
+        p99, p999 = ([one.all.ms(percent) for one in runs] for percent in (99, 99.9))
+        rows.append([name, median(p99), max(p99), median(p999), sum(one.failed for one in runs)])
+    return rows
+
+
 def latency(source: Cluster, directory: Path) -> str:
     """Return a table of the latency at half of the capacity, without and with full backups one after the other."""
     target, workload = load.native(source.addresses), load.Workload(records=10_000)
     load.fill(target, workload)
+    _command("compact", "--at", source.addresses[0])  # so that no run pays for the bulk load's flushes and compactions
+    settle(_pids(source), SETTLE_S)
     rate = load.run(target, workload, connections=50, seconds=LOAD_S / 2).rate / 2
-    rows = []
-    for name, options in {
-        "no backup": None,
-        f"--rate {RATE}": ["--rate", RATE],
-        "a backup without a limit": [],
-    }.items():
+
+    def measure(name: str) -> load.Result:
+        options = BACKUPS[name]
         with ThreadPoolExecutor(1) as thread:
             running = thread.submit(load.run, target, workload, connections=50, paces=[(LOAD_S, rate)])
             while options is not None and not running.done():
                 _command("backup", directory / "backups", "--full", *options, "--at", source.addresses[0])
-        result = running.result()
-        rows.append([name, result.all.ms(99), result.all.ms(99.9), result.failed])
-    return table([f"{rate:,.0f} requests/s, half of the capacity", "p99 ms", "p99.9 ms", "failed"], rows)
+        return running.result()
+
+    return table([f"{rate:,.0f} requests/s, half of the capacity", *LATENCY_HEAD], latency_rows(measure))
 
 
 def run(arguments: Sequence[str]) -> int:
