@@ -402,6 +402,14 @@ def test_two_leaves_at_once_leave_no_fewer_hosts_than_replicas() -> None:
         assert hosts(cluster) >= 3
 
 
+def test_a_departure_that_is_cancelled_at_once_does_not_block_the_next_change() -> None:
+    cluster, _ = filled(5)
+    assert ask(cluster, 4, Op.LEAVE, "n4")[0] == Op.OK
+    assert ask(cluster, 4, Op.STAY, "n4")[0] == Op.OK
+    run_ms(cluster, 1000)
+    assert ask(cluster, 3, Op.LEAVE, "n3")[0] == Op.OK
+
+
 def test_a_permit_lapses_when_its_holder_dies() -> None:
     cluster = Cluster(5)
     one, two = cluster.members[0].node, cluster.members[1].node

@@ -9,7 +9,8 @@ one permit at a time, and none that can be asked may refuse. How many permits ar
 
 So two operators who act at once, one with a leave and one with a removal, cannot together leave fewer hosts than
 replicas, whatever their nodes have heard. A permit is remembered on disk. It lapses when its change is seen, or after
-ten seconds. Cancelling a departure needs no permit, since it can only add a host.
+ten seconds. Cancelling a departure needs no permit, since it can only add a host. It returns those of the departure,
+which a member may never have seen.
 
 A removal is answered once more than half of the members that can be reached have it on disk, since the node that
 handles the request may be lost next.
@@ -67,6 +68,7 @@ class Changes(BackgroundTask):
             self._permit = holder[:8], holder[8:]
         self._until_ns: int | None = None  # when the permit lapses; None until the first tick, which tells the time
         self._undecided = 0  # requests that this node leave, which still wait for their permits
+        self._departures = 0  # how often this node has asked for permits to leave
 
     def ops(self) -> Ops:
         """See `BackgroundTask`."""
@@ -215,6 +217,7 @@ class Changes(BackgroundTask):
 
         self._check_hosts(entry)
         self._undecided += 1
+        self._departures += 1
         self._ask_all("leave", entry, permitted, reachable_suffice=False)
 
     def _stay(self, connection: Connection, id: int, fields: list[Any]) -> None:
@@ -235,7 +238,13 @@ class Changes(BackgroundTask):
         if cluster.own.status is Status.LEAVING:
             cluster.change_own(Batch(), status=Status.UP)
             self.runner.trace("leave.cancelled")
+            self.runner.after_flush(partial(self._release_cancelled, self._departures))
         self.runner.after_flush(lambda: connection.reply(id, {}))
+
+    def _release_cancelled(self, departure: int) -> None:
+        """Return the permits of a cancelled departure, unless a later one relies on them."""
+        if departure == self._departures:
+            self._release(self.cluster.own.id)
 
     def _may_yet_leave(self) -> bool:
         """Whether an earlier LEAVE could take effect after a STAY that is accepted now."""
@@ -462,10 +471,8 @@ class Changes(BackgroundTask):
             self.runner.call(peer, Op.PERMIT, [kind, entry.id], PERMIT_MS, answered(peer.id))
 
     def _release(self, subject: bytes) -> None:
-        try:
+        if self._permit == (self.cluster.own.id, subject):
             self._keep_permit(None)
-        except StoreError as error:  # the permit lapses by itself
-            self.runner.trace("store.refused", what="permit", error=str(error))
         for peer in self.cluster.linked_peers():
             self.runner.call(peer, Op.UNPERMIT, [subject], PERMIT_MS, lambda _result, _error: None)
 
