@@ -17,13 +17,16 @@ from dynafast import Client, DynafastError, RefusedError
 from dynafast.cli.addresses import first_response
 from dynafast.cli.main import CommandGroup, Exit
 from dynafast.cli.options import json_option, node_options, open_client
-from dynafast.cli.output import cell, print_json, print_table, print_text, some_of
+from dynafast.cli.output import cell, print_json, print_table, print_text, some_of, warn
 from dynafast.client.calls import CHECK_S
+from dynafast.errors import NotReachedError, RequestError, WriteUncertainError
 from dynafast.limits import WEIGHT_MAX
-from dynafast.protocol import GONE, Status
+from dynafast.protocol import GONE, Next, Status, meaning
 from dynafast.wording import size_text, streaming_text
 
 NOT_CLEAN = 1  # the exit status of `check` if all nodes answer but something is amiss
+CHANGE_S = 30.0  # the permit of an abandoned change blocks others for 10 s, and one attempt can take 5 s
+RETRY_PAUSES_S = (0.5, 1.0)
 PAUSE_S = 0.2
 TELL_S = 10.0
 SPREAD_S = 5.0  # by then all nodes have usually heard of a change
@@ -44,7 +47,7 @@ _wait_option = click.option(
 @click.option("--cancel", is_flag=True, help="Take back a departure that has not finished: NAME gets its data again.")
 @_wait_option
 @json_option
-@node_options()
+@node_options(timeout_s=CHANGE_S)
 def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Decommission node or host NAME, which hands over its data.
 
@@ -53,12 +56,12 @@ def leave(*, name: str, cancel: bool, wait: bool, as_json: bool, at: tuple[str, 
     """
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        answer = client.cancel_leave(name) if cancel else client.leave(name)
+        answer = _request(client.cancel_leave if cancel else client.leave, client, name, timeout)
         nodes = answer.get("nodes", [name])
         if wait and cancel:
-            _await(partial(_is_back, client, at, nodes), client, at)
+            _await(partial(_is_back, client, at, nodes), client, at, timeout)
         elif wait:
-            _await(partial(_has_left, client, nodes, time.monotonic()), client, at)
+            _await(partial(_has_left, client, nodes, time.monotonic()), client, at, timeout)
     _show("cancel leave" if cancel else "leave", name, answer, done=wait, as_json=as_json)
 
 
@@ -90,7 +93,7 @@ def _are_up(found: list[dict[str, Any]]) -> bool:
 @click.option("--accept-loss", is_flag=True, help="Remove NAME even if it may have the only copy of records.")
 @_wait_option
 @json_option
-@node_options()
+@node_options(timeout_s=CHANGE_S)
 def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Remove the dead node or host NAME permanently.
 
@@ -106,9 +109,12 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple
 
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        answer = client.remove(name, accept_loss=accept_loss)
+        # A retry would not list the partitions that the first attempt has lost.
+        answer = (
+            client.remove(name, accept_loss=True) if accept_loss else _request(client.remove, client, name, timeout)
+        )
         if wait:
-            _await(is_done, client, at)
+            _await(is_done, client, at, timeout)
     _show("remove", name, answer, done=wait, as_json=as_json)
 
 
@@ -117,7 +123,7 @@ def remove(*, name: str, accept_loss: bool, wait: bool, as_json: bool, at: tuple
 @click.argument("share", metavar="W", type=_weight)
 @_wait_option
 @json_option
-@node_options()
+@node_options(timeout_s=CHANGE_S)
 def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Change the share of the data of node or host NAME.
 
@@ -132,9 +138,9 @@ def weight(*, name: str, share: int, wait: bool, as_json: bool, at: tuple[str, .
 
     with open_client(at, timeout) as client:
         name = _meant(client, at, name)
-        answer = client.weight(name, share)
+        answer = _request(partial(client.weight, weight=share), client, name, timeout)
         if wait:
-            _await(is_done, client, at)
+            _await(is_done, client, at, timeout)
     _show("weight", name, answer, done=wait, as_json=as_json)
 
 
@@ -207,10 +213,49 @@ def check(ctx: click.Context, *, as_json: bool, at: tuple[str, ...], timeout: fl
     ctx.exit(Exit.DONE if _is_settled(found) and not found["hints"] else NOT_CLEAN)
 
 
-def _await(is_done: Callable[[], bool], client: Client, at: tuple[str, ...]) -> None:
+def _request(change: Callable[[str], dict[str, Any]], client: Client, name: str, timeout: float) -> dict[str, Any]:
+    """Ask for a change of *name*. Retry within *timeout* if a node was slow, or a host may be half changed.
+
+    An uncertain change of a single node is not retried here: once that node is gone, its name may mean its host.
+    """
+    deadline = time.monotonic() + timeout
+    is_node = any(node["name"] == name for node in client.ring()["nodes"])
+    pauses = list(RETRY_PAUSES_S)
+    uncertain = None
+    while True:
+        try:
+            return change(name)
+        except DynafastError as error:
+            if isinstance(error, WriteUncertainError):
+                uncertain, may_retry = uncertain or error, not is_node
+            else:
+                may_retry = isinstance(error, RefusedError) and error.code == "unreachable"
+            if not may_retry or not pauses or time.monotonic() + pauses[0] >= deadline:
+                raise uncertain or error from None  # a later refusal would claim that nothing was changed
+        time.sleep(pauses.pop(0))
+
+
+def _poll(is_done: Callable[[], bool], timeout: float) -> bool:
+    """Call *is_done*. If nodes are slow or restarting, keep trying for *timeout* seconds after the first failure."""
+    deadline = None
+    while True:
+        try:
+            return is_done()
+        except (NotReachedError, RequestError) as error:
+            if isinstance(error, RequestError) and meaning(error.code).then is Next.GIVE_UP:
+                raise
+            if deadline is None:
+                deadline = time.monotonic() + timeout
+                warn(f"the change was accepted, but its progress is unknown: {error}")
+            elif time.monotonic() >= deadline:
+                raise
+        time.sleep(PAUSE_S)
+
+
+def _await(is_done: Callable[[], bool], client: Client, at: tuple[str, ...], timeout: float) -> None:
     """Wait for a change. Say from time to time what it waits for: a node that is down may need somebody's help."""
     tell_s = time.monotonic() + TELL_S
-    while not is_done():
+    while not _poll(is_done, timeout):
         if time.monotonic() >= tell_s:
             tell_s = time.monotonic() + TELL_S
             for sentence in _streams(client):

@@ -1,11 +1,15 @@
 """leave, remove, weight, plan and check: what they ask, print and wait for, and with which status they end."""
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from dynafast.cli import members
+from dynafast.core.members import changes
+from dynafast.errors import NotReachedError, RefusedError, RequestTimeoutError
 from tests.cli.conftest import CLEAN, MEMBER, PLAN_RESULT, STATUS_RESULT, Command, StatusNode
-from tests.client.fake import CHECK, LEAVE, PLAN, REMOVE, STATUS, WEIGHT, Fail, always
+from tests.client.fake import CHECK, LEAVE, PLAN, REMOVE, STATUS, WEIGHT, Fail, Twist, always
 
 
 def status(**changes: object) -> dict[str, Any]:
@@ -45,7 +49,7 @@ def test_refused_change_is_one_line_with_the_reason_and_status_4(
 
 def test_change_that_was_begun_and_not_confirmed_ends_with_status_5(node: StatusNode, run: Command) -> None:
     node.rule = always(LEAVE, Fail("uncertain", {"name": "n1"}))
-    assert run("leave", "n1").status == 5
+    assert run("leave", "n1", "--timeout", "1").status == 5
 
 
 def test_leave_wait_ends_when_the_member_has_left(node: StatusNode, run: Command) -> None:
@@ -226,3 +230,59 @@ def test_leave_wait_fails_if_somebody_cancels_the_departure(node, run, monkeypat
     node.statuses = [leaving, up, up]
     done = run("leave", "n1", "--wait")
     assert (done.status, done.err) == (4, "dynafast: conflict: the departure of n1 was cancelled\n")
+
+
+def in_turn(op, outcomes):
+    """Return a rule that gives the next requests of *op* these outcomes. None is the usual response."""
+    left = iter(outcomes)
+    return lambda item: next(left, None) if item[0] == op else None
+
+
+NO_NODE, SLOW = Fail("unknown-node"), Fail("unreachable")
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "expected"),
+    [
+        pytest.param([Twist.DO_AND_CLOSE, NO_NODE, NO_NODE, None, None], 0, id="the first response is lost"),
+        pytest.param([NO_NODE, SLOW, NO_NODE, None, None], 0, id="the first worker is slow"),
+        pytest.param([NO_NODE, None, SLOW, NO_NODE, None, None], 0, id="the second worker is slow"),
+        pytest.param([NO_NODE, SLOW] * 3, 4, id="nothing is changed"),
+        pytest.param([NO_NODE, None, SLOW, *[NO_NODE, SLOW] * 2], 5, id="half is changed"),
+    ],
+)
+def test_the_change_of_a_host_is_retried(node, run, monkeypatch, outcomes, expected):
+    monkeypatch.setattr("dynafast.cli.members.RETRY_PAUSES_S", (0, 0))
+    workers = [MEMBER | {"name": f"m{host}-{n}", "host": f"m{host}"} for host in range(1, 5) for n in range(2)]
+    node.statuses = [STATUS_RESULT | {"members": workers}]
+    node.rule = in_turn(LEAVE, outcomes)
+    assert run("leave", "m4").status == expected
+    assert len(node.requests(LEAVE)) == len(outcomes)
+
+
+def test_an_uncertain_change_of_a_node_does_not_pass_to_its_host(node, run, monkeypatch):
+    monkeypatch.setattr("dynafast.Client.ring", lambda _: {"nodes": [{"name": "m4"}]})
+    node.rule = in_turn(LEAVE, [Twist.DO_AND_CLOSE, NO_NODE])
+    assert run("leave", "m4").status == 5
+
+
+@pytest.mark.parametrize("command", [members.leave, members.remove, members.weight])
+def test_a_change_outlasts_an_abandoned_permit_and_two_slow_attempts(command):
+    [timeout] = [option.default for option in command.params if option.name == "timeout"]
+    assert timeout > changes.PERMIT_NS / 1e9 + 2 * (changes.PING_MS + changes.PASS_ON_MS) / 1000
+
+
+@pytest.mark.parametrize(
+    ("words", "last"), [("leave n1", {"status": "left"}), ("remove n1", {"status": "removed"}), ("weight n1 1", {})]
+)
+def test_wait_survives_polls_that_fail(node, run, monkeypatch, words, last):
+    monkeypatch.setattr("dynafast.cli.members.PAUSE_S", 0)
+    failures = [RequestTimeoutError("slow"), RefusedError("stopping", code="stopping"), NotReachedError("down")]
+    monkeypatch.setattr("dynafast.Client.status", Mock(side_effect=[*failures, status(**last)]))
+    done = run(*words.split(), "--wait")
+    assert (done.status, done.err.count("the change was accepted")) == (0, 1)
+
+
+def test_wait_gives_up_on_a_cluster_that_stays_down(node, run, monkeypatch):
+    monkeypatch.setattr("dynafast.Client.status", Mock(side_effect=NotReachedError("down")))
+    assert run("leave", "n1", "--wait", "--timeout", "1").status == 6
