@@ -76,18 +76,24 @@ class Machines(contextlib.ExitStack):
         assert status == 0, (command, output)
         return output
 
-    def members(self):
+    def members(self, at=None):
         with self.client() as client:
-            return client.status(at=self.address)["members"]
+            return client.status(at=at or self.address)["members"]
 
     def lose(self, *names):
-        """Kill machines, and wait until the cluster has noticed."""
+        """Kill machines, and wait until each node has noticed, since a command may ask any of them."""
+
+        def have_noticed():
+            views = [self.members(address) for machine in self.running.values() for address in machine.addresses]
+            return not any(it["alive"] for view in views for it in view if it["host"] in names)
+
         for name in names:
             self.running.pop(name).end()
-        eventually(lambda: not any(it["alive"] for it in self.members() if it["host"] in names), f"{names} are down")
+        eventually(have_noticed, f"{names} are down", every_s=0.2)
 
     def advice(self, name):
         """Return the one command that ``status`` advises for a host or a worker."""
+        eventually(lambda: f"--replace {name}" in self.run("dynafast status"), f"advice for {name}", every_s=0.3)
         [command] = re.findall(rf"dynafast serve .*--replace {name}\b.*", self.run("dynafast status"))
         return command
 

@@ -45,6 +45,7 @@ def filled(machines):
     machines.settle()
     with machines.load(b"before") as load:
         load.more(100)
+    machines.settle()  # the last writes may not have reached their third replica
     return load
 
 
