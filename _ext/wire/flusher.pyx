@@ -6,12 +6,13 @@ the pages of a file, whoever wrote them. RocksDB's own sync does the same, but h
 because the disk was full, it fails for ever. And a call of it takes the interpreter's lock three times for each flush,
 while the event loop has that lock most of the time.
 
-* *Which logs exist.* The folder is read when it is opened, and again when inotify reports a change. inotify reports a
-  new file before the call that creates it returns, so a log is known before any change in it can have been accepted.
-  Without inotify (the system allows only few instances) the folder is read for each flush.
+* *Which logs exist.* The directory is read for the first sync. From then on, inotify names each new or deleted log. It
+  reports a new file before the call that creates it returns, so a log is known before any change in it can have been
+  accepted. The directory is read again only if inotify's queue has overflowed. Without inotify (the system allows only
+  few instances) it is read for each sync.
 * *An older log* may have an end that is not durable yet. So every log is kept open until it is deleted, and synced when
   it is longer than when its last sync began. RocksDB deletes a log once all its changes are in durable tables. The
-  deleted log is closed when the folder is read again, a second later at most; until then it takes up disk space.
+  deleted log is closed at the next sync, or a second later at most; until then it takes up disk space.
 * *The name of a new log* is durable once the folder is synced. RocksDB leaves that to its own sync.
 * *A failed sync* is reported for ever. The kernel reports lost pages only once, and a second sync that succeeds says
   nothing about them. It reports them only to descriptors that were open when it lost them, so the logs stay open.
@@ -26,7 +27,7 @@ from dynafast.errors import StoreError
 
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.errno cimport EAGAIN, EINTR, ENOENT, ETIMEDOUT
-from libc.stdint cimport int64_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc, strtoull
 from libc.string cimport strcmp, strerror
 
@@ -110,8 +111,14 @@ cdef extern from "<sys/inotify.h>" nogil:
         IN_CLOEXEC
         IN_CREATE
         IN_DELETE
+        IN_MOVED_FROM
         IN_MOVED_TO
         IN_NONBLOCK
+
+    struct inotify_event:
+        uint32_t mask
+        uint32_t len
+        char *name
 
     int inotify_init1(int flags)
     int inotify_add_watch(int fd, const char *path, unsigned int events)
@@ -143,7 +150,7 @@ cdef extern from "<unistd.h>" nogil:
 
 
 cdef enum:
-    NEWS_SIZE = 4096                # bytes of one read from inotify; a file name has 255 at most
+    NEWS_WORDS = 1024               # of one read from inotify; a file name has 255 bytes at most
     TIDY_S = 1                      # an idle thread closes deleted logs that often
 
 JOIN_S = 60.0                       # an fdatasync that takes longer does not keep the process from ending
@@ -155,7 +162,7 @@ cdef struct Log:
     uint64_t number                 # in its name; RocksDB uses no number twice
     int fd
     int64_t covered                 # bytes that are durable
-    bint listed                     # whether it was in the folder when that was read last
+    bint listed                     # whether it is still in the directory
 
 
 cdef struct Logs:
@@ -186,6 +193,13 @@ cdef int _fail(Logs *logs, const char *what) noexcept nogil:
     return logs.error
 
 
+cdef bint _is_log(const char *name, uint64_t *number) noexcept nogil:
+    """Return whether *name* is that of a log, and set its *number*."""
+    cdef char *end
+    number[0] = strtoull(name, &end, 10)
+    return end != name and strcmp(end, b".log") == 0
+
+
 cdef int _hold(Logs *logs, uint64_t number, const char *name) noexcept nogil:
     """Open a log of the folder if it is not open yet; return 0 or an errno."""
     cdef Log *log
@@ -214,10 +228,9 @@ cdef int _hold(Logs *logs, uint64_t number, const char *name) noexcept nogil:
 cdef int _read_folder(Logs *logs) noexcept nogil:
     """Open the new logs of the folder and close the deleted ones; return 0 or an errno."""
     global errno
-    cdef int i, kept = 0, fd = openat(logs.folder, b".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    cdef int i, fd = openat(logs.folder, b".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     cdef DIR *folder
     cdef dirent *entry
-    cdef char *end
     cdef uint64_t number
     if fd < 0:
         return _fail(logs, b"open the directory")
@@ -235,12 +248,18 @@ cdef int _read_folder(Logs *logs) noexcept nogil:
             if errno:
                 _fail(logs, b"read the directory")
             break
-        number = strtoull(entry.d_name, &end, 10)
-        if end != entry.d_name and strcmp(end, b".log") == 0:
+        if _is_log(entry.d_name, &number):
             _hold(logs, number, entry.d_name)
     closedir(folder)
     if logs.error:
         return logs.error
+    _close_deleted(logs)
+    logs.unread = False
+    return 0
+
+
+cdef void _close_deleted(Logs *logs) noexcept nogil:
+    cdef int i, kept = 0
     for i in range(logs.count):
         if logs.held[i].listed:
             logs.held[kept] = logs.held[i]
@@ -248,20 +267,39 @@ cdef int _read_folder(Logs *logs) noexcept nogil:
         else:
             c_close(logs.held[i].fd)
     logs.count = kept
-    logs.unread = False
+
+
+cdef int _follow(Logs *logs, inotify_event *event) noexcept nogil:
+    """Open or close the log that an event names; return 0 or an errno."""
+    cdef uint64_t number
+    cdef int i
+    if event.len == 0:              # the queue has overflowed, or the directory itself is gone
+        logs.unread = True
+    elif _is_log(event.name, &number):
+        if event.mask & (IN_CREATE | IN_MOVED_TO):
+            return _hold(logs, number, event.name)
+        for i in range(logs.count):
+            logs.held[i].listed = logs.held[i].number != number
+        _close_deleted(logs)
     return 0
 
 
 cdef int _find(Logs *logs) noexcept nogil:
-    """Read the folder if it may have changed; return 0 or an errno."""
-    cdef char[NEWS_SIZE] news
-    cdef Py_ssize_t told
+    """Bring the open logs up to date; return 0 or an errno."""
+    cdef uint32_t[NEWS_WORDS] news  # events are aligned like this type
+    cdef inotify_event *event
+    cdef Py_ssize_t told, offset
     if logs.error:
         return logs.error
     while logs.watch >= 0:
-        told = c_read(logs.watch, news, NEWS_SIZE)
+        told = c_read(logs.watch, news, sizeof(news))
         if told > 0:
-            logs.unread = True
+            offset = 0
+            while offset < told:
+                event = <inotify_event *>(<char *>news + offset)
+                if _follow(logs, event):
+                    return logs.error
+                offset += sizeof(inotify_event) + event.len
         elif errno == EAGAIN:
             break
         elif errno != EINTR:
@@ -340,7 +378,7 @@ cdef class LogFlusher:
         logs.folder = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         self.shared.done = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         logs.watch = inotify_init1(IN_CLOEXEC | IN_NONBLOCK)
-        events = IN_CREATE | IN_MOVED_TO | IN_DELETE
+        events = IN_CREATE | IN_MOVED_TO | IN_DELETE | IN_MOVED_FROM
         if logs.watch >= 0 and inotify_add_watch(logs.watch, os.fsencode(folder), events) < 0:
             c_close(logs.watch)
             logs.watch = -1

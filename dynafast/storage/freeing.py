@@ -12,6 +12,7 @@ import fcntl
 import os
 import signal
 import threading
+import time
 from collections import deque
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +25,7 @@ STEP_BYTES = MIB
 STEP_S = 0.02
 BACKLOG_STEPS = 256  # each step frees at least this part of the backlog, so that freeing keeps up with any write rate
 SCAN_S = 0.5
+MTIME_STEP_S = 2.0  # changes of a directory within this time may get the same timestamp
 TRIES_MAX = 4  # scans for which a deleted file may stay open elsewhere; the fsync thread closes a WAL within a second
 
 
@@ -41,6 +43,7 @@ class FileFreer:
         self._held: dict[str, int] = {}  # name -> an O_PATH descriptor, which does not count as an open file
         self._tries: dict[str, int] = {}  # for the deleted files that are still open elsewhere
         self._deleted: deque[int] = deque()  # descriptors for writing
+        self._scanned: tuple[float, bool, int] | None = None  # the `_state` at the last complete scan
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="free", daemon=True)
 
@@ -68,11 +71,15 @@ class FileFreer:
 
     def scan(self) -> None:
         """Hold the new data files, and queue the deleted ones. The newest come first, since they go soonest."""
-        suffixes = (".log",) if self.hurried else (".log", ".sst", ".blob")
+        hurried = self.hurried
+        state = self._state(hurried=hurried)
+        if state is not None and state == self._scanned:
+            return
+        suffixes = (".log",) if hurried else (".log", ".sst", ".blob")
         try:
             names = {name for name in os.listdir(self._directory) if name.endswith(suffixes)}
         except OSError:
-            names = set()
+            names, state = set(), None
         for name in self._held.keys() - names:
             self._take_deleted(name)
         limit = max(0, for_freeing() - len(self._deleted) - len(self._tries))
@@ -82,6 +89,15 @@ class FileFreer:
         for name in wanted - self._held.keys():
             with suppress(OSError):
                 self._held[name] = os.open(self._directory / name, os.O_PATH | os.O_NOFOLLOW)
+        self._scanned = state if self._held.keys() == wanted and not self._deleted else None
+
+    def _state(self, *, hurried: bool) -> tuple[float, bool, int] | None:
+        """Return what the result of a scan depends on; None if the directory's timestamp could hide a change."""
+        try:
+            changed = self._directory.stat().st_mtime
+        except OSError:
+            return None
+        return (changed, hurried, for_freeing()) if time.time() - changed > MTIME_STEP_S else None
 
     def step(self) -> bool:
         """Free the next part of the deleted files. Return whether any are left."""

@@ -163,6 +163,46 @@ def test_files_come_and_go_during_flushes(shim: ShimLog, folder: Path) -> None:
     assert all(shim.is_durable(write, before=answer) for write in left)
 
 
+def test_only_the_first_sync_reads_the_directory(shim: ShimLog, folder: Path) -> None:
+    play(
+        shim,
+        folder,
+        """
+        libc, IN_ACCESS = ctypes.CDLL(None), 1
+        reads = libc.inotify_init1(os.O_NONBLOCK)
+        assert libc.inotify_add_watch(reads, bytes(folder), IN_ACCESS) >= 0
+        append("000004.log", b"a")
+        flush()
+        assert os.read(reads, 4096)
+        append("000005.sst", b"b")
+        append("000006.log", b"c")
+        (folder / "000004.log").unlink()
+        flush()
+        assert held() == ["000006.log"]
+        assert not select.select([reads], [], [], 0)[0]
+        """,
+    )
+
+
+def test_a_log_is_synced_although_inotify_has_dropped_its_event(shim: ShimLog, folder: Path) -> None:
+    play(
+        shim,
+        folder,
+        """
+        append("000004.log", b"a")
+        flusher.sync()
+        for _ in range(int(Path("/proc/sys/fs/inotify/max_queued_events").read_text()) // 2 + 1):
+            os.link(folder / "000004.log", folder / "other")
+            os.unlink(folder / "other")
+        append("000006.log", b"b")
+        flusher.sync()
+        answer()
+        """,
+    )
+    (answer,) = shim.writes(folder, "answers")
+    assert [shim.is_durable(write, before=answer) for write in shim.writes(folder)] == [True, True]
+
+
 def test_a_failed_sync_fails_for_good(shim: ShimLog, folder: Path) -> None:
     """Of that log and of all, in the thread and out of it."""
     play(

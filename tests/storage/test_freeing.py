@@ -4,6 +4,7 @@ import os
 import sys
 from contextlib import closing, suppress
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -102,3 +103,20 @@ def test_only_the_newest_files_get_a_descriptor(freer, table, monkeypatch):
         table.with_name(name).touch()
     run(freer, 1)
     assert held(table.parent).keys() == {"999999.sst", "1000000.blob"}
+
+
+def test_a_directory_is_listed_only_if_something_has_changed(freer, table):
+    os.utime(table.parent, (1, 1))
+    with patch("os.listdir", wraps=os.listdir) as listdir:
+        run(freer)
+    assert listdir.call_count == 1
+    for hurried in (True, False):
+        freer.hurried = hurried
+        run(freer)
+        assert bool(held(table.parent)) is not hurried
+    with table.open("rb"):
+        table.unlink()
+        os.utime(table.parent, (2, 2))
+        run(freer, 2)
+    run(freer, 1)
+    assert held(table.parent) == {table.name: 3 * MIB}
