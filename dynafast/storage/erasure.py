@@ -248,7 +248,6 @@ class Eraser:
         }
         options = CompactOptions()
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
-        options.set_exclusive_manual_compaction(False)
         with self._blobs.forced(newest_blobs):  # else blob files keep deleted values until there are enough of them
             while True:
                 handle.compact_range(first or None, last, options)  # swallows errors

@@ -53,7 +53,6 @@ def database_options(budget: Budget) -> Options:
     # sync_file_range, so it does that only with strict_bytes_per_sync, which the base options set.
     options.set_bytes_per_sync(1 * _MIB)
     options.set_avoid_unnecessary_blocking_io(True)  # delete files in the background, not during a read
-    options.set_allow_concurrent_memtable_write(False)  # only one thread writes, and the simple insert is faster
     options.set_keep_log_file_num(3)  # these are RocksDB's text logs
     options.set_max_log_file_size(1 * _MIB)
     options.set_stats_dump_period_sec(0)  # nobody reads the statistics
