@@ -20,6 +20,11 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
+def host_of(address: str) -> str:
+    """Return the host of ``HOST:PORT`` or ``[IPV6]:PORT``, without brackets. The address is not validated."""
+    return address.rpartition(":")[0].strip("[]")
+
+
 def is_loopback(host: str) -> bool:
     """Whether only this machine reaches a host. A name other than ``localhost`` may be that of any machine."""
     try:

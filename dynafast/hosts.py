@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from dynafast.address import is_loopback
+from dynafast.address import host_of, is_loopback
 
 Member = Mapping[str, Any]
 
@@ -85,7 +85,7 @@ def shared_address_warnings(members: Iterable[Member]) -> Iterator[str]:
     hosts: dict[str, set[str]] = {}
     for member in members:
         if member["alive"]:  # the address of a dead machine may have passed to another one
-            hosts.setdefault(member["address"].rpartition(":")[0].strip("[]").lower(), set()).add(member["host"])
+            hosts.setdefault(host_of(member["address"]).lower(), set()).add(member["host"])
     for address, sharing in sorted(hosts.items()):
         if len(sharing) > 1 and address and not is_loopback(address):
             yield (

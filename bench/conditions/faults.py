@@ -11,12 +11,13 @@ import shutil
 import signal
 import subprocess
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
 from bench.load import LoadError
+from dynafast.load.watch import repeating
 
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000  # `os` has them from Python 3.12 on
 STARVED_RUNS_S, STARVED_WAITS_S = 0.03, 0.37
@@ -54,12 +55,13 @@ def frozen(pids: Sequence[int]) -> Iterator[None]:
 @contextmanager
 def starved(pids: Sequence[int]) -> Iterator[None]:
     """Let processes run for 30 ms of every 400, as a tight CPU quota does."""
+    over = threading.Event()
 
-    def stall(over: threading.Event) -> None:
+    def stall() -> None:
         with frozen(pids):
             over.wait(STARVED_WAITS_S)
 
-    with _repeated(stall, STARVED_RUNS_S):
+    with repeating(stall, STARVED_RUNS_S, over):
         yield
 
 
@@ -116,8 +118,9 @@ def filled(directory: Path) -> Iterator[None]:
     if not directory.is_mount():
         raise LoadError(f"{directory} shares its disk with other files: mount a small disk there first")
     path = directory / "filler"
+    over = threading.Event()
 
-    def fill(over: threading.Event) -> None:
+    def fill() -> None:
         try:
             while not over.is_set():
                 file.write(bytes(1 << 20))
@@ -126,28 +129,10 @@ def filled(directory: Path) -> Iterator[None]:
                 raise
 
     try:
-        with path.open("wb", buffering=0) as file, _repeated(fill, REFILL_S):
+        with path.open("wb", buffering=0) as file, repeating(fill, REFILL_S, over):
             yield
     finally:
         path.unlink()
-
-
-@contextmanager
-def _repeated(action: Callable[[threading.Event], None], pause_s: float) -> Iterator[None]:
-    """Repeat an action in a thread. It is passed the event that tells it to end."""
-    over = threading.Event()
-
-    def repeat() -> None:
-        while not over.wait(pause_s):
-            action(over)
-
-    thread = threading.Thread(target=repeat, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        over.set()
-        thread.join()
 
 
 def _signal(pids: Sequence[int], number: int) -> None:

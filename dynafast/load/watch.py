@@ -22,13 +22,18 @@ WAITS_SHOWN = 5
 
 
 @contextmanager
-def repeating(read: Callable[[], None]) -> Iterator[None]:
-    """Call a function once a second in a thread, for the length of a ``with`` statement."""
-    ended = threading.Event()
+def repeating(
+    action: Callable[[], None], pause_s: float = INTERVAL_S, ended: threading.Event | None = None
+) -> Iterator[None]:
+    """Call *action* in a thread after each pause, for the length of a ``with`` statement.
+
+    The end of the statement sets *ended*, which a long action can watch.
+    """
+    ended = ended or threading.Event()
 
     def repeat() -> None:
-        while not ended.wait(INTERVAL_S):
-            read()
+        while not ended.wait(pause_s):
+            action()
 
     thread = threading.Thread(target=repeat, daemon=True)
     thread.start()

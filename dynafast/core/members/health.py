@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from dynafast._ext.request.counting import majority
 from dynafast._ext.request.view import Peer
-from dynafast.address import Address, is_loopback
+from dynafast.address import Address, host_of, is_loopback
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.membership import Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
@@ -47,10 +47,6 @@ class _Report(NamedTuple):
     slow: frozenset[bytes]
     ports: dict[str, int]
     redis_hosts: dict[str, str]
-
-
-def _host_of(entry: Entry) -> str:
-    return entry.address.rpartition(":")[0].strip("[]")
 
 
 class Health(BackgroundTask):
@@ -94,7 +90,7 @@ class Health(BackgroundTask):
         host = self.redis_hosts.get(setting)
         if host is None:
             return True
-        return bool(host) and (not is_loopback(host) or is_loopback(_host_of(self.cluster.own)))
+        return bool(host) and (not is_loopback(host) or is_loopback(host_of(self.cluster.own.address)))
 
     def hear(self, peer: Peer, report: Any, took_ns: int) -> None:
         """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
@@ -119,14 +115,16 @@ class Health(BackgroundTask):
 
     def redis_address(self, setting: str) -> Address:
         """Return where a Redis port of this node listens. The host may be empty: see `redis_hosts`."""
-        return Address(self.redis_hosts.get(setting, _host_of(self.cluster.own)), self.redis_ports().get(setting, 0))
+        return Address(
+            self.redis_hosts.get(setting, host_of(self.cluster.own.address)), self.redis_ports().get(setting, 0)
+        )
 
     def successors(self, setting: str) -> Iterator[tuple[Entry, Address]]:
         """Yield the healthy members on other hosts that have the Redis port of *setting*, each with its address."""
         for id, report in self._reports.items():
             entry = self.cluster.membership.entries[id]
             if setting in report.ports and entry.host != self.cluster.own.host and self._is_usable(id):
-                yield entry, Address(report.redis_hosts.get(setting, _host_of(entry)), report.ports[setting])
+                yield entry, Address(report.redis_hosts.get(setting, host_of(entry.address)), report.ports[setting])
 
     def _is_usable(self, id: bytes) -> bool:
         return id in self.cluster.peers and self.cluster.peers[id].usable

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from dynafast._ext.wire.resp import RespConnection
-from dynafast.address import Address
+from dynafast.address import Address, host_of
 from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.health import REDIS_SETTINGS, Fault, Health
@@ -30,7 +30,7 @@ class Master(NamedTuple):
 
     def address(self, client: RespConnection) -> list[bytes]:
         """Return the host and the port. If only the port is known, the host is the one that *client* has reached."""
-        host = self.listens_at.host or client.origin.local_address.rpartition(":")[0].strip("[]")
+        host = self.listens_at.host or host_of(client.origin.local_address)
         return [host.encode(), b"%d" % self.listens_at.port]
 
 
