@@ -99,7 +99,7 @@ def number(part, name):
 
 
 def traced(directory, program, calls, without):
-    """Run a program, perhaps *without* a setter. Return each of these system calls, and whether the main thread made it."""
+    """Run a program, perhaps *without* a setter. Return each of its *calls*, and whether the main thread made it."""
     if shutil.which("strace") is None:
         pytest.skip("needs strace")
     if without:
