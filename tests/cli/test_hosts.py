@@ -69,6 +69,11 @@ def test_hosts_that_share_an_address_get_a_warning(address, other, count):
     assert len(list(shared_address_warnings(members))) == count
 
 
+@pytest.fixture(autouse=True)
+def quick_retries(monkeypatch):
+    monkeypatch.setattr("dynafast.cli.members.RETRY_PAUSES_S", (0, 0))
+
+
 @pytest.mark.parametrize(
     ("words", "hosts", "down", "code"),
     [
@@ -84,7 +89,8 @@ def test_a_change_that_would_stop_halfway_changes_no_worker(node, run, words, ho
     node.statuses, node.rule = [status_of(hosts, 2, down=down)], refusing({"m2": "unknown-node"})
     done = run(*words.split(), "--json")
     assert (done.status, done.object["error"]["code"]) == (4, code)
-    assert [item[2] for op in CHANGES for item in node.requests(op)] == ["m2"]
+    attempts = 3 if code == "unreachable" else 1
+    assert [item[2] for op in CHANGES for item in node.requests(op)] == ["m2"] * attempts
 
 
 def test_a_change_that_stops_halfway_says_what_was_done(node, run):
