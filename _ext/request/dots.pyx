@@ -189,7 +189,7 @@ cdef class DotIssuer:
         if live >= _VERSIONS_MAX:
             raise RefusedError(
                 f"the key has {live} versions that this write does not replace: get it, resolve, and put with the"
-                " context", {"versions": live}, code="too-many-versions",
+                " context, or put with overwrite=True", {"versions": live}, code="too-many-versions",
             )
         if size >= 0 and total + size > _RECORD_MAX:
             raise TooLargeError(
