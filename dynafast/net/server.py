@@ -54,7 +54,6 @@ from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_p
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.directory import opening_error
-from dynafast.storage.pacing import Pacing, thread_pacer
 from dynafast.storage.rocks import RocksStore
 
 # A thread that has read from the disk waits this long for a busy loop. Python's default is 5 ms. Each waiting thread
@@ -385,11 +384,10 @@ class _Server:
 
     async def _tick(self) -> None:
         """Perform the regular duties of the process until the node has stopped."""
-        stopped, pacing = False, Pacing(self._store, thread_pacer())
+        stopped = False
         while not stopped:
             self._turn()
             self._sleep.before_tick()
-            pacing.tick(time.monotonic())
             self._store.tick()
             stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
             self._events.tick(time.monotonic_ns())
