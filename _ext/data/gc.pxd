@@ -22,6 +22,6 @@ cdef class GarbageCollector:
     cdef readonly uint64_t expired  # records deleted for that reason
     cdef uint64_t swept_floor       # none of them had a higher floor
     cdef int track(self, bytes object_key, Record held, Record record) except -1
-    cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1
+    cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed, int budget) except -1
     cdef int _write(self, object batch, list expired, list later, list hints) except -1
     cdef int _delete(self, bytes object_key, Py_ssize_t mark) except -1

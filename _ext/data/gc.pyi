@@ -7,6 +7,7 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.records import Records
 from dynafast._ext.data.trees import Trees
 
+STEP_COST: int
 HOLDS_NOTHING: int
 HOLDS_SAME: int
 HOLDS_OTHER: int
@@ -23,7 +24,7 @@ class GarbageCollector:
     def expired(self) -> int: ...
     @property
     def index(self) -> ExpiryIndex: ...
-    def sweep(self, now: int, offer: Callable[[bytes, Record, int], int]) -> bool: ...
+    def sweep(self, now: int, offer: Callable[[bytes, Record, int], int], budget: int = ...) -> bool: ...
     def review(
         self,
         after: bytes,

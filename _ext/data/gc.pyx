@@ -35,6 +35,7 @@ cdef enum:
     REAPED_MAX = 16384              # remembered records of those that agreed rounds took away
     MARKER_REVIEW_MS = 86_400_000   # how often the sweep looks at a rank marker
 
+STEP_COST = COST_MAX
 HOLDS_NOTHING, HOLDS_SAME, HOLDS_OTHER, HOLDS_HINT = NOTHING, SAME, OTHER, HINT
 
 cdef object _OBJECTS = Family.OBJECTS
@@ -112,17 +113,17 @@ cdef class GarbageCollector:
             return 0
         return self.journal.add_due(object_key, due)
 
-    def sweep(self, uint64_t now, offer not None):
+    def sweep(self, uint64_t now, offer not None, int budget=COST_MAX):
         """Look at the next few records that the index lists for the timestamp *now*; return whether there were any.
 
         Deletes those that have expired. Calls ``offer(object key, record, time of its item)`` for those that need an
         agreement: they have no valid value by now, or too long a context. It returns when to offer the record again;
-        0: it becomes a candidate, which `review` offers with the time NEVER.
+        0: it becomes a candidate, which `review` offers with the time NEVER. A step reads up to *budget* small records.
         """
         page = self._due_page(now)
         if page is None:
             return False
-        self._examine(page[0], page[1], now, offer, True)
+        self._examine(page[0], page[1], now, offer, True, budget)
         return True
 
     def _due_page(self, uint64_t now):
@@ -159,7 +160,7 @@ cdef class GarbageCollector:
         page = self.index.next_candidates(after)
         if page is None:
             return None
-        kept = self._examine(page[0], page[1], now, offer, False)
+        kept = self._examine(page[0], page[1], now, offer, False, COST_MAX)
         if unlisted is not None:
             unlisted(len(page[1]) - kept)
         return page[0]
@@ -174,7 +175,7 @@ cdef class GarbageCollector:
         page = self.index.next_candidates(after)
         return [] if page is None else [key for key, _ in page[1]]
 
-    cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed) except -1:
+    cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed, int budget) except -1:
         """Look at the records of one page of the index, and write the outcome in one batch.
 
         Returns how many items are candidates now, or were not looked at.
@@ -190,16 +191,17 @@ cdef class GarbageCollector:
             if timed and filed > now:
                 later.append((key, filed))
                 continue
-            if cost >= COST_MAX:
+            if cost >= budget:
                 left.append((key, filed))
                 continue
+            cost += 1
             try:
                 record = look_up(self.records, key, &local)
             except CorruptRecordError:      # whatever replaces it is indexed again
                 continue
             if record is None:
                 continue
-            cost += 1 + record.value_bytes() // COST_SIZE
+            cost += record.value_bytes() // COST_SIZE
             last, time = gone_at(record.last), gc_due(record)
             if injected("end-of-newest"): last = time = gone_at(record.expiry())
             if last <= now:                 # its hints go too, since their targets no longer need it

@@ -7,7 +7,9 @@ from dynafast._ext.data.records import Records
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast._ext.request.view import Peer
 
-__all__ = ["Page", "PageQueue", "Triage", "is_page_of_keys"]
+__all__ = ["PAGE_KEYS", "Page", "PageQueue", "Triage", "is_page_of_keys"]
+
+PAGE_KEYS: int
 
 def is_page_of_keys(keys: object) -> bool: ...
 
@@ -30,6 +32,7 @@ class Page:
 
 @final
 class PageQueue:
+    page_keys: int
     def __init__(self, partitions: int, capacity: int, *, mixes: bool) -> None: ...
     def __len__(self) -> int: ...
     @property

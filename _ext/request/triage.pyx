@@ -32,7 +32,9 @@ cdef enum:
 
 cdef Py_ssize_t _OBJECT_KEY_MAX = POSITION_SIZE + KEY_MAX
 
-__all__ = ["Page", "PageQueue", "Triage", "is_page_of_keys"]
+PAGE_KEYS = PAGE_KEYS_MAX
+
+__all__ = ["PAGE_KEYS", "Page", "PageQueue", "Triage", "is_page_of_keys"]
 
 
 def is_page_of_keys(keys):
@@ -96,12 +98,14 @@ cdef class PageQueue:
         ready: the pages that are complete, oldest first.
         filling: `Page.peers` -> the page that takes the next such record.
         size: the bytes of memory in use.
+        page_keys: how many keys make a page complete, up to `PAGE_KEYS`.
     """
 
     cdef readonly list routes
     cdef readonly object ready
     cdef readonly dict filling
     cdef readonly Py_ssize_t size
+    cdef public Py_ssize_t page_keys
     cdef Py_ssize_t capacity
     cdef bint mixes
     cdef dict queued                # object key -> the latest page that has it
@@ -109,6 +113,7 @@ cdef class PageQueue:
     def __init__(self, Py_ssize_t partitions, Py_ssize_t capacity, *, bint mixes):
         self.routes, self.capacity, self.mixes = [None] * partitions, capacity, mixes
         self.ready, self.filling, self.queued = deque(), {}, {}
+        self.page_keys = PAGE_KEYS_MAX
 
     def __len__(self):
         return len(self.queued)
@@ -137,7 +142,7 @@ cdef class PageQueue:
         page.stored_bytes += len(key) + record.value_bytes()
         page.memory_bytes += size
         self.size += size
-        if len(page.digests) == PAGE_KEYS_MAX or page.stored_bytes >= PAGE_BYTES:
+        if len(page.digests) >= self.page_keys or page.stored_bytes >= PAGE_BYTES:
             self.ready.append(self.filling.pop(peers))
         return 0
 

@@ -129,11 +129,11 @@ def _claims(found: Found) -> list[Claim]:
     return [
         Claim(
             f"admission control protects requests: p99 during / before a move, at most {FELT:g}x",
-            "hardly",
+            "little effect",
             f"{paced:.1f}x",
             paced <= FELT,
         ),
-        Claim("the same without admission control", "much", f"{unpaced:.1f}x", unpaced > max(FELT, paced)),
+        Claim("the same without admission control", "large effect", f"{unpaced:.1f}x", unpaced > max(FELT, paced)),
     ]
 
 

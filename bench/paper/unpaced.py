@@ -7,12 +7,13 @@ since nobody should run a node so.
 import sys
 
 from dynafast.cli.main import main
-from dynafast.core.background import admission
+from dynafast.core.background import admission, controller
 
 # Constant of `admission` -> what replaces it: all of the event loop's time, in slices as long as the work.
-INSTEAD = {"GUARANTEED": 1.0, "SLICE_NS": 10**9}
+INSTEAD = {"GUARANTEED": 1.0, "SLICE_NS": 10**9, "SPLIT": 1}
 
 if __name__ == "__main__":
     for name, value in INSTEAD.items():
         setattr(admission, name, value)
+    controller.SHARE_MIN = 1.0
     sys.exit(main())

@@ -255,6 +255,11 @@ class Node:
         self.runner.tick(self.coordinator.now_ns)
         self._continue_stop()
 
+    def tick_requests(self) -> None:
+        """Do only the part of `tick` that clients wait for. A shell may call this instead of every other tick."""
+        self.coordinator.sweep()
+        self.runner.tick(self.coordinator.now_ns, urgent_only=True)
+
     def flushed(self, sequence: int) -> None:
         """Everything up to *sequence* is durable."""
         self.coordinator.flushed(sequence)

@@ -4,10 +4,10 @@ Ticks fire the timers of requests, and drive background work. Each kind of work 
 records, or opens connections. So a few counters tell whether anything is going on, and no task needs to report it.
 """
 
+from dynafast.core.background.admission import TICK_NS as TICK_NS
 from dynafast.core.members.failure_detector import PING_NS, FailureDetector
 from dynafast.core.node import Node
 
-TICK_NS = 20_000_000
 IDLE_NS = 300_000_000  # the period of heartbeats on a busy node too: `PING_NS`, rounded up to the next look
 AWAKE_NS = 1_500_000_000  # after the last activity; longer than the sync interval of durability ``interval``
 IN_STEP_MAX = 25  # nodes; in larger clusters heartbeats are rarer than ticks, and should not come in bursts
@@ -44,8 +44,18 @@ class Sleep:
         is_small = len(self._node.cluster.peers) <= IN_STEP_MAX
         return self.is_asleep and is_small and self._requests.now_ns - self._ticked_ns >= IDLE_NS // 2
 
+    @property
+    def may_tick_lightly(self) -> bool:
+        """Whether `Node.tick_requests` will do for the tick that is due. If so, the next one is `TICK_NS` later.
+
+        Asking all tasks whether they have work costs as much as a few requests. So while the node has clients,
+        a tick that follows a full one on time is light.
+        """
+        follows_full_tick = self._requests.now_ns - self._ticked_ns < 2 * TICK_NS
+        return follows_full_tick and self._node.serves and not (self.is_asleep or self._node.runner.admission.alone)
+
     def _has_work(self) -> bool:
-        return self._requests.has_work or self._node.computations.waiting > 0
+        return self._requests.has_work or self._node.computations.waiting > 0 or self._node.runner.admission.waiting > 0
 
     def _counters(self) -> tuple[int, ...]:
         node, cluster = self._node, self._node.cluster

@@ -1,11 +1,15 @@
-"""Background work gets the idle time of the event loop, a guaranteed share of a busy one, and short slices."""
+"""Background work gets the time that requests can bear, in short slices, and never stops."""
 
+import random
 from collections.abc import Callable
+from functools import partial
 from typing import Any, cast
 
 import pytest
 
-from dynafast.core.background.admission import GUARANTEED, PAUSE_MAX_NS, SLICE_NS, Admission, p99
+from dynafast.core.background.admission import GUARANTEED, PAUSE_MAX_NS, SLICE_NS, SPLIT, TICK_NS, Admission, p99
+from dynafast.core.background.chore import Chore
+from dynafast.core.background.controller import SHARE_MIN
 from dynafast.errors import StoreError
 
 MS = 1_000_000
@@ -16,6 +20,8 @@ class Loop:
 
     def __init__(self, *, load: float = 0.0, limit_percent: int = 100, starved: float = 0.0) -> None:
         self.load = load
+        self.latency_ms = lambda: 1
+        self.writes = 0
         self.now_ns = self.cpu_ns = self.worked_ns = self.longest_ns = 0
         self.slices: list[Callable[[], None]] = []
         self.refusals: list[StoreError] = []
@@ -31,23 +37,23 @@ class Loop:
         self.slices.append(done)
 
     def take_latencies(self) -> list[float]:
-        return [2e6] * 100 if self.load else []
+        return [self.latency_ms() * MS for _ in range(40)] if self.load else []
 
     def use(self, ns: int) -> None:
         self.now_ns += ns
         self.cpu_ns += ns
 
-    def endless(self, piece_ns: int) -> None:
+    def endless(self, piece_ns: int, queue=None) -> None:
         self.use(piece_ns)
         self.worked_ns += piece_ns
-        self.admission.later(lambda: self.endless(piece_ns))
+        (queue or self.admission.later)(lambda: self.endless(piece_ns, queue))
 
     def run(self, seconds: float) -> float:
         """Return the part of the time that the endless work got."""
         begun_ns, worked_ns, served_ns, tick_ns = self.now_ns, self.worked_ns, self.now_ns, 0
         while self.now_ns - begun_ns < seconds * 1e9:
             if self.now_ns >= tick_ns:
-                tick_ns = self.now_ns + 50 * MS
+                tick_ns = self.now_ns + TICK_NS
                 self.admission.tick(self.now_ns)
             gap_ns = self.now_ns + (0 if self.admission.eager else MS)
             wanted_ns, served_ns = round(self.load * (self.now_ns - served_ns)), self.now_ns
@@ -74,7 +80,7 @@ def test_share_follows_load_and_limit_whatever_a_piece_costs(
     assert loop.longest_ns < SLICE_NS + piece_ns
     figures = loop.admission.figures()
     assert figures["used_percent"] == pytest.approx(100 * share, rel=0.1)
-    assert figures["p99_us"] == (2000 if load else 0)
+    assert figures["p99_us"] == (1000 if load else 0)
     assert loop.admission.alone == (not load)
 
 
@@ -90,12 +96,110 @@ def test_work_gives_way_when_requests_come_and_returns_when_they_go() -> None:
     assert loop.run(1) > 0.95
 
 
-@pytest.mark.parametrize(("load", "starved", "share"), [(0.1, 0.2, 0.55), (0.1, 0.8, GUARANTEED), (0, 0.8, 1)])
-def test_waiting_for_a_core_counts_as_load_only_while_there_are_clients(load, starved, share):
-    loop = Loop(load=load, starved=starved)
-    loop.endless(MS // 2)
+def working(usual_ms, queue=lambda admission: admission.later):
+    """Return a loop with a light load that has learned its usual latency, and then got endless work."""
+    loop = Loop(load=0.02)
+    loop.latency_ms = usual_ms
+    loop.run(4)
+    loop.endless(MS // 2, queue(loop.admission))
+    return loop
+
+
+def test_work_backs_off_while_it_delays_requests_and_speeds_up_afterwards():
+    loop = working(lambda: 1)
+    loop.latency_ms = lambda: 20 if loop.admission.share > 0.3 else 1
+    assert 0.15 < loop.run(30) < 0.3
+    loop.latency_ms = lambda: 1
+    loop.run(2)
+    assert loop.run(1) > 0.9
+
+
+def test_new_work_starts_gently():
+    assert working(lambda: 1).run(0.3) < 2 * SHARE_MIN
+
+
+DISTANT = {
+    "all requests": lambda rng: rng.uniform(80, 90),
+    "with jitter": lambda rng: 80 + rng.expovariate(1 / 40),
+    "a tenth of the requests": lambda rng: 80 if rng.random() < 0.1 else 1,
+}
+
+
+@pytest.mark.parametrize("kind", DISTANT)
+@pytest.mark.parametrize("begins_later", [False, True])
+def test_a_distant_zone_does_not_throttle_work(kind, begins_later):
+    distant = partial(DISTANT[kind], random.Random(1))
+    loop = working((lambda: 1) if begins_later else distant)
+    loop.run(2)
+    if begins_later:
+        loop.latency_ms = distant
+        assert loop.run(3) < 0.3
+        loop.run(7)
+    assert loop.run(10) > 0.7  # chance still halves the share now and then
+
+
+@pytest.mark.parametrize(
+    ("queue", "share"),
+    [
+        (lambda admission: admission.later, SHARE_MIN),
+        (lambda admission: partial(admission.later, awaited=True), GUARANTEED),
+        (lambda admission: admission.collect, GUARANTEED),
+    ],
+)
+def test_no_lane_stops_while_requests_suffer(queue, share):
+    loop = working(lambda: 1, queue)
+    loop.latency_ms = lambda: 500
+    loop.run(1)
+    assert loop.run(3) == pytest.approx(share, rel=0.1)
+
+
+@pytest.mark.parametrize(("limit_percent", "share"), [(100, 1), (5, GUARANTEED)])
+def test_garbage_gets_all_of_an_idle_node_and_its_guarantee_despite_the_limit(limit_percent, share):
+    loop = Loop(limit_percent=limit_percent)
+    loop.endless(MS, loop.admission.collect)
     loop.run(1)
     assert loop.run(2) == pytest.approx(share, rel=0.05)
+
+
+@pytest.mark.parametrize(("turn_ms", "writes", "stall_ms"), [(1, 20, 4), (25, 500, 32)])
+def test_writers_pay_for_their_garbage_and_repair_continues(turn_ms, writes, stall_ms):
+    loop, repairs = Loop(load=1), []
+    loop.latency_ms = lambda: 500
+    loop.endless(4 * MS, loop.admission.collect)
+    repair = Chore(loop.admission, lambda: repairs.append(loop.now_ns))
+    while loop.now_ns < 3000 * MS:
+        loop.use(turn_ms * MS)
+        loop.writes += writes
+        loop.admission.tick(loop.now_ns)
+        repair.run()
+        before_ns = loop.now_ns
+        loop.slices.pop()()
+        assert loop.now_ns - before_ns <= stall_ms * MS
+    assert loop.worked_ns > loop.now_ns / 2
+    assert repairs[-1] > 2900 * MS
+
+
+@pytest.mark.parametrize(
+    ("load", "writes", "size"), [(0, 0, 64), (0, 1, 64 // SPLIT), (0.1, 0, 64 // SPLIT), (1, 0, 64)]
+)
+def test_pieces_are_small_only_where_requests_would_notice_them(load, writes, size):
+    loop = Loop(load=load)
+    loop.run(1)
+    loop.writes += writes
+    loop.admission.charge(lambda: None)
+    assert [loop.admission.piece_size(count) for count in (64, 1)] == [size, 1]
+
+
+def test_a_chore_waits_only_once():
+    loop, steps = Loop(), []
+    chore = Chore(loop.admission, lambda: steps.append(1))
+    chore.later()
+    chore.run()
+    chore.later()
+    loop.run(0.01)
+    assert steps == [1]
+    chore.run()
+    assert steps == [1, 1]
 
 
 def test_piece_runs_at_once_only_with_credit_and_a_long_one_causes_a_bounded_pause() -> None:

@@ -27,7 +27,7 @@ class World:
     def later(self, piece: Callable[[], None], **_: bool) -> None:
         self.pieces.append(piece)
 
-    def charge(self, piece: Callable[[], None]) -> None:
+    def charge(self, piece: Callable[[], None], **_: bool) -> None:
         self.charged += 1
         piece()
 

@@ -328,7 +328,7 @@ def test_a_busy_node_begins_fewer_commands_until_it_has_recovered():
 
     usual = begun_at_once(pipe)
     for _ in range(10):
-        member.node.runner.admission.busy_ns += 100 * MS
+        member.node.runner.admission._load.busy_ns += 100 * MS
         run_ms(cluster, 100)
     assert begun_at_once(pipe) == begun_at_once(RedisPipe(member, all_atomic=True)) == backpressure.WINDOW_MIN < usual
     run_ms(cluster, 6_500)  # five doublings, each at the first tick of an idle node after a second

@@ -66,14 +66,14 @@ def converge(cluster: Cluster) -> None:
 
 
 def measure(cluster: Cluster, action: Callable[[], object]) -> Cost:
-    cost, charge, carry = Cost(), Admission.charge, Link._carry
+    cost, charge, carry = Cost(), Admission._charge, Link._carry
 
     def read() -> int:
         return sum(replica(member).records_read for member in cluster.members)
 
-    def charged(admission: Admission, piece: Piece) -> None:
+    def charged(admission: Admission, lane: object, piece: Piece) -> None:
         before = read()
-        charge(admission, piece)
+        charge(admission, lane, piece)
         cost.step = max(cost.step, read() - before)
 
     def carried(link: Link, source: Member, target: Member, connection: Connection, data: bytes) -> None:
@@ -82,7 +82,7 @@ def measure(cluster: Cluster, action: Callable[[], object]) -> Cost:
 
     before = read()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Admission, "charge", charged)
+        patch.setattr(Admission, "_charge", charged)
         patch.setattr(Link, "_carry", carried)
         action()
     cost.read = read() - before

@@ -131,7 +131,7 @@ def test_a_page_comes_in_time_while_other_work_leaves_a_scan_little_room(monkeyp
             waiting.pop(0)()
 
     monkeypatch.setattr(
-        node.runner.admission, "run", lambda piece, awaited: waiting.append(piece) if awaited else piece()
+        node.runner.admission, "run", lambda piece, awaited=False: waiting.append(piece) if awaited else piece()
     )
     node.runner._ticks.append(tick)
     begun = cluster.now_ns

@@ -140,3 +140,21 @@ def test_a_node_joins_a_sleeping_cluster() -> None:
     cluster.run_until(lambda: at_rest(cluster))
     check_nothing_lost(cluster, load)
     cluster.run_until(lambda: all(sleeper.sleep.is_asleep for sleeper in sleepers))
+
+
+@pytest.mark.parametrize(
+    ("has_clients", "waited_ticks", "is_light"), [(True, 1, True), (True, 2, False), (False, 1, False)]
+)
+def test_only_the_tick_after_a_full_one_is_light_and_only_beside_clients(has_clients, waited_ticks, is_light):
+    cluster = Cluster(1)
+    client, node = cluster.client(0), cluster.members[0].node
+    for _ in range(200):
+        cluster.step()
+        if has_clients:
+            client.ask(Op.GET, b"key", None)
+    sleep = Sleep(node)
+    sleep.before_tick()
+    sleep.after_tick()
+    cluster.step(waited_ticks * TICK_NS)
+    assert not sleep.is_asleep
+    assert sleep.may_tick_lightly == is_light

@@ -110,7 +110,7 @@ def test_a_seat_that_was_given_is_taken_without_waiting_for_room() -> None:
     node = cluster.add("new").node
     taking, run = node.runner.task(Take), node.runner.admission.run
 
-    def none_for_gifts(piece: Piece, *, awaited: bool) -> None:
+    def none_for_gifts(piece: Piece, *, awaited: bool = False) -> None:
         assert awaited or all(transfer.giver is None for transfer in taking._transfers.values())
         run(piece, awaited=awaited)
 

@@ -1,43 +1,44 @@
-"""Throttles background work by the time that it takes, so that it does not slow down client requests.
+"""Admits all background work of a node, in slices between which the node serves requests.
 
-Source: Dynamo (SOSP 2007), section 6.5: a controller grants time slices to background tasks, depending on the load.
+Background work comes in pieces of about a millisecond, and each piece is timed. Its duration is taken from a common
+credit, which grows at the *share* of the event loop that the `Controller` finds harmless. A node cannot time a request
+that still waits in its socket, or one that it serves only as a replica. So the share also leaves requests the CPU time
+that they need.
 
-Background work comes in pieces of a millisecond or less, and each piece is timed. Its duration is taken from a credit
-that grows at the *share* of the event loop that background work may have. That share is whatever requests leave idle,
-less some headroom for them, but at least `GUARANTEED`, so that repair never stops. Pieces for which there is no credit
-wait in order, and run in slices of `SLICE_NS` between which the node serves requests.
+Pieces wait in three lanes, which take turns. Each lane also has a credit of its own, so that it never stops:
 
-Time that the event loop spends waiting for a core is not idle. Where processes share cores, requests would otherwise
-seem to need less, the more they are starved, and background work would take even more. While a node has no clients,
-there is nobody to protect, and that time does not count.
-
-The same measurement tells when the node is *busy*: its requests leave no idle time, and delay its ticks. A node that is
-frozen, swapping or hardly given a core has late ticks too, but spends little CPU time, so it is not busy.
+* Bulk work, such as streams and repair, keeps `SHARE_MIN` of the time.
+* Work that a user or a handover awaits, such as a scan or the change feed, keeps `GUARANTEED`.
+* Expiry and garbage collection (GC) keep `GUARANTEED`, and each write pays for more. Otherwise the writers that make
+  the most garbage would leave the least time to collect it.
 
 The shell provides the stopwatch, so the simulator can provide a deterministic one.
 """
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 
 from dynafast._ext.request.coordinator import Coordinator
+from dynafast.core.background.controller import ALONE_NS, SAMPLES_MIN_COUNT, SHARE_MIN, Controller, percentile
+from dynafast.core.background.load import LoadMeter
 from dynafast.errors import StoreError
 
 # Returns (monotonic time, CPU time of the thread that owns the core), in nanoseconds.
 Stopwatch = Callable[[], tuple[int, int]]
 Piece = Callable[[], None]
 
+TICK_NS = 20_000_000  # between two ticks of a node that has work
 SLICE_NS = 1_000_000
 SLICE_PIECES_MAX = 32
 CREDIT_MAX_NS = 2 * SLICE_NS  # enough to make up for a late wake-up
 PAUSE_MAX_NS = 250_000_000  # the longest wait that one piece causes, such as one that met a slow disk
 GUARANTEED = 0.2  # of the event loop's time
-HEADROOM = 1.5  # times the CPU time that requests use is kept for them, so that their load can grow
-LOAD_WINDOW_NS = 100_000_000
-BUSY_GAP_NS = 50_000_000  # between two ticks of a busy node
-BUSY_CPU = 0.1  # the part of a core that its requests get at least, however long they wait for it
+WRITE_NS = 250_000  # that each write pays: a few times what a node takes to collect a key
+GARBAGE_CREDIT_MAX_NS = 30_000_000  # enough for the writes of a long pipeline
+SPLIT = 4  # pieces are so many times smaller while requests would notice them
 WINDOW_NS = 500_000_000  # of the latencies and the time used that ``status`` shows
-SAMPLES_MIN_COUNT = 20  # a window with fewer requests has no meaningful p99
+WINDOW_SAMPLES_MAX = 2048
 
 # Limits of one message of repair. A node serves no request while it handles the message, which should therefore take
 # less than half a millisecond. A larger record travels alone.
@@ -48,7 +49,26 @@ MESSAGE_BYTES_MAX = 64 * 1024
 
 def p99(samples: Sequence[float]) -> float:
     """Return the 99th percentile of *samples* (at least one): the smallest sample that 99 of 100 do not exceed."""
-    return sorted(samples)[(99 * len(samples) + 99) // 100 - 1]
+    return percentile(samples, 99)
+
+
+@dataclass(slots=True)
+class _Credit:
+    """Time for background work, which grows at *share* of the time that passes."""
+
+    share: float
+    most_ns: int = CREDIT_MAX_NS
+    left_ns: float = CREDIT_MAX_NS
+
+    def add(self, ns: float) -> None:
+        self.left_ns = max(min(self.left_ns + ns, self.most_ns), -PAUSE_MAX_NS * self.share)
+
+
+@dataclass(slots=True)
+class _Lane(_Credit):
+    """Pieces that wait in order, and the time that is guaranteed to them."""
+
+    pieces: deque[Piece] = field(default_factory=deque)
 
 
 class Admission:
@@ -58,13 +78,8 @@ class Admission:
         requests: the request path of the node.
         stopwatch: measures the pieces and the load; None: pieces take no time.
         starved_ns: returns for how long the event loop has been ready to run without getting a core.
-        limit_percent: the largest share of the event loop's time that background work gets.
+        limit_percent: the largest share of the event loop's time that background work gets, apart from GC's own.
         refused: called with the error of a waiting piece whose write the store has refused.
-
-    Attributes:
-        share: the part of the event loop's time that background work may have at present, 0 to 1.
-        alone: whether the last window had next to no requests.
-        busy_ns: for how long the node has been busy since its start.
     """
 
     def __init__(
@@ -78,90 +93,95 @@ class Admission:
     ) -> None:
         self._requests = requests
         self._stopwatch = stopwatch or (lambda: (requests.now_ns, 0))
-        self._starved_ns = starved_ns
         self._limit = limit_percent / 100
         self._refused = refused
-        self.share = min(self._limit, GUARANTEED)
-        self.alone = False
-        self.busy_ns = 0
-        self._queues: deque[deque[Piece]] = deque([deque(), deque()])  # they take turns
-        self._bulk, self._awaited = self._queues
-        self._armed = False  # whether the shell will call `_slice`
+        now_ns, cpu_ns = self._stopwatch()
+        self._controller, self._load = Controller(now_ns), LoadMeter(now_ns, cpu_ns, starved_ns)
+        scale = min(1, self._limit / (SHARE_MIN + GUARANTEED))  # the guarantees keep to the limit too
+        self._bulk, self._awaited = _Lane(scale * SHARE_MIN), _Lane(scale * GUARANTEED)
+        self._garbage = _Lane(GUARANTEED, GARBAGE_CREDIT_MAX_NS)
+        self._lanes = deque([self._awaited, self._bulk, self._garbage])  # the first has the next turn
+        self._common = _Credit(min(self._limit, GUARANTEED))
+        self._credited_ns, self._credited_writes = now_ns, 0  # up to where the credits have grown
+        self._written_ns = now_ns  # when they last grew for a write
+        self._armed_ns: int | None = None  # since when `_slice` waits for the shell's call
         self._timing = False  # whether a piece is running
-        self._credit_ns: float = CREDIT_MAX_NS
-        self._credited_ns, cpu_ns = self._stopwatch()  # up to when the credit has grown
         self._used_ns = self._used_cpu_ns = 0  # by all pieces so far
-        self._load_mark = (self._credited_ns, cpu_ns, starved_ns())  # the CPU time is that of everything but pieces
-        self._window_mark = (self._credited_ns, 0)  # the time, and `_used_ns`
-        self._ticked_ns, self._has_late_tick = self._credited_ns, False
+        self._observed_ns, self._was_held = 0, False  # for the controller: the `_used_ns` that it knows of
+        self._window_mark = (now_ns, 0)  # the time, and `_used_ns`
+        self._latencies: list[float] = []  # since then
         self._used_share = self._p99_ns = 0.0
+
+    @property
+    def share(self) -> float:
+        """The part of the event loop's time that background work may have at present, 0 to 1."""
+        return self._common.share
+
+    @property
+    def alone(self) -> bool:
+        """Whether the node has next to no requests."""
+        return self._controller.alone
+
+    @property
+    def busy_ns(self) -> int:
+        """See `LoadMeter`."""
+        return self._load.busy_ns
 
     @property
     def waiting(self) -> int:
         """How many pieces wait."""
-        return len(self._bulk) + len(self._awaited)
+        return len(self._bulk.pieces) + len(self._awaited.pieces) + len(self._garbage.pieces)
 
     @property
     def eager(self) -> bool:
         """Whether pieces wait that may run as soon as the events that have arrived are handled."""
-        return self._armed and self._credit_ns > 0
+        return self._armed_ns is not None and self._common.left_ns > 0
+
+    def piece_size(self, count: int) -> int:
+        """Return how many records a piece should take, if *count* at a time are the most efficient.
+
+        Smaller pieces are of no use without requests, nor beside so many that they queue behind each other anyway.
+        """
+        is_idle = self.alone and self._credited_ns - self._written_ns >= ALONE_NS  # peers send it no writes either
+        return count if is_idle or self._load.spare < 1 / 2 else -(-count // SPLIT)
 
     def run(self, piece: Piece, *, awaited: bool = False) -> None:
         """Run *piece* now if there is credit and no other piece waits; otherwise as `later` does."""
-        if not self.waiting and self._refill() > 0:
-            self.charge(piece)
+        lane = self._awaited if awaited else self._bulk
+        if not self._timing:
+            self._settle(self._stopwatch()[0])
+        if not self.waiting and self._has_credit(lane):
+            self._charge(lane, piece)
         else:
-            self.later(piece, awaited=awaited)
+            self._queue(lane, piece)
 
     def later(self, piece: Piece, *, awaited: bool = False) -> None:
         """Run *piece* in a slice. *awaited*: a user or a handover waits for it, so it need not wait for bulk work."""
-        (self._awaited if awaited else self._bulk).append(piece)
-        self._arm()
+        self._queue(self._awaited if awaited else self._bulk, piece)
 
-    def charge(self, piece: Piece) -> None:
+    def collect(self, piece: Piece) -> None:
+        """Run a *piece* of expiry or GC in a slice."""
+        self._queue(self._garbage, piece)
+
+    def charge(self, piece: Piece, *, awaited: bool = False) -> None:
         """Run *piece* now. Other work waits until the credit has made up for it."""
-        if self._timing:
-            piece()
-            return
-        begun_ns, begun_cpu_ns = self._stopwatch()
-        self._grow(begun_ns)
-        self._timing = True
-        try:
-            piece()
-        finally:
-            self._timing = False
-            self._credited_ns, cpu_ns = self._stopwatch()
-            took_ns = self._credited_ns - begun_ns
-            self._credit_ns = max(self._credit_ns - took_ns * (1 - self.share), -PAUSE_MAX_NS * self.share)
-            self._used_ns += took_ns
-            self._used_cpu_ns += cpu_ns - begun_cpu_ns
-
-    def now_ns(self) -> int:
-        """Return the monotonic time. Unlike that of the turn, it advances while pieces run."""
-        return self._stopwatch()[0]
+        self._charge(self._awaited if awaited else self._bulk, piece)
 
     def tick(self, _now_ns: int) -> None:
-        """Set the share from the recent load."""
+        """Resume the work that has credit again, and set the share from the recent requests."""
         now_ns, cpu_ns = self._stopwatch()
-        if now_ns - self._ticked_ns >= BUSY_GAP_NS:
-            self._has_late_tick = True
-        self._ticked_ns = now_ns
-        since_ns, before_ns, starved_ns = self._load_mark
-        if now_ns - since_ns >= LOAD_WINDOW_NS:
-            self._load_mark = (now_ns, cpu_ns - self._used_cpu_ns, self._starved_ns())
-            running = (self._load_mark[1] - before_ns) / (now_ns - since_ns)
-            load = running + max(0, self._load_mark[2] - starved_ns) / (now_ns - since_ns)
-            self.share = min(self._limit, max(GUARANTEED, 1 - HEADROOM * (running if self.alone else load)))
-            if self._has_late_tick and HEADROOM * load >= 1 and running >= BUSY_CPU:
-                self.busy_ns += now_ns - since_ns
-            self._has_late_tick = False
-        since_ns, before_ns = self._window_mark
-        if now_ns - since_ns >= WINDOW_NS:
-            self._window_mark = (now_ns, self._used_ns)
-            self._used_share = (self._used_ns - before_ns) / (now_ns - since_ns)
-            samples = self._requests.take_latencies()
-            self.alone = len(samples) < SAMPLES_MIN_COUNT
-            self._p99_ns = self._p99_ns if self.alone else p99(samples)
+        if self.waiting:
+            self._settle(now_ns)
+            self._arm()
+        if not self._load.tick(now_ns, cpu_ns - self._used_cpu_ns):
+            return
+        latencies = self._requests.take_latencies()
+        self._controller.observe(
+            now_ns, latencies, worked_ns=self._used_ns - self._observed_ns, was_held=self._was_held
+        )
+        self._observed_ns, self._was_held = self._used_ns, False
+        self._common.share = min(self._limit, self._controller.share, max(GUARANTEED, self._load.spare))
+        self._update_metrics(now_ns, latencies)
 
     def figures(self) -> dict[str, int]:
         """Return what ``status`` shows of the throttle."""
@@ -171,30 +191,88 @@ class Admission:
             "p99_us": int(self._p99_ns) // 1000,
         }
 
-    def _refill(self) -> float:
-        if not self._timing:
-            self._grow(self._stopwatch()[0])
-        return self._credit_ns
+    def _update_metrics(self, now_ns: int, latencies: Sequence[float]) -> None:
+        self._latencies += latencies[: WINDOW_SAMPLES_MAX - len(self._latencies)]
+        since_ns, before_ns = self._window_mark
+        if now_ns - since_ns >= WINDOW_NS:
+            self._used_share = (self._used_ns - before_ns) / (now_ns - since_ns)
+            if len(self._latencies) >= SAMPLES_MIN_COUNT:
+                self._p99_ns = p99(self._latencies)
+            self._window_mark, self._latencies = (now_ns, self._used_ns), []
 
-    def _grow(self, now_ns: int) -> None:
-        self._credit_ns = min(CREDIT_MAX_NS, self._credit_ns + (now_ns - self._credited_ns) * self.share)
-        self._credited_ns = now_ns
+    # ---- credit
+
+    def _has_credit(self, lane: _Lane) -> bool:
+        if self._common.left_ns > 0:
+            return True
+        self._was_held = True
+        return lane.left_ns > 0
+
+    def _charge(self, lane: _Lane, piece: Piece) -> None:
+        if self._timing:
+            piece()
+            return
+        begun_ns, begun_cpu_ns = self._stopwatch()
+        self._settle(begun_ns)
+        self._timing = True
+        try:
+            piece()
+        finally:
+            self._timing = False
+            now_ns, cpu_ns = self._stopwatch()
+            took_ns = now_ns - begun_ns
+            lane.left_ns -= took_ns
+            self._common.left_ns -= took_ns
+            self._settle(now_ns)
+            self._used_ns += took_ns
+            self._used_cpu_ns += cpu_ns - begun_cpu_ns
+
+    def _settle(self, now_ns: int) -> None:
+        """Let the credits grow up to *now_ns*, within their bounds."""
+        passed_ns, writes = now_ns - self._credited_ns, self._requests.writes
+        if writes > self._credited_writes:
+            self._garbage.left_ns += WRITE_NS * (writes - self._credited_writes)
+            self._written_ns = now_ns
+        for credit in (self._common, *self._lanes):
+            credit.add(passed_ns * credit.share)
+        self._credited_ns, self._credited_writes = now_ns, writes
+
+    # ---- slices
+
+    def _queue(self, lane: _Lane, piece: Piece) -> None:
+        lane.pieces.append(piece)
+        self._arm()
 
     def _arm(self) -> None:
-        if self.waiting and not self._armed:
-            self._armed = True
+        if self._armed_ns is None and self.waiting and not self._can_await_tick():
+            self._armed_ns = self._stopwatch()[0]
             self._requests.after_gap(self._slice)
 
+    def _can_await_tick(self) -> bool:
+        """Whether only bulk work waits, and loses no credit until the next tick. Polling for it costs CPU time."""
+        if self._awaited.pieces or self._garbage.pieces or self._has_credit(self._bulk):
+            return False
+        return self._common.left_ns + self.share * TICK_NS <= CREDIT_MAX_NS
+
+    def _next_lane(self) -> _Lane | None:
+        for _ in range(len(self._lanes)):
+            lane = self._lanes[0]
+            self._lanes.rotate(-1)
+            if lane.pieces and self._has_credit(lane):
+                return lane
+        return None
+
     def _slice(self) -> None:
-        self._refill()
-        until_ns = self._used_ns + SLICE_NS
+        """Run pieces for `SLICE_NS`, or for as long as requests have just taken: long pipelines would outrun GC."""
+        now_ns = self._stopwatch()[0]
+        self._settle(now_ns)
+        until_ns = self._used_ns + max(SLICE_NS, now_ns - (self._armed_ns or now_ns))
         for _ in range(SLICE_PIECES_MAX):
-            if not self.waiting or self._credit_ns <= 0 or self._used_ns >= until_ns:
+            if self._used_ns >= until_ns or (lane := self._next_lane()) is None:
                 break
-            self._queues.rotate()
             try:
-                self.charge((self._queues[0] or self._queues[1]).popleft())
+                self._charge(lane, lane.pieces.popleft())
             except StoreError as error:
                 self._refused(error)
-        self._armed = False
+        self._armed_ns = None
         self._arm()

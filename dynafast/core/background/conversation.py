@@ -87,7 +87,7 @@ class Conversations:
     def start(self, conversation: Conversation, done: Done) -> None:
         """Run *conversation*. ``done(error)`` is called once: with None if the conversation came to its end."""
         self._running += 1
-        self._runner.admission.charge(partial(self._resume, conversation, done))
+        self._charge(partial(self._resume, conversation, done))
 
     def respond(self, connection: Connection, id: int, steps: Generator[Step, Any, object]) -> None:
         """Run a conversation, and respond to a request with what it returns or raises."""
@@ -106,6 +106,9 @@ class Conversations:
     def when_free(self, begin: Piece, *, first: bool) -> None:
         """Call *begin* once these conversations are no longer `full`: in order, or before the others if *first*."""
         self._waiting.insert(0 if first else len(self._waiting), begin)
+
+    def _charge(self, piece: Piece) -> None:
+        self._runner.admission.charge(piece, awaited=self._awaited)
 
     def _end(self, done: Done, error: DynafastError | None) -> None:
         self._running -= 1
@@ -150,8 +153,8 @@ class Conversations:
             elif isinstance(step, Sleep):
                 self._sleeping.append((self._runner.now_ns + step.ns, partial(self._resume, conversation, done)))
             elif isinstance(step, Await):
-                admission, resume = self._runner.admission, partial(self._resume, conversation, done)
-                step.begin(lambda result: admission.charge(partial(resume, result)))
+                resume = partial(self._resume, conversation, done)
+                step.begin(lambda result: self._charge(partial(resume, result)))
             elif self._urgent:
                 self._send(conversation, done, step)
             else:
@@ -159,6 +162,6 @@ class Conversations:
 
     def _send(self, conversation: Conversation, done: Done, ask: Ask) -> None:
         def answered(result: Any, error: DynafastError | None) -> None:
-            self._runner.admission.charge(partial(self._resume, conversation, done, result, error))
+            self._charge(partial(self._resume, conversation, done, result, error))
 
         self._runner.call(ask.peer, ask.op, ask.fields, self._answer_ms, answered)

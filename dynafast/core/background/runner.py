@@ -83,6 +83,7 @@ class BackgroundRunner:
         self.computations = Computations()
         self._tasks: dict[type[BackgroundTask], BackgroundTask] = {}
         self._ticks: list[Callable[[int], None]] = [self.admission.tick, self.progress.tick]
+        self._urgent_ticks: list[Callable[[int], None]] = [self.admission.tick]
         self._answers: dict[Op, Answering] = {}
 
     def start(self, kinds: Sequence[type["BackgroundTask"]]) -> None:
@@ -91,6 +92,8 @@ class BackgroundRunner:
             task = self._tasks[kind] = kind(self._cluster, self)
             if kind.tick is not BackgroundTask.tick:
                 self._ticks.append(task.tick)
+            if kind.urgent:
+                self._urgent_ticks.append(task.tick)
             for op, answer in task.ops().items():
                 bulk = op in BULK_READS or op in BULK_OTHERS
                 self._answers[op] = partial(self._answer_bulk, op, answer) if bulk else answer
@@ -127,9 +130,9 @@ class BackgroundRunner:
 
     # ---- events, for all tasks
 
-    def tick(self, now_ns: int) -> None:
-        """Let every task do what is due."""
-        for tick in self._ticks:
+    def tick(self, now_ns: int, *, urgent_only: bool = False) -> None:
+        """Let every task do what is due, or only those that are `BackgroundTask.urgent`."""
+        for tick in self._urgent_ticks if urgent_only else self._ticks:
             try:
                 tick(now_ns)
             except StoreError as error:  # the task tries again at its next tick
@@ -246,6 +249,8 @@ class BackgroundRunner:
 class BackgroundTask:
     """One background task of a node. Subclasses override the methods that they need."""
 
+    urgent = False  # whether clients wait for its ticks, or its speed depends on them, so that it must get every one
+
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         self.cluster = cluster
         self.runner = runner
@@ -259,7 +264,7 @@ class BackgroundTask:
         return {}
 
     def tick(self, now_ns: int) -> None:
-        """Do what is due. Called at every tick of the node."""
+        """Do what is due. Called at every other tick of the node at least."""
 
     def linked(self, peer: Peer) -> None:
         """A connection to *peer* can take requests now."""

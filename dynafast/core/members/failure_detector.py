@@ -82,6 +82,8 @@ class Watch:
 class FailureDetector(BackgroundTask):
     """Sends and answers heartbeats, and sets `Peer.suspected`. Peers also tell of themselves in their answers."""
 
+    urgent = True
+
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._watches: dict[bytes, Watch] = {}

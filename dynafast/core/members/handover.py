@@ -41,6 +41,8 @@ class Tenure(IntEnum):
 class Handover(BackgroundTask):
     """Keeps `Homes.tenures`, and responds to HOME."""
 
+    urgent = True
+
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._homes = runner.requests.homes

@@ -178,8 +178,9 @@ class AntiEntropy(BackgroundTask):
     def _roots(self, pair: Pair, found: set[int]) -> Conversation:
         """Add the shared partitions whose roots differ to *found*."""
         replica, shared = self.cluster.replica, pair.shared
-        for first in range(0, len(shared), ROOTS_MAX):
-            asked = shared[first : first + ROOTS_MAX]
+        count = self.runner.admission.piece_size(ROOTS_MAX)
+        for first in range(0, len(shared), count):
+            asked = shared[first : first + count]
             answer = yield Ask(pair.peer, Op.ROOTS, [asked])
             for partition, (root, seats) in zip(asked, roots_of(answer, len(asked)), strict=True):
                 own = replica.trees.root(partition)

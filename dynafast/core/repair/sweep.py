@@ -14,7 +14,8 @@ May not: delete anything that a client could still see anywhere. The simulator h
 from contextlib import suppress
 from functools import partial
 
-from dynafast._ext.request.triage import Triage
+from dynafast._ext.data.gc import STEP_COST
+from dynafast._ext.request.triage import PAGE_KEYS, Triage
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.timekeeper import Timekeeper
@@ -22,7 +23,6 @@ from dynafast.core.repair.garbage import epochs
 from dynafast.core.repair.garbage.backlog import Backlog
 from dynafast.core.repair.garbage.collection import PageCollection
 from dynafast.core.repair.garbage.expiry import AtomicExpiry
-from dynafast.core.repair.garbage.steps import PageSteps
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.errors import StoreError
 
@@ -49,7 +49,7 @@ class Sweep(BackgroundTask):
             trim=runner.task(TombstoneCollection).add,
             unverified=self._timekeeper.unverified,
         )
-        self._offer, self._pace = self._triage.offer, runner.task(PageSteps).pace
+        self._offer, self._admission = self._triage.offer, runner.admission
         self._waiting = False  # whether the next step waits for a gap, or for its records
         self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
         self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
@@ -67,7 +67,12 @@ class Sweep(BackgroundTask):
 
     def tick(self, _now_ns: int) -> None:
         """Read some more pages."""
-        if not self._waiting:
+        if self._waiting:
+            return
+        if self._admission.waiting:
+            self._waiting = True
+            self._admission.collect(self._resume)
+        else:  # usually nothing is due, which is not worth a slice
             self._step()
 
     def _step(self, *, prefetched: bool = False) -> None:
@@ -76,11 +81,12 @@ class Sweep(BackgroundTask):
         if now is None or (self.cluster.store.is_slow and not prefetched and self._prefetch(now)):
             return
         self._triage.rest_ms = self.runner.rest_ms
+        self._expiry.queue.page_keys = self._collection.queue.page_keys = self._admission.piece_size(PAGE_KEYS)
         try:
             self._waiting = self._read_pages(now)
         finally:
             if self._waiting:
-                self._pace.later(self._resume)
+                self._admission.collect(self._resume)
             else:
                 self._expiry.seal()
                 self._collection.seal()
@@ -89,7 +95,7 @@ class Sweep(BackgroundTask):
         """Read a page that is due, and one of candidates. Return whether more are to come."""
         if self._expiry.is_behind:
             return False
-        swept = self.cluster.replica.gc.sweep(now, self._offer)
+        swept = self.cluster.replica.gc.sweep(now, self._offer, self._admission.piece_size(STEP_COST))
         return self._review(now) or swept
 
     def _resume(self, *, prefetched: bool = False) -> None:
@@ -104,7 +110,7 @@ class Sweep(BackgroundTask):
         self._prefetched = set(keys)
         if wanted:
             self._waiting = True
-            self.runner.prefetch(wanted, partial(self._pace.later, partial(self._resume, prefetched=True)))
+            self.runner.prefetch(wanted, partial(self._admission.collect, partial(self._resume, prefetched=True)))
         return self._waiting
 
     def _review_position(self) -> bytes | None:

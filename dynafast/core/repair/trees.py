@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from dynafast._ext.clock import from_ms
+from dynafast.core.background.chore import Chore
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
 from dynafast.errors import CorruptRecordError, StoreError
@@ -21,9 +22,24 @@ _SCRUB = b"scrub"  # in `Family.META`: the next partition to scrub
 class TreeBuilding(BackgroundTask):
     """Builds the trees that have no checkpoint: of partitions that are new on this node, and after an upgrade."""
 
-    def tick(self, now_ns: int) -> None:  # noqa: ARG002 - every tick does the same
+    urgent = True
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._chore = Chore(runner.admission, self._step)
+        self._left = 0  # records that may be read until the next tick
+
+    def tick(self, _now_ns: int) -> None:
         """See `BackgroundTask`."""
-        self.cluster.replica.trees.build(self.runner.build_count)
+        if self.cluster.replica.trees.build(0):  # only asks whether there is work
+            self._left = self.runner.build_count
+            self._chore.run()
+
+    def _step(self) -> None:
+        count = min(self._left, self.runner.admission.piece_size(self.runner.build_count))
+        self._left -= count
+        if self.cluster.replica.trees.build(count) and self._left:
+            self._chore.later()
 
 
 class LeafCutting(BackgroundTask):
@@ -31,17 +47,15 @@ class LeafCutting(BackgroundTask):
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self._waiting = False  # whether the next step waits for admission
+        self._chore = Chore(runner.admission, self._step)
 
     def tick(self, _now_ns: int) -> None:
         """See `BackgroundTask`."""
-        if not self._waiting and self.cluster.replica.trees.cutting:
-            self._waiting = True
-            self.runner.admission.later(self._step)
+        if self.cluster.replica.trees.cutting:
+            self._chore.later()
 
     def _step(self) -> None:
-        self._waiting = False
-        if self.cluster.replica.trees.cut(max(1, self.runner.build_count // 2)):
+        if self.cluster.replica.trees.cut(max(1, self.runner.admission.piece_size(self.runner.build_count) // 2)):
             self.tick(self.runner.now_ns)
 
 
@@ -85,6 +99,8 @@ class Scrub(BackgroundTask):
     Each partition has an equal slot of the week. The position is stored, so restarts do not keep the last ones waiting.
     """
 
+    urgent = True
+
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self._partition = 0
@@ -93,6 +109,7 @@ class Scrub(BackgroundTask):
         self.slot_ns = SCRUB_PERIOD_MS * 1_000_000 // cluster.facts.partitions
         self._slot_began_ns: int | None = None  # of the last partition; None before the first tick
         self._reported = 0  # corrections
+        self._chore = Chore(runner.admission, self._step)
 
     def tick(self, now_ns: int) -> None:
         """Verify some more records, if their slot has begun."""
@@ -102,12 +119,15 @@ class Scrub(BackgroundTask):
             self._reported = replica.trees.corrected
         if self._slot_began_ns is None:
             self._slot_began_ns = now_ns
-        due_ns = self._slot_began_ns + self.slot_ns
-        if now_ns < due_ns:
-            return
+        if now_ns >= self._slot_began_ns + self.slot_ns:
+            self._chore.run()
+
+    def _step(self) -> None:
+        assert self._slot_began_ns is not None
+        replica = self.cluster.replica
         if replica.trees.scrub(self._partition, SCRUB_RECORDS, max(0, replica.gc.over - from_ms(OVERDUE_MS))):
             self._partition = (self._partition + 1) % replica.partitions
-            self._slot_began_ns = max(due_ns, now_ns - self.slot_ns)
+            self._slot_began_ns = max(self._slot_began_ns + self.slot_ns, self.runner.now_ns - self.slot_ns)
             self.cluster.write(Batch([(Family.META, _SCRUB, self._partition.to_bytes(4, "big"))]))
 
     def figures(self) -> dict[str, object]:

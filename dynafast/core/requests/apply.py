@@ -158,7 +158,7 @@ class Applying(BackgroundTask):
         def heard(result: Any, error: DynafastError | None) -> None:
             if error is not None:
                 self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
-            self.runner.admission.charge(partial(done, result, error))
+            self.runner.admission.charge(partial(done, result, error), awaited=True)
 
         if not peer.me:
             self.runner.call(peer, Op.LOAD, fields, ANSWER_MS, heard)
@@ -173,7 +173,7 @@ class Applying(BackgroundTask):
     def _on_load(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """LOAD [step, writer, round, rows] -> [round, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
         try:
-            self.runner.admission.charge(partial(self._load, fields, partial(connection.reply, id)))
+            self.runner.admission.charge(partial(self._load, fields, partial(connection.reply, id)), awaited=True)
         except (OverflowError, TypeError, ValueError) as error:
             raise PeerProtocolError(f"malformed LOAD: {error}") from error
 

@@ -51,6 +51,8 @@ class FeedPolls(BackgroundTask):
         log: the log of this node, which `Node` sets; None: the feed is off.
     """
 
+    urgent = True
+
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.log: FeedLog | None = None

@@ -123,7 +123,7 @@ class FeedReads(BackgroundTask):
         def heard(result: Any, error: DynafastError | None) -> None:
             if error is not None:
                 self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
-            self.runner.admission.charge(partial(done, result, error))
+            self.runner.admission.charge(partial(done, result, error), awaited=True)
 
         if not peer.me:
             self.runner.call(peer, op, fields, ANSWER_MS, heard)

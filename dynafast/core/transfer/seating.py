@@ -18,6 +18,7 @@ from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 
 GATHER_NS = 500_000_000  # between two groups
+GATHER_MAX_NS = 2_000_000_000  # for asking while streams are throttled, since a group then fills more slowly
 
 
 class Seating:
@@ -50,7 +51,7 @@ class Seating:
             else:
                 by_giver.setdefault(giver, []).append(transfer)
         if by_giver and (now_ns >= self._ask_ns or not scheduler.is_fetching):
-            self._ask_ns = now_ns + GATHER_NS
+            self._ask_ns = now_ns + min(GATHER_MAX_NS, round(GATHER_NS / self._runner.admission.share))
             scheduler.run_batches(by_giver, self._ask_owner)
 
     def _ask_owner(self, giver: bytes, transfers: list[Transfer]) -> Conversation:

@@ -72,7 +72,7 @@ class StreamServer(BackgroundTask):
         runner = self.runner
         if self.cluster.replica.mode(partition) == MODE_NONE:
             raise RefusedError("this node has no data for the partition", code="no-seat")
-        reader.read(runner.build_count)
+        reader.read(runner.admission.piece_size(runner.build_count))
         if not reader.over and reader.size < PAGE_BYTES and reader.count < PAGE_READS * runner.build_count:
             runner.answer_later(connection, id, partial(self._read, connection, id, partition, reader, epoch))
             return
@@ -106,7 +106,7 @@ def stream(
             if epoch < replica.round:
                 break
             with unlogged(replica):  # a stream brings no news, and consumers of the feed would read it all again
-                merger.merge(max(1, runner.build_count // MERGE_COST))
+                merger.merge(max(1, runner.admission.piece_size(runner.build_count) // MERGE_COST))
         for key in (*corrupt, *merger.corrupt):  # comparing replicas repairs them
             runner.trace("transfer.skipped", key=key[:72], source=peer.name)
         passed.merged += merger.merged

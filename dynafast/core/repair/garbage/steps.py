@@ -1,7 +1,7 @@
 """Runs the steps of expiry and garbage collection (GC) on pages, for this node and for its peers.
 
 A step is a request whose first field lists the object keys of a page. A leader is a replica too, and takes its own
-steps through the same code. Module `pace` decides when they run.
+steps through the same code. `Admission` decides when they run.
 """
 
 from collections import deque
@@ -16,7 +16,6 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Piece
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.garbage.pace import Pace
 from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op
 
@@ -58,11 +57,10 @@ class Responses:
 
 
 class PageSteps(BackgroundTask):
-    """The steps that wait at this node. They share their `pace` with the sweep."""
+    """The steps that wait at this node."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.pace = Pace(runner)
         self._steps: dict[Op, Step] = {}
         self._waiting: deque[tuple[list[bytes], Piece]] = deque()  # the first one is about to run
 
@@ -89,9 +87,9 @@ class PageSteps(BackgroundTask):
 
     def _schedule(self) -> None:
         if self.cluster.store.is_slow:
-            self.runner.prefetch(self._waiting[0][0], partial(self.pace.later, self._run_first))
+            self.runner.prefetch(self._waiting[0][0], partial(self.runner.admission.collect, self._run_first))
         else:
-            self.pace.later(self._run_first)
+            self.runner.admission.collect(self._run_first)
 
     def _run_first(self) -> None:
         self.runner.requests.commit()  # a step may use the reserve, which the staged writes of clients may not
