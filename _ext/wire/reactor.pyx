@@ -397,7 +397,7 @@ cdef class Reactor:
         """Handle events until none has come for *patience_ms* or *limit_ns* is over; return whether it went quiet.
 
         Args:
-            limit_ns: how long other tasks wait at most, apart from *patience_ms* and the work of one wake-up.
+            limit_ns: how long other tasks wait at most, apart from a millisecond and the work of one wake-up.
             patience_ms: after so much silence, waiting here is not worthwhile. Without `patient`, it never is.
         """
         cdef epoll_event[EVENTS] events
@@ -410,6 +410,8 @@ cdef class Reactor:
             if self.held_ns:                # a mere look: releasing the GIL would wake threads that seldom get it
                 count = epoll_wait(self.epoll, events, EVENTS, 0)
             else:
+                if wait_ms:
+                    wait_ms = <int>max(1, min(wait_ms, (begun + limit_ns - max(begun, self.now_ns)) // 1_000_000 + 1))
                 with nogil:
                     count = epoll_wait(self.epoll, events, EVENTS, wait_ms)
             if count < 0 and errno != EINTR:
@@ -418,7 +420,7 @@ cdef class Reactor:
                 self.hand_over()
             elif count <= 0 and not (wait_ms and (self.delayed or self.handler.awaits_gap())):
                 if wait_ms:
-                    return True
+                    return wait_ms >= patience_ms or self.now_ns < begun    # else only the limit has ended the wait
                 self.hand_over()            # all requests that have arrived so far share one flush and one read
                 if self.patient:
                     wait_ms = self.gap_ms if self.delayed or self.handler.awaits_gap() else patience_ms

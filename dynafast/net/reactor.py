@@ -1,8 +1,11 @@
 """The node's sockets on Linux: runs the compiled reactor (``_ext/wire/reactor.pyx``) in one trio task.
 
+A round through trio costs more than a request. So under traffic, a turn of the reactor lasts until the next tick.
+
 May not: use the core outside the trio thread.
 """
 
+import os
 import socket
 import time
 from collections.abc import Callable
@@ -20,9 +23,7 @@ from dynafast.storage.descriptors import PEERS_MAX
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.throttle import Throttle
 
-# With 2 and 1 ms, rounds through trio took a quarter of the processor time of a node with 300 requests a second.
-LIMIT_NS = 10_000_000  # one turn of the reactor; other tasks wait at most that long
-PATIENCE_MS = 5  # the reactor itself waits so long for more events, which is cheaper than a round through trio
+PATIENCE_MS = 10  # the reactor itself waits so long for more events, which is cheaper than a round through trio
 SPARSE_S = 0.02  # after such a silence it does not: the next event is probably as far away
 
 
@@ -34,6 +35,7 @@ class ReactorSockets:
         self._reader = reader
         self._limit = ConnectionLimit()
         self.notice: Callable[[], None] = lambda: None
+        self.tick_if_due: Callable[[], int] = lambda: 0
         self._reactor = Reactor(
             node.coordinator,
             most=self._limit.most,
@@ -43,7 +45,7 @@ class ReactorSockets:
             read=partial(reader.begin, node.coordinator),
             read_fd=reader.done,
             arrived=partial(reader.end, node.coordinator),
-            go_on=node.go_on,
+            go_on=partial(_go_on, node),
             gap_ms=GAP_MS,
             throttle=throttle,
         )
@@ -75,8 +77,9 @@ class ReactorSockets:
             task_status.started()
             patience_ms = PATIENCE_MS
             while True:
-                is_quiet = self._reactor.turn(LIMIT_NS, patience_ms)
+                is_quiet = self._reactor.turn(self.tick_if_due(), patience_ms)
                 self.notice()
+                self.tick_if_due()  # before trio sees that its timer is due
                 if is_quiet:
                     since = time.monotonic()
                     await trio.lowlevel.wait_readable(self._reactor.fd)
@@ -96,3 +99,11 @@ class ReactorSockets:
             await trio.sleep(CHECK_NS / 1e9)
             self._reactor.check(STALLED_NS)
             self._limit.refused(self._reactor.take_refused())
+
+
+def _go_on(node: Node) -> bool:
+    """Continue long work. Between slices, offer the core to whatever requests wait for, such as the fsync thread."""
+    admission = node.runner.admission
+    if admission.eager and not admission.alone:
+        os.sched_yield()
+    return node.go_on()

@@ -5,6 +5,7 @@ trio runs one task at a time, so the core needs no lock. May not: decide anythin
 
 import contextlib
 import gc
+import io
 import os
 import random
 import signal
@@ -14,7 +15,6 @@ import sys
 import time
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
-from pathlib import Path
 
 import structlog
 import trio
@@ -49,7 +49,7 @@ from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
-from dynafast.shell.sleeping import Sleep
+from dynafast.shell.sleeping import TICK_NS, Sleep
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
@@ -202,8 +202,9 @@ class _Server:
         reader = Reader(self._store.get_many, self._store.lookup)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
         self._sleep = Sleep(self._node)
-        self._ticks = Ticks(self._sleep)
+        self._ticks = Ticks(self._sleep, self._tick)
         self._sockets.notice = self._ticks.notice
+        self._sockets.tick_if_due = self._ticks.tick_if_due
         try:
             await self._serve(start, address)
         finally:
@@ -248,7 +249,8 @@ class _Server:
                 nursery.start_soon(self._answer_probes)
                 nursery.start_soon(self._announce, start, address)
                 nursery.start_soon(self._await_signal, signals)
-                await self._tick()
+                await self._ticks.run()
+                await trio.sleep(TICK_NS / 1e9)  # a signal that came but is not read yet would end the process
                 if self.supervision is not None and self._node.cluster.own.status is Status.LEFT:
                     self.supervision.report_departure()  # now, while a signal cannot end the process
                 log.info("stop.drained", left=self._node.busy)
@@ -382,19 +384,20 @@ class _Server:
     def _turn(self) -> None:
         _tell_time(self._node)
 
-    async def _tick(self) -> None:
-        """Perform the regular duties of the process until the node has stopped."""
-        stopped = False
-        while not stopped:
-            self._turn()
-            self._sleep.before_tick()
-            self._store.tick()
-            stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
-            self._events.tick(time.monotonic_ns())
-            wait_ns = self._sleep.after_tick()
+    def _tick(self) -> int | None:
+        """Perform the regular duties. Return the nanoseconds until the next tick, or None once the node has stopped."""
+        self._turn()
+        if self._sleep.may_tick_lightly:
+            self._node.tick_requests()
             self._sockets.pump()
-            # Wait after the last tick too: a signal that came but is not read yet would end the process.
-            await self._ticks.wait(wait_ns)
+            return TICK_NS
+        self._sleep.before_tick()
+        self._store.tick()
+        stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
+        self._events.tick(time.monotonic_ns())
+        wait_ns = self._sleep.after_tick()
+        self._sockets.pump()
+        return None if stopped else wait_ns
 
     async def _dial(self, peer: bytes, where: str) -> None:
         """Connect to a peer and serve the connection."""
@@ -472,6 +475,7 @@ def _tell_time(node: Node) -> None:
 def _starved_ns() -> int:
     """Return for how long this thread has waited for a core; 0 if the system does not tell."""
     try:
-        return int(Path("/proc/thread-self/schedstat").read_bytes().split()[1])
+        with io.FileIO("/proc/thread-self/schedstat") as file:
+            return int(file.read(128).split()[1])
     except OSError:
         return 0

@@ -33,9 +33,11 @@ class Sockets(Protocol):
 
     Attributes:
         notice: called after the core has handled some events.
+        tick_if_due: may be called between events. It returns the nanoseconds until the next tick.
     """
 
     notice: Callable[[], None]
+    tick_if_due: Callable[[], int]
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """Accept connections on *listener* once `run` has begun. For each, *make* returns the core's connection."""

@@ -44,6 +44,7 @@ class StreamSockets:
         self._work = trio.Event()
         self._nursery: trio.Nursery
         self.notice: Callable[[], None] = lambda: None
+        self.tick_if_due: Callable[[], int] = lambda: 0
 
     def listen(self, listener: socket.socket, make: Make) -> None:
         """See `Sockets`."""

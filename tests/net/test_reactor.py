@@ -82,3 +82,10 @@ async def test_a_message_never_meets_a_clock_reading_from_before_a_stall(monkeyp
         for client in clients:
             assert (await client.receive())[0] == Op.OK
     assert readings[1] >= stalls[0]
+
+
+async def test_a_patient_reactor_returns_in_time_for_the_next_tick() -> None:
+    async with serving("reactor") as server:
+        begun = time.monotonic()
+        assert server.sockets._reactor.turn(10**6, 60_000)
+        assert time.monotonic() - begun < 30

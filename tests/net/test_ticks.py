@@ -9,32 +9,50 @@ import trio.testing
 from dynafast.net.ticks import Ticks
 from dynafast.shell.sleeping import IDLE_NS, TICK_NS
 
+pytestmark = pytest.mark.trio
+
+
+def ticking(count, *, is_disturbed=False):
+    """Return ticks that end after *count*, and the list that gets their times."""
+    times = []
+
+    def tick():
+        times.append(trio.current_time())
+        return IDLE_NS if len(times) < count else None
+
+    return Ticks(SimpleNamespace(is_asleep=True, is_disturbed=is_disturbed, may_tick_early=False), tick), times
+
 
 @pytest.mark.parametrize(("is_disturbed", "waited_ns"), [(False, IDLE_NS), (True, 100_000_000 + TICK_NS)])
-def test_events_that_need_ticks_end_a_long_wait(waited_ns: int, *, is_disturbed: bool) -> None:
-    async def main() -> None:
-        ticks = Ticks(SimpleNamespace(is_asleep=True, is_disturbed=is_disturbed, may_tick_early=False))
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(ticks.wait, IDLE_NS)
-            await trio.sleep(0.1)
-            ticks.notice()
-        assert trio.current_time() == pytest.approx(waited_ns / 1e9)
-
-    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+async def test_events_that_need_ticks_end_a_long_wait(autojump_clock, waited_ns, is_disturbed):
+    ticks, times = ticking(2, is_disturbed=is_disturbed)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ticks.run)
+        await trio.sleep(0.1)
+        ticks.notice()
+    assert times == pytest.approx([0, waited_ns / 1e9])
 
 
-def test_other_tasks_continue_at_a_tick() -> None:
-    async def main() -> None:
-        ticks = Ticks(SimpleNamespace())
+async def test_other_tasks_continue_at_a_tick(autojump_clock, nursery):
+    ticks, _ = ticking(10)
+    nursery.start_soon(ticks.run)
+    await ticks.after(0.5)
+    assert trio.current_time() == pytest.approx(2 * IDLE_NS / 1e9)
 
-        async def tick() -> None:
-            while True:
-                await ticks.wait(IDLE_NS)
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(tick)
-            await ticks.after(0.5)
-            assert trio.current_time() == pytest.approx(2 * IDLE_NS / 1e9)
-            nursery.cancel_scope.cancel()
-
-    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+async def test_the_sockets_run_each_tick_once_and_only_between_the_first_and_the_last(mock_clock):
+    ticks, times = ticking(3)
+    ticks.tick_if_due()
+    assert times == []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ticks.run)
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(0.295)
+        assert ticks.tick_if_due() == pytest.approx(5_000_000)
+        for count in (2, 3, 3):
+            mock_clock.jump(1)
+            ticks.tick_if_due()
+            assert len(times) == count
+            ticks.wake()
+            await trio.testing.wait_all_tasks_blocked()
+    assert len(times) == 3
