@@ -40,7 +40,6 @@ if sys.platform == "linux":
     from dynafast._ext.wire.flusher import LogFlusher
 
 RESERVE_S = 0.25  # between two looks at the disk's free space
-ADJUST_BYTES = 128 * 1024  # fewer writes hardly change the backlog, so a tick need not read it
 START_BYTES = 256 * 1024  # what a node may write however short of space it is: enough to start and to serve reads
 
 _PAUSES = ("is-write-stopped", "actual-delayed-write-rate")
@@ -69,8 +68,7 @@ class RocksStore(Database):
         self.throttle = Throttle(lambda: self.accepted_bytes)
         self._blobs = BlobCollector(self)
         self.eraser = Eraser(self, self._blobs, lambda: self.accepted_bytes)
-        self._ticked = -1  # `sequence` when the throttle was last adjusted
-        self._adjust_bytes = 0  # `accepted_bytes` from which on that is due, before `RESERVE_S` have passed
+        self._ticked = -1  # `sequence` at the last `tick`
         self._headroom = Headroom(self, self._blobs)
         self._reclaimer = Reclaimer(self, self._headroom, self.eraser, lambda: self.accepted_bytes)
         self._gauge = SpaceGauge(
@@ -278,8 +276,8 @@ class RocksStore(Database):
         with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
             self._recover()
             self._watch_space()
-            if self.throttled or (self._ticked != self.sequence and self.accepted_bytes >= self._adjust_bytes):
-                self._ticked, self._adjust_bytes = self.sequence, self.accepted_bytes + ADJUST_BYTES
+            if self._ticked != self.sequence or self.throttled:
+                self._ticked = self.sequence
                 backlog = self.backlog()
                 self.throttle.adjust(backlog.pressure)
                 self._fit_indexes(backlog.size)
@@ -288,7 +286,6 @@ class RocksStore(Database):
         """Keep up the reserve, and have the next write check the free space, which other programs change too."""
         if (now := time.monotonic()) - self._watched >= RESERVE_S:
             self._watched, self._allowed, self._cramped = now, 0, False
-            self._adjust_bytes = 0
             with suppress(StoreError):  # a full disk may refuse the options file
                 self._blobs.adjust(now)
             self._reclaimer.tick(now)
