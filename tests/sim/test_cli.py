@@ -43,8 +43,8 @@ def test_json_is_one_object() -> None:
 
 def test_excuses_are_counted_for_each_seed_and_summed_over_many() -> None:
     small = ("--ops", "150", "--nodes", "3", "--faults", "none")
-    counts = [Counter(json.loads(call("--seed", seed, "--json", *small).output)["excused"]) for seed in "12"]
-    label, *words = call("--seed", "1", "--count", "2", "--jobs", "1", *small).output.splitlines()[-2].split()
+    counts = [Counter(json.loads(call("--seed", seed, "--json", *small).output)["excused"]) for seed in "23"]
+    label, *words = call("--seed", "2", "--count", "2", "--jobs", "1", *small).output.splitlines()[-2].split()
     assert all(counts)
     assert label == "excused:"
     assert words == [f"{name}={count}" for name, count in sorted((counts[0] + counts[1]).items())]

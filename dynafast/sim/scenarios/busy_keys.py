@@ -86,10 +86,12 @@ def bursts_on_one_key(stage: Stage) -> None:
 
 @shaped(nodes=3)
 def quiet_key_with_colliding_changes(stage: Stage) -> None:
-    """Once a second, all replicas get a change at the same moment. Soon only the key's home leads."""
+    """Once a second, all replicas get a change at about the same moment. Soon only the key's home leads."""
     counter, holders = _Counter(stage), stage.holders(KEY)
     for second in range(30):
-        counter.start(holders)
+        for turn in range(second, second + len(holders)):  # a node that won every race would have no reason to give way
+            counter.start([holders[turn % len(holders)]])
+            stage.wait(second % 5 * 0.0002)
         stage.expect(counter.leaders_during(1) == {holders[0].name} or second < 15, "the key has one leader")
     counter.finish()
 

@@ -175,6 +175,7 @@ def cleared_before_the_fence(stage: Stage) -> None:
 @shaped(nodes=3)
 def restarted_before_the_fence(stage: Stage) -> None:
     """A replica verifies a tombstone, and restarts on a disk that has lost it."""
+    stage.wait(3)  # if its member entry changed after the copy, the node would refuse to start on it
     _hold(stage)
     deletion = _Deletion(stage, stale=True)
     before = deletion.last.disk.copy()
