@@ -88,7 +88,7 @@ def _claims(found: Found) -> list[Claim]:
             claims.append(Claim(what, f"{paper:.2f}x", _times(ours), max(ours) < 1))
     for server in (ANY, AWAY):
         means = [ratio(found["turns"], server, kind, "mean") for kind in KINDS]
-        what = f"the aim here, at most {AIM}x: mean of reads, of writes, by {server}"
+        what = f"our own target, at most {AIM}x: mean of reads, of writes, by {server}"
         claims.append(Claim(what, "", _times(means), max(means) <= AIM))
     return claims
 

@@ -56,8 +56,8 @@ def _paper(found: Found) -> str:
     parts = []
     for name, results in found["experiments"].items():
         experiment = paper.EXPERIMENTS[name]
-        claims = [claim for claim in experiment.claims(results) if claim.paper]  # the others are our own targets
-        rows = [[claim.what, claim.paper, claim.ours, "yes" if claim.same else "no"] for claim in claims]
+        claims = experiment.claims(results)
+        rows = [[claim.what, claim.paper or "-", claim.ours, "yes" if claim.same else "no"] for claim in claims]
         parts += [
             f"## {experiment.title}",
             experiment.setting,
