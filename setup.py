@@ -44,11 +44,11 @@ LEVELS = {
     | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
     | {"counting", "get", "records", "table"}  # and of a read
     | {"coordinator", "reactor", "view"},  # every request passes through these
-    "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "probe", "retry"},  # cold
+    "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
 }
-# These use inotify and epoll. Elsewhere RocksDB and trio do their work.
+# These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
 # `dynafast bench` does not run there.
-LINUX_ONLY = ("wire/flusher.pyx", "wire/reactor.pyx", "load/*.pyx")
+LINUX_ONLY = ("wire/flusher.pyx", "pacer.pyx", "wire/reactor.pyx", "load/*.pyx")
 LINUX_FLAGS = [
     "-fno-plt",  # saves a jump in each call into Python or libc
     '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))',  # a module's initialisation is long, and runs once
@@ -139,6 +139,7 @@ extensions = [
         [path.as_posix()],
         extra_compile_args=compile_args(path),
         extra_link_args=SANITIZERS,
+        libraries=["rt"] if path.stem == "pacer" else [],  # glibc before 2.34 has its timers there
     )
     for path in sources
     if not PREBUILT and (sys.platform == "linux" or not any(map(path.match, LINUX_ONLY)))

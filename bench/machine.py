@@ -9,6 +9,8 @@ from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 
+from dynafast.storage import pacing
+
 PACKAGES = ("dynafast", "trio", "rocksdict")
 IDLE_CORES = 0.15
 IDLE_S = 0.2
@@ -111,6 +113,7 @@ def io_bytes(pid: int, name: str) -> int:
 
 def settle(pids: Sequence[int], most_s: float) -> None:
     """Return when the processes are idle, or after *most_s* seconds."""
+    time.sleep(pacing.IDLE_S)  # until then, a node with a paced compaction looks idle
     for _ in range(round(most_s / IDLE_S)):
         used = cpu_s(pids)
         time.sleep(IDLE_S)

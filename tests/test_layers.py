@@ -64,7 +64,7 @@ NATIVE_ROOMS = {
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
 NATIVE_HEADERS = ["recursion", "data/positions"]  # declarations and inline functions, without a module
-NATIVE_STORAGE = ["lookup", "submit", "wire/flusher"]
+NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor", "wire/reading"]
 NATIVE_CLIENT = ["client/boottime", "client/dispatcher", "client/driver"]  # a clock, an event loop, threads, sockets
 NATIVE_GATEWAY = [f"dynamodb/{name}" for name in ("connections", "receipts", "runs", "shapes", "sized", "values")]

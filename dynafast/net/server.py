@@ -54,6 +54,7 @@ from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_p
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit
 from dynafast.storage.directory import opening_error
+from dynafast.storage.pacing import Pacing, thread_pacer
 from dynafast.storage.rocks import RocksStore
 
 # A thread that has read from the disk waits this long for a busy loop. Python's default is 5 ms. Each waiting thread
@@ -182,6 +183,7 @@ class _Server:
         self._duties: Duties
         self._sleep: Sleep
         self._ticks: Ticks
+        self._pacing: Pacing
 
     async def run(self) -> str | None:
         """Start, serve and stop. Return why the node is no member of its cluster any more; None if it still is one."""
@@ -249,7 +251,11 @@ class _Server:
                 nursery.start_soon(self._answer_probes)
                 nursery.start_soon(self._announce, start, address)
                 nursery.start_soon(self._await_signal, signals)
-                await self._ticks.run()
+                self._pacing = Pacing(self._store, thread_pacer())
+                try:
+                    await self._ticks.run()
+                finally:
+                    del self._pacing  # ends the pacer, or closing the store would wait for paced threads
                 await trio.sleep(TICK_NS / 1e9)  # a signal that came but is not read yet would end the process
                 if self.supervision is not None and self._node.cluster.own.status is Status.LEFT:
                     self.supervision.report_departure()  # now, while a signal cannot end the process
@@ -392,6 +398,7 @@ class _Server:
             self._sockets.pump()
             return TICK_NS
         self._sleep.before_tick()
+        self._pacing.tick(time.monotonic())
         self._store.tick()
         stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
         self._events.tick(time.monotonic_ns())
