@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from dynafast.core.members.gossip import Gossip
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
 from tests.core.harness import Cluster
@@ -71,3 +72,23 @@ def test_writes_on_their_way_are_no_divergence() -> None:
         client.send([Op.PUT, 1000 + number, b"k%d" % number, b"v", None, number.to_bytes(16, "big"), {}])
     run_ms(cluster, 5)
     assert check(cluster, 1)["divergent"] == []
+
+
+def test_a_handover_is_incomplete_until_the_checking_node_has_heard_of_it(monkeypatch):
+    cluster = Cluster(5)
+    checker, heavy = cluster.members[0].node, cluster.members[4].node.cluster
+    take = checker.runner.task(Gossip)._take
+    stale = {**heavy.own.to_wire(), "weight": 3, "version": heavy.own.version + 1}
+
+    def take_only_the_weight(entries):
+        return take([stale if entry["id"] == heavy.own.id else entry for entry in entries])
+
+    def stored():
+        return cluster.client(0).ask(Op.STATUS, None)[2]["members"][4]["stored_partitions"]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(checker.runner.task(Gossip), "_take", take_only_the_weight)
+        assert cluster.client(4).ask(Op.WEIGHT, heavy.own.name, 3)[0] == Op.OK
+        cluster.run_until(lambda: all(heavy.view.own))
+        assert len(check(cluster)["divergent"]) >= 16 - stored() > 0
+    assert (check(cluster)["divergent"], stored()) == ([], 16)

@@ -4,6 +4,9 @@ A partition is clean when each of its targets answers, serves a seat of it, and 
 cluster is clean when all partitions are, and no member has a hint waiting. A node that does not answer is named, and
 the other replicas are compared without it. Writes on their way make roots differ for a moment, and a tree may still be
 in the making. So a partition that is not clean is checked again, until it was clean once or the time is over.
+
+A seat counts only once the checking node has heard of it too. Otherwise its STATUS and RING could still show a handover
+that its CHECK has reported as finished.
 """
 
 from collections.abc import Callable
@@ -73,7 +76,8 @@ class Check:
         for entry in cluster.membership.members():
             partitions = by_target.get(entry.id, [])
             if entry.id == cluster.own.id:
-                self._saw(partitions, [(cluster.replica.trees.root(p), cluster.view.own[p]) for p in partitions])
+                own = [(cluster.replica.trees.root(p), cluster.view.own[p]) for p in partitions]
+                self._saw(entry.id, partitions, own)
                 self._counted += sum(count for count, _ in cluster.replica.hints.pending.values())
                 continue
             peer = cluster.peers[entry.id]
@@ -84,7 +88,7 @@ class Check:
 
     def _ask_roots(self, peer: Peer, partitions: list[int]) -> None:
         def take(result: object) -> None:
-            self._saw(partitions, roots_of(result, len(partitions)))
+            self._saw(peer.id, partitions, roots_of(result, len(partitions)))
 
         self._call(peer, Op.ROOTS, [partitions], take)
 
@@ -112,9 +116,10 @@ class Check:
 
         self.runner.requests.call(peer, op, fields, timeout_ms=ANSWER_MS, done=done)  # fixed: an operator waits
 
-    def _saw(self, partitions: list[int], answers: list[tuple[int | None, int]]) -> None:
-        for partition, answer in zip(partitions, answers, strict=True):
-            self._seen.setdefault(partition, []).append(answer)
+    def _saw(self, node: bytes, partitions: list[int], answers: list[tuple[int | None, int]]) -> None:
+        for partition, (root, seats) in zip(partitions, answers, strict=True):
+            is_known = self.cluster.seats.serves(node, partition)
+            self._seen.setdefault(partition, []).append((root, seats if is_known else 0))
 
     def _came(self) -> None:
         """Count an answer that has come, or will not come. After the last one, find out what is clean."""
