@@ -8,7 +8,8 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
 from dynafast.core.repair import anti_entropy
 from dynafast.core.repair.garbage import collection, fence
-from dynafast.errors import HintsFullError
+from dynafast.core.repair.garbage.steps import PageSteps
+from dynafast.errors import HintsFullError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.scenarios.stage import Stage
@@ -195,3 +196,15 @@ def test_a_page_mixes_partitions_and_gives_each_replica_only_its_own_keys(monkey
     await_empty_disks(stage)
     assert sum(len(keys) for _, keys in pages) == 3 * 1000
     assert len(pages) <= 8 * 8
+
+
+def test_a_piece_whose_write_is_refused_does_not_hold_up_the_next():
+    def refused():
+        raise StoreError("no space left")
+
+    cluster, ran = Cluster(1), []
+    steps = cluster.members[0].node.runner.task(PageSteps)
+    steps.run([], refused)
+    steps.run([], lambda: ran.append("next"))
+    cluster.run_until(lambda: ran)
+    assert ran == ["next"]

@@ -93,10 +93,12 @@ class PageSteps(BackgroundTask):
 
     def _run_first(self) -> None:
         self.runner.requests.commit()  # a step may use the reserve, which the staged writes of clients may not
-        self._waiting[0][1]()
-        self._waiting.popleft()
-        if self._waiting:
-            self._schedule()
+        try:
+            self._waiting[0][1]()
+        finally:  # `Admission` reports a refused write and carries on, so the queue must too
+            self._waiting.popleft()
+            if self._waiting:
+                self._schedule()
 
     def _handle(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
         def respond(result: Any, error: RequestError | None) -> None:
