@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from dynafast.client.aio import AsyncClient
     from dynafast.copies.api import BackupResult, Progress, RestoreResult, TableOutcome, backup, mirror, restore
 
-__version__ = "0.3.0"
+__version__ = "0.3.1.dev0"
 
 __all__ = [
     "AccessDeniedError",

@@ -50,6 +50,7 @@ RELEASES = {  # the oldest first
         5,
         "HOME STAY GC_PROMISE GC_ACCEPT GC_VERIFY GC_FENCE GC_FENCED GC_REAP",
     ),
+    "0.3.0": Release("3a293be7532d60c8455202a277af176f1bb7a943", 5, "GOODBYE SUBSCRIPTIONS SCRIPTS"),
 }
 
 
