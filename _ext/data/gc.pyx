@@ -233,6 +233,8 @@ cdef class GarbageCollector:
         if timed and candidates:
             self.index.put_candidates(batch, candidates)
         self._write(batch, expired, later, hints)
+        if timed:
+            self.index.unfinished = (page, left) if left else None
         return len(left) + len(candidates)
 
     cdef int _write(self, object batch, list expired, list later, list hints) except -1:

@@ -9,6 +9,7 @@ cdef class ExpiryIndex:
     cdef Journal journal
     cdef object disk
     cdef bytes floor                # no timed page has a lower key; None: there is no timed page
+    cdef tuple unfinished           # key and items of the page that the sweep has last written back; or None
     cdef uint64_t stored_at         # the timestamp of the last `store`
     cdef object clearance(self)
     cdef tuple next_due(self, uint64_t now)

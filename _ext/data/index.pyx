@@ -156,6 +156,8 @@ cdef class ExpiryIndex:
         cdef bytes end = _TIMED + _number(now) + b"\xff"
         if self.floor is None or self.floor >= end:
             return None
+        if self.unfinished is not None and self.unfinished[0] == self.floor:
+            return self.unfinished          # a page takes several steps, and a scan would be a quarter of each
         page = self._first_page(self.floor, _END)
         self.floor = None if page is None else page[0]
         return None if page is None or self.floor >= end else page

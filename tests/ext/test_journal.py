@@ -1,7 +1,9 @@
 """Trees and the expiry index are recovered without reading records, and the sweep reads only what is due."""
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -148,6 +150,22 @@ def test_a_sweep_reads_only_what_has_expired_and_deletes_it_with_its_hints() -> 
     assert replica.hints.keys(TARGET, b"", 10) == []
     replica.merge(key(1000), value(end=NOW + 10 * SECOND))  # a copy that was still in flight
     assert replica.read(key(1000)) is None
+
+
+def test_small_steps_scan_a_page_once_and_a_refused_one_skips_no_record(monkeypatch):
+    disk, now = Disk(), NOW + 15 * SECOND
+    replica = started(disk)
+    for number in range(100):
+        replica.merge(key(number), value(end=NOW + 10 * SECOND))
+    replica.gc.index.store(now, everything=True)
+    monkeypatch.setattr(disk, "scan", Mock(wraps=disk.scan))
+    step = partial(replica.gc.sweep, now, lambda *_: 0, 10)
+    assert step()
+    with patch.object(disk, "write", side_effect=StoreError("full")), pytest.raises(StoreError):
+        step()
+    assert all(step() for _ in range(9))
+    assert (replica.gc.expired, disk.scan.call_count) == (100, 1)
+    assert not step()
 
 
 def test_random_ttls_share_pages_and_each_record_is_read_once_on_time() -> None:
