@@ -65,6 +65,7 @@ cdef class Reactor:
     cdef object go_on               # called after a gap, see `dynafast.core.node`
     cdef int gap_ms
     cdef bint eager                 # whether long work continues without a gap
+    cdef bint interrupted           # the last turn has ended at its time limit, so the next one follows at once
     cdef int64_t gap_ns             # when the present gap has begun; 0: there is none
     cdef object throttle
     cdef bint throttled             # whether it limits writes in this wake-up

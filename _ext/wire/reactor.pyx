@@ -406,6 +406,7 @@ cdef class Reactor:
         cdef int count, i, wait_ms = 0
         cdef int64_t begun = _time_ns(CLOCK_BOOTTIME)
         cdef Watched what
+        self.interrupted = False
         while True:
             if self.held_ns:                # a mere look: releasing the GIL would wake threads that seldom get it
                 count = epoll_wait(self.epoll, events, EVENTS, 0)
@@ -446,6 +447,7 @@ cdef class Reactor:
             self.ended.clear()
             if self.now_ns - begun >= (limit_ns if self.patient else min(limit_ns, HURRY_NS)):
                 self.hand_over()
+                self.interrupted = True
                 return False
             if self.held_ns and self.now_ns - self.held_ns >= HOLD_NS:
                 self.hand_over()
@@ -458,7 +460,8 @@ cdef class Reactor:
         """Send what the core has produced outside of `turn`, and begin the flush and the reads that are awaited."""
         if self.delayed:
             self.end_delays(_time_ns(CLOCK_BOOTTIME))
-        self.end_gap()
+        if not self.interrupted:            # else the next turn does it, after the requests that have come meanwhile
+            self.end_gap()
         self.send_all()
         self.hand_over()
         self.ended.clear()
@@ -554,6 +557,8 @@ cdef class Reactor:
         """Let long work go on if requests have had their time."""
         if self.gap_ns and (self.eager or _time_ns(CLOCK_BOOTTIME) - self.gap_ns >= self.gap_ms * <int64_t>1_000_000):
             self.send_all()                 # responses that are ready do not wait for it
+            if self.handler.awaits_flush():
+                self.flush()                # nor does the fsync, which runs beside it
             self.gap_ns = 0
             self.eager = self.go_on()
         return 0

@@ -55,6 +55,28 @@ async def test_put_then_get_answers_the_value_after_a_flush(kind: Kind) -> None:
         assert answer[2][0][4] == b"v"
 
 
+async def test_the_fsync_of_a_write_runs_beside_long_work(kind):
+    if kind != "reactor":
+        pytest.skip("trio decides the order of its tasks")
+    async with serving(kind) as server:
+        client, requests = await server.client(), server.node.coordinator
+        syncing, overlaps = threading.Event(), []
+        server.before_sync = syncing.set
+
+        def work():
+            if requests.writes:
+                overlaps.append(syncing.wait(PATIENCE_S))
+            else:
+                server.node.runner.admission.later(work)
+
+        server.node.runner.admission.later(work)
+        await client.ask(Op.GET, 1, b"k", None)
+        await trio.sleep(0.05)
+        assert (await client.ask(*put(2, b"k", b"v")))[0] == Op.WRITTEN
+        await until(lambda: overlaps)
+        assert overlaps == [True]
+
+
 async def test_frames_come_in_any_pieces(kind: Kind) -> None:
     async with serving(kind) as server:
         client = await server.client()
