@@ -98,6 +98,15 @@ class MassExpiry(NamedTuple):
     failed: int
     collected_s: float | None
 
+    def misses(self) -> Iterator[str]:
+        """Yield each way in which the expiry has missed its targets."""
+        if self.collected_s is None:
+            yield "left garbage"
+        if self.failed:
+            yield f"made {self.failed:,} requests fail"
+        if self.during_ms > self.before_ms + P99_SLACK_MS:
+            yield f"added over {P99_SLACK_MS} ms to the p99"
+
 
 @contextmanager
 def started(name: str, port: str) -> Iterator[Store]:
@@ -247,11 +256,7 @@ def run(arguments: list[str]) -> int:
     text = "\n\n".join([*paragraphs, *problems])
     print(text)
     missed = [f"{STORES[name]}, {load}: no rate held" for (name, load), held in rates.items() if held is None]
-    missed += [
-        f"{STORES[name]}: the mass expiry left garbage, failed requests, or added over {P99_SLACK_MS} ms to the p99"
-        for name, found in expiries.items()
-        if found.failed or found.collected_s is None or found.during_ms > found.before_ms + P99_SLACK_MS
-    ]
+    missed += [f"{STORES[name]}: the mass expiry {miss}" for name, found in expiries.items() for miss in found.misses()]
     save(options.json, "churn", arguments, text=text, missed=missed)
     for line in missed:
         print(f"missed: {line}", file=sys.stderr)
