@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable
 from functools import partial
+from statistics import mean
 from typing import Any, cast
 
 import pytest
@@ -77,7 +78,7 @@ def test_share_follows_load_and_limit_whatever_a_piece_costs(
     loop.endless(piece_ns)
     loop.run(1)
     assert loop.run(2) == pytest.approx(share, rel=0.05)
-    assert loop.longest_ns < SLICE_NS + piece_ns
+    assert loop.longest_ns < (MS if load == 1 else SLICE_NS) + piece_ns  # requests take turns of up to 1 ms
     figures = loop.admission.figures()
     assert figures["used_percent"] == pytest.approx(100 * share, rel=0.1)
     assert figures["p99_us"] == (1000 if load else 0)
@@ -136,6 +137,49 @@ def test_a_distant_zone_does_not_throttle_work(kind, begins_later):
         assert loop.run(3) < 0.3
         loop.run(7)
     assert loop.run(10) > 0.7  # chance still halves the share now and then
+
+
+def test_a_node_that_starts_with_work_learns_its_usual_latency_at_once():
+    loop = Loop(load=0.02)
+    loop.latency_ms = lambda: 4
+    loop.endless(MS // 2)
+    loop.run(3)
+    assert loop.run(1) > 0.9
+
+
+@pytest.mark.parametrize("is_cause", [False, True])
+def test_requests_that_come_in_bursts_are_judged_like_steady_ones(is_cause):
+    loop = working(lambda: 1)
+    loop.latency_ms = lambda: 1 if is_cause and loop.admission.share < 0.3 else 80
+    for _ in range(5):
+        loop.load = 0
+        loop.run(0.7)
+        assert loop.run(0.3) > 0.9
+        loop.load = 0.02
+        share = loop.run(3)
+    assert share < 0.35 if is_cause else share > 0.9
+
+
+@pytest.mark.parametrize("is_cause", [False, True])
+def test_a_delay_counts_as_usual_only_if_guaranteed_work_does_not_cause_it(is_cause):
+    loop = working(lambda: 1, lambda admission: admission.collect)
+    shares = [0]
+    loop.latency_ms = lambda: 1 if is_cause and shares[-1] < 0.15 else 10
+    for _ in range(1500):
+        shares.append(loop.run(0.02))
+    assert mean(shares[-500:]) == pytest.approx(GUARANTEED if is_cause else 0.97, rel=0.1)
+
+
+@pytest.mark.parametrize(("cpu_ms", "slice_ms"), [(0, 1), (10, 10)])
+def test_a_slice_grows_with_the_work_of_requests_but_not_with_a_wait_for_a_core(cpu_ms, slice_ms):
+    loop = Loop()
+    loop.endless(MS, loop.admission.collect)
+    loop.writes += 100
+    loop.now_ns += 10 * MS
+    loop.cpu_ns += cpu_ms * MS
+    before_ns = loop.now_ns
+    loop.slices.pop()()
+    assert loop.now_ns - before_ns == slice_ms * MS
 
 
 @pytest.mark.parametrize(

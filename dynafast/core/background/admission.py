@@ -12,6 +12,8 @@ Pieces wait in three lanes, which take turns. Each lane also has a credit of its
 * Expiry and garbage collection (GC) keep `GUARANTEED`, and each write pays for more. Otherwise the writers that make
   the most garbage would leave the least time to collect it.
 
+During a probe of the `Controller`, each lane keeps only `SHARE_MIN`, and what the writes pay.
+
 The shell provides the stopwatch, so the simulator can provide a deterministic one.
 """
 
@@ -29,9 +31,9 @@ Stopwatch = Callable[[], tuple[int, int]]
 Piece = Callable[[], None]
 
 TICK_NS = 20_000_000  # between two ticks of a node that has work
-SLICE_NS = 1_000_000
+SLICE_NS = 400_000  # after which a slice begins no further piece
 SLICE_PIECES_MAX = 32
-CREDIT_MAX_NS = 2 * SLICE_NS  # enough to make up for a late wake-up
+CREDIT_MAX_NS = 2_000_000  # enough to make up for a late wake-up
 PAUSE_MAX_NS = 250_000_000  # the longest wait that one piece causes, such as one that met a slow disk
 GUARANTEED = 0.2  # of the event loop's time
 WRITE_NS = 250_000  # that each write pays: a few times what a node takes to collect a key
@@ -104,7 +106,7 @@ class Admission:
         self._common = _Credit(min(self._limit, GUARANTEED))
         self._credited_ns, self._credited_writes = now_ns, 0  # up to where the credits have grown
         self._written_ns = now_ns  # when they last grew for a write
-        self._armed_ns: int | None = None  # since when `_slice` waits for the shell's call
+        self._armed_cpu_ns: int | None = None  # the CPU time at which `_slice` began to wait for the shell's call
         self._timing = False  # whether a piece is running
         self._used_ns = self._used_cpu_ns = 0  # by all pieces so far
         self._observed_ns, self._was_held = 0, False  # for the controller: the `_used_ns` that it knows of
@@ -135,7 +137,7 @@ class Admission:
     @property
     def eager(self) -> bool:
         """Whether pieces wait that may run as soon as the events that have arrived are handled."""
-        return self._armed_ns is not None and self._common.left_ns > 0
+        return self._armed_cpu_ns is not None and self._common.left_ns > 0
 
     def piece_size(self, count: int) -> int:
         """Return how many records a piece should take, if *count* at a time are the most efficient.
@@ -203,10 +205,8 @@ class Admission:
     # ---- credit
 
     def _has_credit(self, lane: _Lane) -> bool:
-        if self._common.left_ns > 0:
-            return True
-        self._was_held = True
-        return lane.left_ns > 0
+        self._was_held |= self._common.left_ns <= 0
+        return self._common.left_ns > 0 or lane.left_ns > 0
 
     def _charge(self, lane: _Lane, piece: Piece) -> None:
         if self._timing:
@@ -233,8 +233,9 @@ class Admission:
         if writes > self._credited_writes:
             self._garbage.left_ns += WRITE_NS * (writes - self._credited_writes)
             self._written_ns = now_ns
+        is_probing = self._controller.is_probing
         for credit in (self._common, *self._lanes):
-            credit.add(passed_ns * credit.share)
+            credit.add(passed_ns * (min(credit.share, SHARE_MIN) if is_probing else credit.share))
         self._credited_ns, self._credited_writes = now_ns, writes
 
     # ---- slices
@@ -244,8 +245,8 @@ class Admission:
         self._arm()
 
     def _arm(self) -> None:
-        if self._armed_ns is None and self.waiting and not self._can_await_tick():
-            self._armed_ns = self._stopwatch()[0]
+        if self._armed_cpu_ns is None and self.waiting and not self._can_await_tick():
+            self._armed_cpu_ns = self._stopwatch()[1]
             self._requests.after_gap(self._slice)
 
     def _can_await_tick(self) -> bool:
@@ -263,16 +264,22 @@ class Admission:
         return None
 
     def _slice(self) -> None:
-        """Run pieces for `SLICE_NS`, or for as long as requests have just taken: long pipelines would outrun GC."""
-        now_ns = self._stopwatch()[0]
+        """Run pieces for `SLICE_NS`, or for the CPU time that requests have just taken: pipelines would outrun GC.
+
+        Waiting for a core does not count. Otherwise slices would grow just when the machine is short of cores.
+        """
+        now_ns, cpu_ns = self._stopwatch()
         self._settle(now_ns)
-        until_ns = self._used_ns + max(SLICE_NS, now_ns - (self._armed_ns or now_ns))
+        until_ns = self._used_ns + SLICE_NS
+        until_cpu_ns = self._used_cpu_ns + cpu_ns - (self._armed_cpu_ns or cpu_ns)
         for _ in range(SLICE_PIECES_MAX):
-            if self._used_ns >= until_ns or (lane := self._next_lane()) is None:
+            is_over = self._used_ns >= until_ns and self._used_cpu_ns >= until_cpu_ns
+            if is_over or (lane := self._next_lane()) is None:
                 break
             try:
                 self._charge(lane, lane.pieces.popleft())
             except StoreError as error:
                 self._refused(error)
-        self._armed_ns = None
+        self._was_held |= self._common.left_ns <= 0 < self.waiting  # the next slice comes only after a gap
+        self._armed_cpu_ns = None
         self._arm()

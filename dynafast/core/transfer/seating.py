@@ -18,7 +18,7 @@ from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 
 GATHER_NS = 500_000_000  # between two groups
-GATHER_MAX_NS = 2_000_000_000  # for asking while streams are throttled, since a group then fills more slowly
+GATHER_MAX_NS = 2_000_000_000  # while streams are throttled, since a group then fills more slowly
 
 
 class Seating:
@@ -28,6 +28,10 @@ class Seating:
         self._task, self._cluster, self._runner = task, task.cluster, task.runner
         self._scheduler, self._needs = scheduler, needs
         self._ask_ns = self._serve_ns = 0  # when the next groups are due
+
+    @property
+    def _gather_ns(self) -> int:
+        return min(GATHER_MAX_NS, round(GATHER_NS / self._runner.admission.share))
 
     def ask(self, transfers: list[Transfer]) -> None:
         """Ask owners for seats, and claim those of removed nodes."""
@@ -51,7 +55,7 @@ class Seating:
             else:
                 by_giver.setdefault(giver, []).append(transfer)
         if by_giver and (now_ns >= self._ask_ns or not scheduler.is_fetching):
-            self._ask_ns = now_ns + min(GATHER_MAX_NS, round(GATHER_NS / self._runner.admission.share))
+            self._ask_ns = now_ns + self._gather_ns
             scheduler.run_batches(by_giver, self._ask_owner)
 
     def _ask_owner(self, giver: bytes, transfers: list[Transfer]) -> Conversation:
@@ -102,7 +106,7 @@ class Seating:
         now_ns = self._runner.now_ns
         if now_ns < self._serve_ns and all(one.giver is None for one in transfers) and self._scheduler.is_fetching:
             return
-        self._serve_ns = now_ns + GATHER_NS
+        self._serve_ns = now_ns + self._gather_ns
         for transfer in transfers:
             transfer.busy = True
         self._runner.after_flush(lambda: self._synced(transfers))
