@@ -15,5 +15,5 @@ INSTEAD = {"GUARANTEED": 1.0, "SLICE_NS": 10**9, "SPLIT": 1}
 if __name__ == "__main__":
     for name, value in INSTEAD.items():
         setattr(admission, name, value)
-    controller.SHARE_MIN = 1.0
+    controller.SHARE_MIN = controller.TRICKLE = 1.0
     sys.exit(main())

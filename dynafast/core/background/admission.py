@@ -7,12 +7,12 @@ that they need.
 
 Pieces wait in three lanes, which take turns. Each lane also has a credit of its own, so that it never stops:
 
-* Bulk work, such as streams and repair, keeps `SHARE_MIN` of the time.
+* Bulk work, such as streams and repair, keeps `TRICKLE` of the time.
 * Work that a user or a handover awaits, such as a scan or the change feed, keeps `GUARANTEED`.
 * Expiry and garbage collection (GC) keep `GUARANTEED`, and each write pays for more. Otherwise the writers that make
   the most garbage would leave the least time to collect it.
 
-During a probe of the `Controller`, each lane keeps only `SHARE_MIN`, and what the writes pay.
+During a probe of the `Controller`, each lane keeps only `TRICKLE`, and what the writes pay.
 
 The shell provides the stopwatch, so the simulator can provide a deterministic one.
 """
@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from dynafast._ext.request.coordinator import Coordinator
-from dynafast.core.background.controller import ALONE_NS, SAMPLES_MIN_COUNT, SHARE_MIN, Controller, percentile
+from dynafast.core.background.controller import ALONE_NS, SAMPLES_MIN_COUNT, TRICKLE, Controller, percentile
 from dynafast.core.background.load import LoadMeter
 from dynafast.errors import StoreError
 
@@ -99,8 +99,8 @@ class Admission:
         self._refused = refused
         now_ns, cpu_ns = self._stopwatch()
         self._controller, self._load = Controller(now_ns), LoadMeter(now_ns, cpu_ns, starved_ns)
-        scale = min(1, self._limit / (SHARE_MIN + GUARANTEED))  # the guarantees keep to the limit too
-        self._bulk, self._awaited = _Lane(scale * SHARE_MIN), _Lane(scale * GUARANTEED)
+        scale = min(1, self._limit / (TRICKLE + GUARANTEED))  # the guarantees keep to the limit too
+        self._bulk, self._awaited = _Lane(scale * TRICKLE), _Lane(scale * GUARANTEED)
         self._garbage = _Lane(GUARANTEED, GARBAGE_CREDIT_MAX_NS)
         self._lanes = deque([self._awaited, self._bulk, self._garbage])  # the first has the next turn
         self._common = _Credit(min(self._limit, GUARANTEED))
@@ -235,7 +235,7 @@ class Admission:
             self._written_ns = now_ns
         is_probing = self._controller.is_probing
         for credit in (self._common, *self._lanes):
-            credit.add(passed_ns * (min(credit.share, SHARE_MIN) if is_probing else credit.share))
+            credit.add(passed_ns * (min(credit.share, TRICKLE) if is_probing else credit.share))
         self._credited_ns, self._credited_writes = now_ns, writes
 
     # ---- slices

@@ -5,7 +5,7 @@ rack and three continents, so the threshold follows the *usual* latency: that of
 
 The share halves while requests take longer than that threshold, and otherwise grows for as long as work waits for it.
 
-If it stays low, the work may not be the cause. A *probe* finds out: all work drops to the smallest share for a moment,
+If it stays low, the work may not be the cause. A *probe* finds out: all work drops to a trickle for a moment,
 even work with a larger guarantee. If requests are still slow, the probe measures the usual latency anew. For example,
 when a near replica fails and requests must wait for a distant one, a stream slows down only for a few seconds. A node
 that has had work since its start, such as a replacement, begins with a probe.
@@ -17,7 +17,8 @@ requests which come in bursts are judged like steady ones.
 from collections import deque
 from collections.abc import Sequence
 
-SHARE_MIN = 0.05
+SHARE_MIN = 0.1  # less makes a move slower, but hardly helps requests: they then wait for the news of its seats
+TRICKLE = 0.05  # the share during a probe
 GROWTH = 1.25  # of the share, with each verdict
 PERCENTILE = 95  # a verdict rests on too few requests for a higher one
 TOLERANCE = 1.25  # the threshold is so many times the usual latency,
@@ -25,7 +26,7 @@ SLACK_NS = 1_000_000  # plus this, since any work makes a request wait for a sli
 SAMPLES_MIN_COUNT = 20  # for a verdict
 ALONE_NS = 500_000_000  # a node that has fewer requests in this time has nobody to protect
 REST_NS = 1_000_000_000  # without work, after which latencies count as usual
-LOW_SHARE = 4 * SHARE_MIN
+LOW_SHARE = 2 * SHARE_MIN
 BLAMELESS_NS = 5_000_000_000  # below `LOW_SHARE`, after which a probe begins
 USUAL_COUNT = 30  # verdicts whose latencies are remembered
 USUAL_MIN_COUNT = 7  # with fewer of them, a single outlier sets the threshold
@@ -56,11 +57,13 @@ class Controller:
     @property
     def share(self) -> float:
         """The part of the event loop's time that requests can bear, up to 1."""
-        return 1.0 if self.alone else self._share
+        if self.alone:
+            return 1.0
+        return TRICKLE if self.is_probing else self._share
 
     @property
     def is_probing(self) -> bool:
-        """Whether all work should keep to the `share`, whatever is guaranteed to it."""
+        """Whether all work should keep to `TRICKLE`, whatever is guaranteed to it."""
         return self._probed is not None and not self.alone
 
     def observe(self, now_ns: int, latencies: Sequence[float], *, worked_ns: int, was_held: bool) -> None:
@@ -84,7 +87,7 @@ class Controller:
         self._begun_ns, self._worked_ns, self._was_held = now_ns, 0, False
 
     def _has_worked(self, now_ns: int) -> bool:
-        return self._was_held or self._worked_ns >= SHARE_MIN / 2 * (now_ns - self._begun_ns)
+        return self._was_held or self._worked_ns >= TRICKLE / 2 * (now_ns - self._begun_ns)
 
     def _is_tolerable(self, latency_ns: float) -> bool:
         return latency_ns <= TOLERANCE * percentile(self._usual or [0], USUAL_PERCENTILE) + SLACK_NS
