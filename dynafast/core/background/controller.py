@@ -6,7 +6,7 @@ rack and three continents, so the threshold follows the *usual* latency: that of
 The share halves while requests take longer than that threshold, and otherwise grows for as long as work waits for it.
 
 If it stays low, the work may not be the cause. A *probe* finds out: all work drops to a trickle for a moment,
-even work with a larger guarantee. If requests are still slow, the probe measures the usual latency anew. For example,
+even work with a larger guarantee. If requests are still slow, the probe measures the usual latency again. For example,
 when a near replica fails and requests must wait for a distant one, a stream slows down only for a few seconds. A node
 that has had work since its start, such as a replacement, begins with a probe.
 
