@@ -8,7 +8,8 @@ from unittest.mock import patch
 import pytest
 
 from dynafast._ext.data.record import Record
-from dynafast.protocol import Op
+from dynafast._ext.keys import items_prefix
+from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.registry import injected
 from dynafast.storage.interface import Family, object_key
 from tests.core.harness import Cluster
@@ -177,6 +178,30 @@ def test_too_few_replicas_are_an_error_and_no_shorter_list() -> None:
     answer = cluster.client(0).ask(Op.SCAN, None)
     assert (answer[0], answer[2]) == (Op.ERROR, "unavailable")
     assert scanned(cluster.client(0), r=1) == [b"key"]
+
+
+@pytest.mark.parametrize(
+    ("r", "options", "replicas"),
+    [
+        (1, {}, 1),
+        (1, {"prefix": ATOMIC_PREFIX}, 2),
+        (1, {"prefix": ATOMIC_PREFIX + items_prefix(b"")}, 2),
+        (1, {"atomic": True, "values": True, "items": True}, 2),
+        (2, {"atomic": True, "r": 1}, 2),
+        (3, {"prefix": ATOMIC_PREFIX}, 2),
+        (3, {"atomic": True}, 3),
+        (1, {"prefix": ATOMIC_PREFIX, "r": 3}, 3),
+    ],
+)
+def test_atomic_keys_are_listed_from_a_majority_whatever_r_is(r, options, replicas):
+    cluster = Cluster(3, r=r, w=4 - r)
+    for alive in (3, 2, 1):
+        response = cluster.client(0).ask(Op.SCAN, options)
+        if alive >= replicas:
+            assert response[2]["replicas"] == replicas
+        else:
+            assert (response[2], response[4]["needed"]) == ("unavailable", replicas)
+        cluster.kill(cluster.members[alive - 1])
 
 
 @pytest.mark.parametrize(

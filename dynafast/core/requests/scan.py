@@ -4,7 +4,8 @@ One SCAN reads a bounded piece of the key space, and its answer has a cursor for
 each partition from R replicas and merges what they have, as a get does. The other replicas mostly say that they have
 the same as this node, since the roots of the Merkle trees are equal (SAME). Else they tell what they have (LIST). So a
 scan sees every key that a quorum had acknowledged before it began, and a key that is there all the time comes exactly
-once, whichever nodes serve it meanwhile. A scan is background work: `Admission` limits it.
+once, whichever nodes serve it meanwhile. A scan that lists atomic keys reads a majority, whatever R is.
+A scan is background work: `Admission` limits it.
 
 Items are listed only on request. Of a key whose items are not wanted a scan reads one page, and seeks past the rest.
 

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from dynafast._ext.keys import item_start
+from dynafast._ext.request.counting import majority
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.core.requests.rights import ITEM_MARKS, item_prefixes, narrowed, narrowed_items, stored_prefixes
 from dynafast.errors import BadRequestError
@@ -77,14 +78,13 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
     options = {} if options is None else options
     if not isinstance(options, dict) or not options.keys() <= set(OPTIONS):
         raise BadRequestError(f"the options of SCAN must be null, or a map with only {', '.join(OPTIONS)}")
-    prefix, need = options.get("prefix", b""), options.get("r", facts.read_quorum)
+    prefix = options.get("prefix", b"")
     values, read, listed = (options.get(name, False) for name in ("values", "atomic", "items"))
     if not isinstance(prefix, bytes) or len(prefix) > KEY_MAX:
         raise BadRequestError(f"the prefix must be a byte string of at most {KEY_MAX} bytes")
     if not all(isinstance(flag, bool) for flag in (values, read, listed)):
         raise BadRequestError("values, atomic and items must be booleans")
-    if not is_uint(need) or not 1 <= need <= facts.replicas:
-        raise BadRequestError(f"r must be in 1..{facts.replicas}")
+    need = _quorum(options, facts, atomic=read, only_atomic=prefix.startswith(ATOMIC_PREFIX))
     if values and prefix.startswith(ATOMIC_PREFIX):
         raise BadRequestError("a scan cannot return the values of atomic keys: read each key")
     only_items = new_format and prefix.startswith(ITEM_MARKS)
@@ -106,6 +106,14 @@ def select(options: object, facts: ClusterFacts, *, token_prefix: bytes | None, 
         old_export=old_export,
         start=_place(options.get("cursor"), facts),
     )
+
+
+def _quorum(options: dict[str, object], facts: ClusterFacts, *, atomic: bool, only_atomic: bool) -> int:
+    """Return how many replicas must respond. Fewer than a majority could all have missed an atomic key."""
+    need = options.get("r", 1 if only_atomic else facts.read_quorum)
+    if not is_uint(need) or not 1 <= need <= facts.replicas:
+        raise BadRequestError(f"r must be in 1..{facts.replicas}")
+    return max(need, majority(facts.replicas)) if atomic or only_atomic else need
 
 
 def _place(cursor: object, facts: ClusterFacts) -> Place:

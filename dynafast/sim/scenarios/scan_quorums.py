@@ -1,7 +1,7 @@
-"""Scenarios in which a scan runs while seats move, so that counting the hosts that respond is not enough."""
+"""Scenarios in which a scan must count seats and not hosts, or a majority and not R."""
 
 from dynafast.core.transfer.take import Take
-from dynafast.protocol import Op, cursor_at
+from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.handoff import NEVER_NS
 from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, shaped
@@ -37,6 +37,21 @@ def scan_without_the_seat_of_a_leaving_node(stage: Stage) -> None:
         take._next_ns = 0
     stage.unite()
     stage.join()
+
+
+@shaped(nodes=3, r=1, w=3)
+def atomic_scan_at_a_stale_replica(stage: Stage) -> None:
+    """One replica misses an atomic key, and then runs alone. It is a read quorum only for ordinary keys."""
+    one, two, stale = stage.hosts
+    stage.take_down(stale)
+    stage.expect(stage.change(one, KEY, "set", b"value")[0] == Op.OK, "two replicas agree")
+    stage.kill(one, two)
+    stage.start(stale)
+    stage.wait(NOTICED_S)
+    stage.expect(_scan(stage, stale) == [], "ordinary keys can be listed")
+    listings: list[dict[str, object]] = [{"prefix": ATOMIC_PREFIX}, {"atomic": True}, {"atomic": True, "r": 1}]
+    for options in listings:
+        stage.expect(stage.ask(stale, Op.SCAN, options)[0] == Op.ERROR, f"one replica is no majority for {options}")
 
 
 def _scan(stage: Stage, host: Host) -> list[bytes] | None:
