@@ -13,7 +13,7 @@ from dynafast._ext.wire.connection cimport Connection
 
 cdef enum:
     SLOTS_USUAL = 4                 # slots inside a request: for three replicas, and one more node
-    SLOTS_MAX = 32                  # nodes that one request can ask: holders, targets without a seat, fallbacks
+    SLOTS_MAX = 32                  # nodes that one request can ask: holders, and fallbacks
 
 
 cdef enum:
@@ -35,7 +35,6 @@ cdef enum State:
 cdef struct Slot:                   # one node that a request asks
     PyObject *peer                  # borrowed from `holders` or `others` of the request
     int host
-    bint extra                      # a target without a seat: it gets the write, but the quorum does not need it
     bint kept                       # DONE: the fallback stored the write as a hint, or has answered a read
     bint synced                     # DONE: the node has fsynced the write
     bint covered                    # not DONE, but a fallback or a hint makes up for it
@@ -78,8 +77,9 @@ cdef class Quorum(Request):
     cdef int make_room(self) except -1
     cdef bint can_ask(self, Peer who) noexcept
     cdef int place(self, Peer who) noexcept
-    cdef int enter(self, Peer who, uint8_t expected, int target, bint extra) except -2
+    cdef int enter(self, Peer who, uint8_t expected, int target) except -2
     cdef int enter_holders(self) except -1
+    cdef int enter_vacancies(self) except -1
     cdef int stand_in(self, int place) except -2
     cdef int count_in(self, State state) noexcept
     cdef Tally tally(self, bint primaries, bint pending, bint synced) noexcept

@@ -1,6 +1,9 @@
 """Quorums: which nodes a request asks, which have answered, with which seats, and whether that is enough.
 
 `counting` has the rules. At most one fallback counts for the seat of the node that it stands in for.
+
+A change of the members takes no fallback away. A host that awaits a seat is a fallback like any other. A seat that has
+lost its owner gets one, as it did while that owner was down. And a host that is leaving is the last resort.
 """
 
 from dynafast.errors import BadRequestError, UnavailableError
@@ -13,7 +16,7 @@ from libc.string cimport memcpy, memset
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, HEAD_MAX, UINT, Buffer, head_at, reserve
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, REPLICA, Cause, waited
-from dynafast._ext.request.counting cimport Tally, count_votes, hosts_needed, missing, reaches
+from dynafast._ext.request.counting cimport Tally, count_bits, count_votes, hosts_needed, missing, reaches
 from dynafast._ext.request.table cimport Request, RequestTable, log_if_slow, object_key_of
 from dynafast._ext.request.view cimport SEATS_MAX, Peer, View
 from dynafast._ext.wire.connection cimport PEER, Connection
@@ -55,6 +58,8 @@ cdef class Quorum(Request):
         self.enter_holders()
         self.wanted = need
         self.need = hosts_needed(need, self.hosts)
+        if not strict:
+            self.enter_vacancies()
         self.wanted_primaries = primaries
         self.primaries = hosts_needed(primaries, self.hosts)
         if self.started_ns == 0:
@@ -64,7 +69,7 @@ cdef class Quorum(Request):
         if view.mine(partition) == 0:
             if self.count == 0:
                 raise UnavailableError("no known node serves the key", {"needed": need, "reachable": 0})
-            self.enter(table.me, self.slots[0].expected, target=0, extra=False)
+            self.enter(table.me, self.slots[0].expected, target=0)
         return 0
 
     cdef int check_reachable(self) except -1:
@@ -121,7 +126,7 @@ cdef class Quorum(Request):
                 return i
         return -1
 
-    cdef int enter(self, Peer who, uint8_t expected, int target, bint extra) except -2:
+    cdef int enter(self, Peer who, uint8_t expected, int target) except -2:
         """Add a slot for a node to ask; return its index, or -1 if there is no room."""
         cdef Slot *slot
         if self.count == SLOTS_MAX:
@@ -133,7 +138,6 @@ cdef class Quorum(Request):
         slot.state = ASKED if self.can_ask(who) else FAILED
         slot.host = who.host
         slot.target = target
-        slot.extra = extra
         slot.expected = expected
         slot.peer = <PyObject *>who
         if self.count >= len(self.holders):
@@ -150,12 +154,27 @@ cdef class Quorum(Request):
         self.others = None
         self.count = self.hosts = 0
         for i in range(len(holders)):
-            self.enter(holders[i], masks[i], target=-1, extra=False)
+            self.enter(holders[i], masks[i], target=-1)
             for j in range(i):
                 if self.slots[j].host == self.slots[i].host:
                     break
             else:
                 self.hosts += 1
+        return 0
+
+    cdef int enter_vacancies(self) except -1:
+        """If the holders have too few seats for the quorum, add a failed slot for each seat that lacks an owner."""
+        cdef View view = self.table.view
+        cdef uint8_t served = 0
+        cdef int i
+        for i in range(self.count):
+            served |= self.slots[i].expected
+        if count_bits(served) >= self.wanted:
+            return 0
+        for absent, seats in self.table.node.vacancies(self.partition):
+            self.enter(absent, seats, target=-1)
+            self.hosts += self.hosts < view.most
+        self.need = hosts_needed(self.wanted, self.hosts)
         return 0
 
     cdef int stand_in(self, int place) except -2:
@@ -164,22 +183,12 @@ cdef class Quorum(Request):
         Return the index of the fallback's slot, or -1 if there is no such host.
         """
         cdef Peer peer
-        cdef int i
-        cdef bint used
         if self.strict:
             return -1
-        for candidate in self.table.view.orders[self.partition]:
-            peer = candidate
-            if not self.can_ask(peer):
-                continue
-            used = False
-            for i in range(self.count):
-                if self.slots[i].host == peer.host:
-                    used = True
-                    break
-            if not used:
-                return self.enter(peer, self.slots[place].expected, target=place, extra=False)
-        return -1
+        peer = _first_unasked(self, self.table.view.orders[self.partition])
+        if peer is None and self.needs_suspected():     # a leaving node is on no list: hints would delay its departure
+            peer = _first_unasked(self, self.table.view.peers)
+        return -1 if peer is None else self.enter(peer, self.slots[place].expected, target=place)
 
     cdef bint counted(self, int place) noexcept:
         """Whether the answer in a slot counts.
@@ -306,7 +315,7 @@ cdef class Quorum(Request):
         cdef Slot *slot = &self.slots[place]
         cdef int origin = place if slot.target < 0 else slot.target
         cdef int other
-        if slot.covered or slot.extra or slot.expected == 0:
+        if slot.covered or slot.expected == 0:
             return 0
         slot.covered = True
         if self.slots[origin].state == DONE and self.slots[origin].stated:
@@ -325,7 +334,7 @@ cdef class Quorum(Request):
         for i in range(len(holders)):
             at = self.place(holders[i])
             if at < 0:
-                at = self.enter(holders[i], masks[i], target=-1, extra=False)
+                at = self.enter(holders[i], masks[i], target=-1)
                 if at >= 0 and self.slots[at].state == ASKED:
                     self.ask(at)
         return 0
@@ -424,12 +433,12 @@ cdef class Quorum(Request):
             slot = &self.slots[i]
             if (<Peer>slot.peer).me:
                 own_ns = slot.done_ns or now_ns
-            elif slot.state == DONE and not slot.extra and (last == NULL or slot.done_ns > last.done_ns):
+            elif slot.state == DONE and (last == NULL or slot.done_ns > last.done_ns):
                 last = slot
         silent_ns = now_ns if failed or last == NULL or last.done_ns < now_ns else last.sent_ns
         for i in range(self.count):
             slot = &self.slots[i]
-            if slot.state != DONE and not slot.extra and 0 < slot.sent_ns < silent_ns:
+            if slot.state != DONE and 0 < slot.sent_ns < silent_ns:
                 silent.append((<Peer>slot.peer).name)
         waits = [waited(self.own_work(), own_ns)]
         if silent:
@@ -445,6 +454,22 @@ cdef class Quorum(Request):
                 synced += self.slots[i].synced
         flags |= FLAG_FORWARDED if self.forwarded else 0
         return put_receipt(out, self.need, _primary_nodes(self, synced=False), fallbacks, synced, flags)
+
+
+cdef Peer _first_unasked(Quorum quorum, tuple peers):
+    """Return the first of *peers* that can take the request, and whose host has no slot yet; None if there is none."""
+    cdef Peer peer
+    cdef int i
+    for peer in peers:
+        if injected("no-fallback-that-awaits-a-seat") and peer in quorum.table.view.extras[quorum.partition]: continue
+        if injected("no-fallback-that-leaves") and peer not in quorum.table.view.orders[quorum.partition]: continue
+        if quorum.can_ask(peer):
+            for i in range(quorum.count):
+                if quorum.slots[i].host == peer.host:
+                    break
+            else:
+                return peer
+    return None
 
 
 cdef int _primary_nodes(Quorum quorum, bint synced) noexcept:

@@ -123,6 +123,7 @@ cdef class Range(Get):
         if injected("range-prefers-fallback") and self.query.sloppy: self.strict = False
         if self.query.sloppy and self.hopeless():
             self.strict = False
+            self.enter_vacancies()
         return Quorum.check_reachable(self)
 
     cdef int give_up(self) except -1:

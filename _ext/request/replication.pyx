@@ -36,7 +36,7 @@ from dynafast._ext.request.table cimport (
     log_if_slow,
 )
 from dynafast._ext.request.view cimport Peer
-from dynafast._ext.wire.connection cimport DURABLE, ERROR, REPAIR, REPORT, STORED, Connection
+from dynafast._ext.wire.connection cimport DURABLE, ERROR, REPAIR, REPORT, STORED
 
 
 cdef class Replication(Quorum):
@@ -44,17 +44,6 @@ cdef class Replication(Quorum):
 
     Source: Dynamo, sections 4.5 and 4.6.
     """
-
-    cdef int start(
-        self, RequestTable table, Connection conn, uint64_t id, bytes key, uint64_t position, int need, int primaries,
-        bint strict,
-    ) except -1:
-        """See `Quorum`. A put also goes to the targets that have no seat yet."""
-        Quorum.start(self, table, conn, id, key, position, need, primaries, strict)
-        for peer in <tuple>table.view.extras[self.partition]:
-            if peer is not table.me and (<Peer>peer).reachable():
-                self.enter(peer, 0, target=-1, extra=True)
-        return 0
 
     cdef int full_disks(self) noexcept:
         cdef int i, full = 0
@@ -72,7 +61,7 @@ cdef class Replication(Quorum):
         cdef RequestTable table = self.table
         cdef bint sync = table.group or self.write.options.durable
         if injected("ack-before-flush"): sync = False
-        if self.count > 1 or sync:          # else there is nothing to wait for
+        if self.count > 1 or sync or table.view.extras[self.partition]:     # else there is nothing to do
             self.replicate()
         if sync:
             return table.commits.await_sync(self.voter())
@@ -95,14 +84,15 @@ cdef class Replication(Quorum):
             put_store(out, self.rid, self.key, 0, flags, self.epoch, sent)
         for i in range(self.count):
             peer = <Peer>self.slots[i].peer
-            if self.slots[i].state == ASKED and self.slots[i].target < 0 and not self.slots[i].extra and not peer.me:
+            if self.slots[i].state == ASKED and self.slots[i].target < 0 and not peer.me:
                 self.slots[i].sent_ns = table.now_ns
                 peer.link.send_message(self.rid, out.data, out.size)
         for i in range(self.count):
-            if self.slots[i].state == ASKED and (self.slots[i].target >= 0 or self.slots[i].extra):
+            if self.slots[i].state == ASKED and self.slots[i].target >= 0:
                 self.send(i, sent)
             elif self.slots[i].state == FAILED:
                 self.ask_fallback(i)
+        _send_extra_copies(self, sent)
         return out.drop(out.size)           # frees the memory of a large message
 
     cdef bint can_replace(self) noexcept:
@@ -137,7 +127,7 @@ cdef class Replication(Quorum):
             target = <Peer>self.slots[slot.target].peer
             put_store(out, self.rid, self.key, target.number, flags, self.epoch, record)
         else:
-            put_store(out, self.rid, self.key, 0, REPAIR if slot.extra else flags, self.epoch, record)
+            put_store(out, self.rid, self.key, 0, flags, self.epoch, record)
         return peer.link.send_message(self.rid, out.data, out.size)
 
     cdef bint await_epoch(self, int place, uint64_t epoch) except -1:
@@ -172,7 +162,7 @@ cdef class Replication(Quorum):
         cdef Slot *slot = &self.slots[place]
         cdef int origin = place if slot.target < 0 else slot.target
         cdef int i
-        if slot.covered or slot.extra or slot.expected == 0:
+        if slot.covered or slot.expected == 0:
             return 0
         Quorum.ask_fallback(self, place)
         if self.slots[origin].state == DONE and self.slots[origin].stated:
@@ -254,7 +244,7 @@ cdef class Replication(Quorum):
         if slot.target >= 0 and not slot.kept:
             slot.state = FAILED
             self.ask_fallback(place)
-        elif seats == 0 and slot.target < 0 and not slot.extra:
+        elif seats == 0 and slot.target < 0:
             self.reroute()
         return self.check_quorum()
 
@@ -268,7 +258,7 @@ cdef class Replication(Quorum):
                 raise ValueError("owners must be [node id, seats]")
             peer = self.table.node.peers.get(owner[0]) if isinstance(owner[0], bytes) else None
             if peer is not None and self.place(peer) < 0:
-                at = self.enter(peer, owner[1], target=-1, extra=False)
+                at = self.enter(peer, owner[1], target=-1)
                 if at >= 0:
                     self.ask(at)
         return 0
@@ -357,6 +347,24 @@ cdef class Replication(Quorum):
             "timeout", f"write not confirmed in time: needed {needed} {what}, {have} responded",
             {"needed": needed, "answered": have},
         )
+
+
+cdef int _send_extra_copies(Replication put, Record record) except -1:
+    """Send the record to the targets that await a seat, to shorten their transfers.
+
+    Nothing depends on these copies. They take no slot, so that such a target can still become a fallback.
+    """
+    cdef RequestTable table = put.table
+    cdef Buffer out = table.scratch
+    cdef Peer peer
+    cdef uint64_t rid
+    for peer in <tuple>table.view.extras[put.partition]:
+        if not peer.me and put.can_ask(peer) and put.place(peer) < 0:
+            out.size = 0
+            rid = table.pending.new_rid()   # no operation has this id, so the response is ignored
+            put_store(out, rid, put.key, 0, REPAIR, put.epoch, record)
+            peer.link.send_message(rid, out.data, out.size)
+    return 0
 
 
 cdef inline int _store_flags(Replication put) noexcept:

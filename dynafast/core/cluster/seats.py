@@ -211,6 +211,12 @@ class SeatMap:
         named = {*known[0], *known[1], *lost}
         return {seat: highest + VACANT_K for seat in range(self.replicas) if seat not in named}
 
+    def last_owner(self, partition: int, seat: int) -> bytes:
+        """Return the removed node that had a seat which is `lost`."""
+        k = self.lost[partition][seat]
+        named = [node for node, seats in self._of[partition].items() if {(seat, k, False), (seat, k, True)} & seats]
+        return min(node for node in named if self._packed[node][1])
+
     def holders(self, partition: int) -> list[bytes]:
         """Return the nodes that serve a seat of *partition*, sorted by the lowest number among their seats."""
         return list(dict.fromkeys(owner.node for _, owner in sorted(self.owners[partition].items())))

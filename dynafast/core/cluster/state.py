@@ -21,6 +21,9 @@ from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Space, Store
 
 
+NO_HOST = -1  # the number of a host on which no member runs
+
+
 class Trace(Protocol):
     """Receives events for logs and traces."""
 
@@ -331,6 +334,26 @@ class ClusterState:
     def amnesia(self, key: bytes) -> None:
         """A client knows a dot of this node that the node itself does not know: its folder has lost writes."""
         self.trace("actor.amnesia", key=key[:64])
+
+    def vacancies(self, partition: int) -> list[tuple[Peer, int]]:
+        """Return a row for each seat of *partition* that has no owner, and needs a fallback until it has one again.
+
+        A row has a placeholder for the node that the fallback keeps hints for, and all these seats as bits. That node
+        is the seat's removed owner, or else a member that is down, which may hold the transfer up. A seat that moves in
+        a healthy cluster gets no fallback: a retry finds its new owner, and keeps the guarantees of strict quorums.
+        """
+        seats, entries = self.seats, self.membership.entries
+        if len(seats.owners[partition]) == self.facts.replicas:
+            return []
+        down = [peer.id for peer in (*self.view.orders[partition], *self.view.peers) if not peer.usable]
+        absent: dict[int, bytes] = {}
+        for seat in range(self.facts.replicas):
+            if seat in seats.lost.get(partition, ()):
+                absent[seat] = seats.last_owner(partition, seat)
+            elif down and seat not in seats.owners[partition]:
+                absent[seat] = down[0]
+        bits = sum(1 << seat for seat in absent)
+        return [(Peer(id=id, name=entries[id].name, host=NO_HOST), bits) for id in absent.values()]
 
     def follow_round(self, number: int) -> None:
         """Raise the round number of this node to that of a peer. The new number counts once it is on the disk."""

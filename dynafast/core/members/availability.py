@@ -26,12 +26,19 @@ class _Voters:
         """Return the votes that a partition's own replicas can cast."""
         return [(peer.host, bits) for peer, bits in seats if peer in self._peers]
 
-    def have_quorum(self, seats: Seats, quorum: int) -> bool:
-        """Whether the replicas make a quorum, with another host as the fallback for each missing one."""
+    def have_quorum(self, seats: Seats, vacant: tuple[int, ...], quorum: int, most: int) -> bool:
+        """Whether the replicas make a quorum, with another host as the fallback for each missing one.
+
+        *vacant* has the bits of `ClusterState.vacancies`, and *most* is `View.most`.
+        """
         hosts = {peer.host for peer, _ in seats}
         missing = [bits for peer, bits in seats if peer not in self._peers]
+        spread = len(hosts)
+        if sum(bits for _, bits in seats).bit_count() < quorum:
+            missing += vacant
+            spread = max(spread, min(most, spread + len(vacant)))
         fallbacks = zip(self._hosts - hosts, missing, strict=False)
-        return shortfall([*self.votes(seats), *fallbacks], quorum, len(hosts)) is None
+        return shortfall([*self.votes(seats), *fallbacks], quorum, spread) is None
 
     def have_majority(self, seats: Seats, replicas: int) -> bool:
         """Whether the replicas can agree."""
@@ -57,14 +64,17 @@ class Availability(BackgroundTask):
             self._voters, self._counts = (readers, writers), self._compute(_Voters(readers), _Voters(writers))
         return {"available_partitions": self._counts}
 
+    def _layout(self, partition: int) -> tuple[Seats, tuple[int, ...]]:
+        return tuple(self.cluster.view.seats(partition)), tuple(bits for _, bits in self.cluster.vacancies(partition))
+
     def _compute(self, readers: _Voters, writers: _Voters) -> Counts:
-        facts = self.cluster.facts
-        layouts = Counter(tuple(self.cluster.view.seats(partition)) for partition in range(facts.partitions))
+        facts, most = self.cluster.facts, self.cluster.view.most
+        layouts = Counter(map(self._layout, range(facts.partitions)))
         ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}
-        for seats, count in layouts.items():
-            if readers.votes(seats) and readers.have_quorum(seats, facts.read_quorum):
+        for (seats, vacant), count in layouts.items():
+            if readers.votes(seats) and readers.have_quorum(seats, vacant, facts.read_quorum, most):
                 ordinary["read"] += count
-            if writers.have_quorum(seats, facts.write_quorum):
+            if writers.have_quorum(seats, vacant, facts.write_quorum, most):
                 ordinary["write"] += count
             if readers.have_majority(seats, facts.replicas):
                 atomic["read"] += count

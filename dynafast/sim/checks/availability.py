@@ -1,0 +1,156 @@
+"""Checks the availability that the guarantees promise, whatever change of the members is in progress.
+
+A put needs any W reachable hosts. A get needs R hosts, and may fail if only fallbacks respond. Most failures of
+clients prove nothing about that, since the faults change while a request is in flight. So this check looks for
+*islands*: healthy nodes that reach each other and no other member, and agree on all member entries. It sends each
+island a put and a get for every partition, and judges the responses that come while the island is still the same.
+"""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import count, cycle
+from typing import Any, NamedTuple
+
+from dynafast.protocol import Op
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.faults.operators import OperatorRequest, told
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.host import Host, Process
+from dynafast.sim.machines.world import MS
+
+LOOK_NS = 100 * MS
+TIMEOUT_MS = 1000
+REFUSALS = frozenset({"unavailable", "uncertain"})  # a slow link or disk may cause a timeout, but neither of these
+
+
+class Island(NamedTuple):
+    """Healthy nodes that reach each other and no other member.
+
+    Attributes:
+        processes: those of the nodes.
+        entries: the digests of the member entries, which all of them have.
+        links: their connections with each other.
+    """
+
+    processes: tuple[Process, ...]
+    entries: tuple[object, ...]
+    links: tuple[object, ...]
+
+
+class AvailabilityWatch:
+    """Probes the islands of a cluster.
+
+    Attributes:
+        served: how many probes had to succeed, and did.
+    """
+
+    def __init__(self, sim: SimulatedCluster) -> None:
+        self._sim = sim
+        self._numbers = count()
+        self._seen: list[Island] = []  # at the last look
+        self._probed: list[Island] = []
+        self.served = 0
+
+    def watch(self) -> None:
+        """Probe each island once it has lasted for a moment. Do so until the faults end."""
+        if self._sim.faulty:
+            islands = self._islands()
+            lasting = [island for island in islands if island in self._seen]
+            for island in lasting:
+                if island not in self._probed:
+                    self._probe(island)
+            self._seen, self._probed = islands, lasting
+            self._sim.world.after(LOOK_NS, self.watch)
+
+    def probe(self) -> None:
+        """Probe the present islands, and run until the responses are due."""
+        for island in self._islands():
+            self._probe(island)
+        self._sim.world.run(self._sim.world.now + TIMEOUT_MS * MS)
+
+    def _islands(self) -> list[Island]:
+        found: list[Island] = []
+        for host in self._sim.running:
+            if not any(host.process in island.processes for island in found) and (island := self._island_of(host)):
+                found.append(island)
+        return found
+
+    def _island_of(self, host: Host) -> Island | None:
+        """Return the island of a running node. Return None if it has none, or if no replica is missing there."""
+        cluster, reached = host.node.cluster, _reached(host)
+        if len(reached) == len(cluster.view.peers) and not cluster.seats.lost:
+            return None
+        hosts = [other for other in self._sim.running if other.id in reached]
+        entries = _entries(host)
+        if len(hosts) < len(reached) or not all(
+            _is_healthy(other) and _reached(other) == reached and _entries(other) == entries for other in hosts
+        ):
+            return None
+        links = tuple(peer.link for other in hosts for peer in other.node.cluster.view.peers if peer.usable)
+        return Island(tuple(other.running for other in hosts), entries, links)
+
+    def _probe(self, island: Island) -> None:
+        sim, cluster = self._sim, island.processes[0].node.cluster
+        ids = {process.id for process in island.processes}
+        members = cluster.members()
+        # A host counts as reachable if all of its workers are.
+        hosts = len({entry.host for entry in members} - {entry.host for entry in members if entry.id not in ids})
+        for (partition, key), process in zip(self._new_keys(), cycle(island.processes)):
+            if len(ids) == len(members) and len(cluster.seats.lost.get(partition, ())) < _unowned(process, partition):
+                continue  # a seat is moving between healthy nodes, and clients retry until it has arrived
+            requests: list[tuple[Op, list[Any]]] = []
+            if hosts >= sim.options.w:
+                requests.append((Op.PUT, [key, b"", None, key.rjust(16)[-16:]]))
+            if hosts >= sim.options.r and ids.intersection(cluster.seats.holders(partition)):
+                requests.append((Op.GET, [key]))
+            for op, fields in requests:
+                what = f"{op.name} of partition {partition} at {process.place}, which reaches {hosts} hosts"
+                judge = partial(self._judge, island, what, sim.world.now, sim.faults.total())
+                OperatorRequest(sim, process.host, op, [*fields, {"timeout": TIMEOUT_MS}], judge)
+
+    def _new_keys(self) -> Iterator[tuple[int, bytes]]:
+        """Yield each partition with a key in it that has never been used."""
+        left = set(range(self._sim.options.partitions))
+        while left:
+            key = b"available-%d" % next(self._numbers)
+            if (partition := self._sim.partition(key)) in left:
+                left.remove(partition)
+                yield partition, key
+
+    def _judge(self, island: Island, what: str, asked_ns: int, faults: int, response: list[Any] | None) -> None:
+        """Check the response to a probe, which was sent when so many *faults* had struck."""
+        outcome = told(response)
+        self.served += outcome == "ok"
+        if outcome not in REFUSALS or self._sim.faults.total() > faults:
+            return
+        if island in self._islands() and not self._was_held_up(island, asked_ns):
+            raise ViolationError("any-hosts-serve", f"a {what}, has failed: {response}")
+
+    def _was_held_up(self, island: Island, since_ns: int) -> bool:
+        """Whether an earlier fault may have held up bytes between two nodes of the island."""
+        network, processes = self._sim.network, island.processes
+        wires = [end for end in network.ends.values() if end.owner in processes and end.far.owner in processes]
+        return any(network.troubled_since(end, since_ns) for end in wires)
+
+
+def _reached(host: Host) -> set[bytes]:
+    return {peer.id for peer in host.node.cluster.view.peers if peer.usable}
+
+
+def _entries(host: Host) -> tuple[object, ...]:
+    return tuple(entry.digest for entry in host.node.cluster.members())
+
+
+def _unowned(process: Process, partition: int) -> int:
+    cluster = process.node.cluster
+    return cluster.facts.replicas - len(cluster.seats.owners[partition])
+
+
+def _is_healthy(host: Host) -> bool:
+    """Whether a node takes requests, can read and write, and believes that of the peers that it reaches."""
+    cluster, requests = host.node.cluster, host.node.coordinator
+    if not host.awake or requests.starting or requests.draining or cluster.clock.ahead:
+        return False
+    if host.disk.full or host.disk.unreadable or cluster.replica.broken:
+        return False
+    return not any(peer.full for peer in cluster.view.peers if peer.usable)
