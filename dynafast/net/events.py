@@ -24,6 +24,7 @@ _WARNINGS = frozenset(
         "clock.wrong",
         "node.stepped-down",
         "cluster.foreign-caller",
+        "node.unreached",
     }
 )
 

@@ -20,7 +20,6 @@ from dynafast.errors import InvariantViolation, RefusedError, StoreError
 from dynafast.protocol import Status, partition_at
 from dynafast.storage.interface import Batch, Space, Store
 
-
 NO_HOST = -1  # the number of a host on which no member runs
 
 

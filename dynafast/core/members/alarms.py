@@ -11,12 +11,14 @@ Answers to heartbeats carry these alarms, so that ``status`` shows them at any n
   and only its own log and the nodes that refused it know why.
 * Members of another cluster call this node. It was probably one of them, and has founded a cluster of its own because
   its data directory was empty.
+* No other machine has reached this new node (`dynafast.core.members.reaching`).
 * A clock is wrong (`Timekeeper`).
 """
 
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.reaching import is_unreached, unreached_text
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import RefusedError, StoreError
 from dynafast.protocol import is_label
@@ -24,6 +26,7 @@ from dynafast.storage.interface import Batch
 
 TRY_NS = 1_000_000_000
 STALL_NS = 5_000_000_000  # shorter write stalls are not reported
+UNREACHED_NS = 5_000_000_000  # by then the members have usually called a new node
 REMEMBER_NS = 3_600_000_000_000  # an old copy is reported this long after it was refused last
 STRANGER_NS = 60_000_000_000  # another cluster is reported this long after its last call
 TOLD_MAX = 8  # sentences of one node
@@ -51,6 +54,8 @@ class Alarms(BackgroundTask):
         self._flowed_ns: int | None = None  # when writes were last seen not to be stalled
         self._stalled = False
         self._try_ns = 0
+        self._started_ns: int | None = None
+        self._unreached = False
         self._copies: dict[bytes, int] = {}  # node that ran on an old copy -> when this node last refused it
         self._stranger: tuple[str, int] | None = None  # the warning about another cluster, and until when it is shown
 
@@ -68,6 +73,7 @@ class Alarms(BackgroundTask):
         told = [FULL] if self._full else []
         told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
         told += [STALLED] * self._stalled + self.disk
+        told += [unreached_text(self.cluster)] if self._unreached else []
         told += self.runner.task(Timekeeper).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
@@ -98,7 +104,8 @@ class Alarms(BackgroundTask):
         self._copies.pop(id, None)
 
     def tick(self, now_ns: int) -> None:
-        """Notice when the store begins to refuse writes, and when it takes them again."""
+        """Notice when the store begins or stops to refuse writes, and when nobody reaches this node."""
+        self._note_unreached(now_ns)
         store = self.cluster.store
         if (store.full or store.refusal) and now_ns >= self._try_ns:
             self._try_ns = now_ns + TRY_NS
@@ -113,6 +120,14 @@ class Alarms(BackgroundTask):
         if store.full != self._full:
             self._full = store.full
             self.runner.trace("store.full" if self._full else "store.has-room", node=self.cluster.own.name)
+
+    def _note_unreached(self, now_ns: int) -> None:
+        if self._started_ns is None:
+            self._started_ns = now_ns
+        unreached = now_ns - self._started_ns >= UNREACHED_NS and is_unreached(self.cluster, self.runner)
+        if unreached and not self._unreached:
+            self.runner.trace("node.unreached", problem=unreached_text(self.cluster))
+        self._unreached = unreached
 
     def _try_to_write(self) -> None:
         batch = Batch()

@@ -21,6 +21,7 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.reaching import may_seat
 from dynafast.core.repair.corruption import NOBODY
 from dynafast.errors import DynafastError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, is_uint
@@ -128,12 +129,15 @@ class Claim(BackgroundTask):
         """Return None if *asker* may have the seat, else the id of the node that has or claims it.
 
         This node's own id stands for another reason: as far as this node knows, the seat is not free at that *k*.
+        Or this node has yet to reach the asker.
         """
         cluster = self.cluster
         partition, seat = place
         owner = cluster.seats.owners[partition].get(seat)
         if owner is not None:
             return owner.node
+        if not may_seat(cluster, asker):
+            return cluster.own.id
         holder, _ = self._grants.get(place, (asker, 0))
         if holder != asker and not self._over(place, *self._grants[place]):
             return holder

@@ -13,6 +13,7 @@ Rules that this file owns (docs/internals/architecture.md, "Seats"):
   from most members gives no seat: it may have been removed, and others may serve its seats.
 * While another node claims a seat of a partition with this node's consent, this node gives no seat of that partition:
   the claimant has been told with which nodes it must compare.
+* A node gets its first seat only from a node that has reached it (`dynafast.core.members.reaching`).
 * A node gives no seat of a partition in which it has damaged records, until these are repaired.
 """
 
@@ -27,6 +28,7 @@ from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.changes import Changes
 from dynafast.core.members.gossip import Gossip
+from dynafast.core.members.reaching import may_seat
 from dynafast.core.transfer.claim import Claim
 from dynafast.core.transfer.take import Take
 from dynafast.errors import PeerProtocolError, StoreError
@@ -126,7 +128,7 @@ class Give(BackgroundTask):
                 raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
         cluster, runner = self.cluster, self.runner
         asker = connection.peer
-        gives = runner.task(Changes).is_surely_member()
+        gives = runner.task(Changes).is_surely_member() and may_seat(cluster, asker)
         given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
         batch = Batch()
         answer: list[Seat] = []

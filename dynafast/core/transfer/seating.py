@@ -9,6 +9,7 @@ from dynafast.core.background.conversation import ANSWER_MS, Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.members.reaching import is_unreached
 from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.transfer.claim import CONSENT_NS, WaitError, claim
 from dynafast.core.transfer.needs import Needs
@@ -36,6 +37,10 @@ class Seating:
     def ask(self, transfers: list[Transfer]) -> None:
         """Ask owners for seats, and claim those of removed nodes."""
         scheduler, peers, now_ns = self._scheduler, self._cluster.peers, self._runner.now_ns
+        if is_unreached(self._cluster, self._runner):
+            for transfer in transfers:
+                transfer.back_off("no other machine has reached this node yet", now_ns)
+            return
         by_giver: dict[bytes, list[Transfer]] = {}
         for transfer in transfers:
             if self._runner.task(CorruptionRepair).heals(transfer.partition):
