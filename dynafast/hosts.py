@@ -1,10 +1,12 @@
 """Members as operators see them: grouped into hosts, which are machines. It works on the ``members`` of STATUS."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from dynafast.address import host_of, is_loopback
+from dynafast.protocol import Status
 
 Member = Mapping[str, Any]
 
@@ -39,18 +41,51 @@ def _workers_count(host: str, members: Sequence[Member]) -> int | None:
     return max(indexes) + 1
 
 
-def outages(members: Iterable[Member]) -> Iterator[tuple[str, str]]:
-    """Yield each host that is down and each other node that is down, with the command that would replace it."""
+def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each host that is down and each other node that is down. It ends with a command.
+
+    That command runs as printed once its ``<PLACEHOLDERS>`` are filled in. *access* is that field of STATUS.
+    """
+    is_one_host = len({member["host"] for member in members if not member["alive"]}) == 1
+    for subject, name, dead, options in _outages(members):
+        seed = _seed(members, dead[0]["host"])
+        warning = f"{subject} is not responding"
+        if all(node["status"] == Status.JOINING for node in dead):
+            warning += f" at {dead[0]['address']}, and is still joining. If it runs, check its --listen and --advertise"
+        if all(node.get("replaceable", is_one_host) for node in dead):  # earlier releases do not tell
+            options += f" --data <DIR> --listen <HOST:PORT> --join {shlex.quote(seed)}"
+            options += " --certs <CERTS>" if "certs" in access else ""
+            if "trusted-network" in access or not (access or is_loopback(host_of(seed))):
+                options += " --trusted-network"
+            yield f"{warning}. If it is lost: dynafast serve {options}"
+        else:
+            credentials = " --ca <FILE> --token <TOKEN>" if "certs" in access else ""
+            yield (
+                f"{warning}. It may have the only copy of some writes, so start it if you can. If it is lost, remove "
+                f"it before you add a machine: dynafast remove {name} --accept-loss --at {shlex.quote(seed)}{credentials}"
+            )
+
+
+def _outages(members: Sequence[Member]) -> Iterator[tuple[str, str, list[Member], str]]:
+    """Yield what to call each outage, its name for ``remove``, its nodes, and the options that would replace them."""
     for host, nodes in by_host(members).items():
         dead = [node for node in nodes if not node["alive"]]
         workers = _workers_count(host, nodes)
-        serve = "dynafast serve" if workers is None else f"dynafast serve --workers {workers}"
         if len(dead) == len(nodes) and (workers is not None or len(nodes) > 1):
-            yield f"host {host}", f"dynafast serve --workers {len(nodes)} --replace {host}{_place_options(nodes)}"
+            yield f"host {host}", host, dead, f"--workers {len(nodes)} --replace {host}{_place_options(nodes)}"
         else:
+            service = "" if workers is None else f"--workers {workers} "
             for node in dead:
                 affected = [node] if workers is None else nodes  # the options of a service apply to all its workers
-                yield node["name"], f"{serve} --replace {node['name']}{_place_options(affected)}"
+                name = node["name"]
+                yield name, name, [node], f"{service}--replace {name}{_place_options(affected)}"
+
+
+def _seed(members: Sequence[Member], host: str) -> str:
+    """Return the address of a live member, if possible of one that stays and is not on *host*."""
+    live = [member for member in members if member["alive"]]
+    best = min(live, key=lambda member: (member["host"] == host, member["status"] != Status.UP), default=None)
+    return "<SEED>" if best is None else str(best["address"])
 
 
 def _place_options(members: Sequence[Member]) -> str:

@@ -1,5 +1,6 @@
 """``dynafast status`` and ``ring``: show what a node knows about its cluster. They change nothing."""
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -12,7 +13,7 @@ from dynafast.cli.options import json_option, key_argument, node_options, open_c
 from dynafast.cli.output import cell, print_json, print_table, print_text, screen_width, some_of
 from dynafast.client.latencies import quantile_s
 from dynafast.config import OPTIONS, default_of
-from dynafast.hosts import collective_names, node_warnings, outages
+from dynafast.hosts import collective_names, node_warnings, outage_warnings
 from dynafast.wording import availability_lines, duration_text, garbage_text, size_text, streaming_text
 
 WORK_ROWS_MAX = 20
@@ -99,14 +100,24 @@ def _standby_text(standby: dict[str, Any]) -> str:
 
 
 def _show_warning(warning: str) -> None:
-    """Print a warning. If it is too long for a line, its command gets a line of its own, so that it can be copied."""
+    """Print a warning. If it is too long for a line, its command gets lines of its own, so that it can be copied."""
     text = f"warning: {warning}"
     sentence, _, command = text.partition(": dynafast ")
     if command and len(text) > screen_width():
         print_text(f"{sentence}:")
-        print_text(f"  dynafast {command}")
+        click.echo(" \\\n".join(_command_lines(command)))
     else:
         print_text(text)
+
+
+def _command_lines(command: str) -> list[str]:
+    """Split the arguments of ``dynafast`` into lines with room for a backslash. An option stays with its value."""
+    lines = ["  dynafast"]
+    for part in re.findall(r"--\S+(?: [^-\s]\S*)?|\S+", command):
+        if len(f"{lines[-1]} {part} \\") > screen_width():
+            lines.append("   ")
+        lines[-1] += f" {part}"
+    return lines
 
 
 def _show_latencies(status: dict[str, Any]) -> None:
@@ -193,7 +204,6 @@ def _show_work(status: dict[str, Any]) -> None:
 
 def _warnings(status: dict[str, Any]) -> Iterator[str]:
     """Yield a sentence for everything in the cluster that an operator must repair or know of."""
-    for name, command in outages(status["members"]):
-        yield f"{name} is not responding. If it is lost: {command}"
+    yield from outage_warnings(status["members"], status["cluster"].get("access", ()))
     yield from (f"{names}: {warning}" for names, warning in node_warnings(status["members"]))
     yield from status["cluster"]["warnings"]

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from dynafast.hosts import collective_names, node_warnings, outages
+from dynafast.hosts import collective_names, node_warnings, outage_warnings
 from dynafast.wording import garbage_text, streaming_text
 
 SHOWN_MAX = 50
@@ -24,7 +24,7 @@ def sentences(
     """
     found: list[Sentence] = []
     for level, texts in (
-        ("bad", _bad(members, told)),
+        ("bad", _bad(members, told, cluster.get("access", ()))),
         ("wait", _waiting(members, told)),
         ("note", iter(cluster["warnings"])),
     ):
@@ -32,9 +32,10 @@ def sentences(
     return found[:SHOWN_MAX]
 
 
-def _bad(members: Sequence[Mapping[str, Any]], told: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    for name, command in outages({**member, "alive": member["name"] in told} for member in members):
-        yield f"{name} is not responding. If it is lost: {command}"
+def _bad(
+    members: Sequence[Mapping[str, Any]], told: Mapping[str, Mapping[str, Any]], access: Sequence[str]
+) -> Iterator[str]:
+    yield from outage_warnings([{**member, "alive": member["name"] in told} for member in members], access)
     own = [row for name, status in told.items() for row in status["members"] if row["name"] == name]
     yield from (f"{names}: {warning}." for names, warning in node_warnings(own))
     for name, status in told.items():

@@ -362,7 +362,9 @@ def test_status_lists_members_in_aligned_columns_with_dashes_for_the_unknown(nod
         "n1    00010203c       1  default  n1",
         "n2    00010203d       1  default  n1",
         "",
-        "warning: n2 is not responding. If it is lost: dynafast serve --replace n2",
+        "warning: n2 is not responding. If it is lost:",
+        "  dynafast serve --replace n2 --data <DIR> --listen <HOST:PORT> \\",
+        "    --join '[::1]:7411'",
     ]
 
 

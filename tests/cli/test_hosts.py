@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.hosts import outages, shared_address_warnings
+from dynafast.hosts import outage_warnings, shared_address_warnings
 from tests.cli.conftest import MEMBER
 from tests.cli.large_cluster import status_of
 from tests.client.fake import LEAVE, REMOVE, WEIGHT, Fail
@@ -18,6 +18,8 @@ def test_status_of_96_nodes_fits_on_a_screen_and_advises_one_command_for_a_machi
     status = status_of(12, 8, down=["m3", "m10-5"])
     for member in status["members"][:8]:
         member["warnings"] = ["the disk is full"]
+    for member in status["members"]:
+        member["replaceable"] = True
     node.statuses = [status]
     lines = [" ".join(line.split()) for line in run("status").out.decode().splitlines()]
     assert len(lines) <= 50
@@ -26,14 +28,17 @@ def test_status_of_96_nodes_fits_on_a_screen_and_advises_one_command_for_a_machi
     assert "m10-5 0a05 192.0.2.10:7416 down - - - -" in lines
     assert "m3 16 720 B not connected" in lines
     assert "get 10000 0.29 0.33 37.75" in lines
-    assert lines[-5:] == [
+    local = "--listen <HOST:PORT> --join 192.0.2.1:7411 --trusted-network"
+    assert lines[-7:] == [
         "warning: host m3 is not responding. If it is lost:",
-        "dynafast serve --workers 8 --replace m3 --zone a",
+        "dynafast serve --workers 8 --replace m3 --zone a --data <DIR> \\",
+        local,
         "warning: m10-5 is not responding. If it is lost:",
-        "dynafast serve --workers 8 --replace m10-5 --zone b",
+        "dynafast serve --workers 8 --replace m10-5 --zone b --data <DIR> \\",
+        local,
         "warning: host m1: the disk is full",
     ]
-    assert run("status", "--nodes").out.count(b":741") == 96
+    assert run("status", "--nodes").out.partition(b"warning:")[0].count(b":741") == 96
     assert run("status", "--json").object == status
 
 
@@ -46,8 +51,38 @@ def test_status_of_96_nodes_fits_on_a_screen_and_advises_one_command_for_a_machi
     ],
 )
 def test_a_number_in_its_name_does_not_make_a_node_a_worker(name, host, options):
-    [(_, command)] = outages([MEMBER | {"name": name, "host": host, "alive": False, "weight": 3}])
-    assert command == f"dynafast serve {options} --weight 3"
+    [warning] = outage_warnings([MEMBER, MEMBER | {"name": name, "host": host, "alive": False, "weight": 3}], [])
+    assert f": dynafast serve {options} --weight 3 --data " in warning
+
+
+@pytest.mark.parametrize(
+    ("address", "access", "replaceable", "end"),
+    [
+        ("[::1]:1", [], True, "--join '[::1]:1'"),
+        ("192.0.2.1:1", [], True, "--join 192.0.2.1:1 --trusted-network"),
+        ("192.0.2.1:1", ["certs"], True, "--join 192.0.2.1:1 --certs <CERTS>"),
+        ("192.0.2.1:1", ["certs", "trusted-network"], True, "--certs <CERTS> --trusted-network"),
+        ("192.0.2.1:1", [], False, "dynafast remove n2 --accept-loss --at 192.0.2.1:1"),
+        ("192.0.2.1:1", ["certs"], False, "--at 192.0.2.1:1 --ca <FILE> --token <TOKEN>"),
+    ],
+)
+def test_advice_has_the_options_that_the_cluster_needs(address, access, replaceable, end):
+    dead = MEMBER | {"name": "n2", "host": "n2", "alive": False, "replaceable": replaceable}
+    [warning] = outage_warnings([dead, MEMBER | {"address": address}], access)
+    assert warning.endswith(end)
+
+
+@pytest.mark.parametrize(("down", "command"), [(["m2"], "serve"), (["m2", "m3"], "remove")])
+def test_if_an_earlier_release_responds_only_a_single_host_is_advised_to_be_replaced(down, command):
+    warnings = outage_warnings(status_of(4, 2, down=down)["members"], [])
+    assert [warning.partition(": dynafast ")[2].split()[0] for warning in warnings] == [command] * len(down)
+
+
+@pytest.mark.parametrize("status", ["joining", "up"])
+def test_a_joining_node_that_does_not_respond_may_have_the_wrong_address(status):
+    dead = MEMBER | {"name": "n2", "host": "n2", "alive": False, "status": status, "address": "127.0.0.1:7411"}
+    [warning] = outage_warnings([MEMBER, dead], [])
+    assert ("at 127.0.0.1:7411" in warning and "--advertise" in warning) == (status == "joining")
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,11 @@ SETTLE_S = 120
 LOCAL_OPTIONS = re.compile(r" --(data|listen|join) \S+| &$")
 
 
+def unwrapped(output):
+    """Join the lines that end with a backslash, as a shell does."""
+    return re.sub(r"\\\n *", "", output)
+
+
 class Machines(contextlib.ExitStack):
     """The first machine must be m1, through which the others join. It ends all processes when it is closed."""
 
@@ -94,7 +99,7 @@ class Machines(contextlib.ExitStack):
     def advice(self, name):
         """Return the one command that ``status`` advises for a host or a worker."""
         eventually(lambda: f"--replace {name}" in self.run("dynafast status"), f"advice for {name}", every_s=0.3)
-        [command] = re.findall(rf"dynafast serve .*--replace {name}\b.*", self.run("dynafast status"))
+        [command] = re.findall(rf"dynafast serve .*--replace {name}\b.*", unwrapped(self.run("dynafast status")))
         return command
 
     def settle(self):

@@ -558,6 +558,39 @@ def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced
     assert ask(cluster, 0, Op.LEAVE, "n3")[0] == outcome
 
 
+@pytest.mark.parametrize(
+    ("count", "replicas", "dead", "ways"),
+    [
+        (4, 3, [3], ["replace"]),
+        (4, 3, [2, 3], ["remove", "remove"]),
+        (3, 3, [1, 2], ["remove", "remove"]),
+        (2, 1, [1], ["remove"]),
+    ],
+)
+def test_status_calls_a_member_replaceable_only_if_all_replacements_would_succeed(count, replicas, dead, ways):
+    cluster = Cluster(count, replicas=replicas, r=1, w=1)
+    seed, lost = cluster.members[0], [cluster.members[number] for number in dead]
+    for member in lost:
+        kill(cluster, member)
+    taken = []
+    for member in lost:
+        [shown] = [it for it in ask(cluster, 0, Op.STATUS, None)[2]["members"] if it["name"] == member.name]
+        taken.append("replace" if shown["replaceable"] else "remove")
+        if shown["replaceable"]:
+            assert knock(seed, name=member.name, replace=member.name)[0] == Op.OK
+        else:
+            if member is lost[-1]:
+                assert knock(seed, name=member.name, replace=member.name)[2] == "would-lose"
+            assert ask(cluster, 0, Op.REMOVE, member.name, True)[0] == Op.OK
+    assert taken == ways
+
+
+def test_dead_members_that_share_no_partition_are_replaceable():
+    seed = with_dead_workers()
+    members = ask(seed.cluster, 0, Op.STATUS, None)[2]["members"]
+    assert [member.get("replaceable") for member in members] == [True, True, None, None]
+
+
 def test_status_warns_of_hosts_that_share_an_address():
     cluster = Cluster(3)
     entries = [member.node.cluster.own for member in cluster.members[1:]]

@@ -12,7 +12,7 @@ import pytest
 
 from dynafast import UnavailableError
 from tests.cluster.load import eventually
-from tests.cluster.machines import SETTLE_S, Machines
+from tests.cluster.machines import LOCAL_OPTIONS, SETTLE_S, Machines
 from tests.docs.typist import examples
 
 
@@ -49,6 +49,10 @@ def filled(machines):
     return load
 
 
+def is_advised(command, advice):
+    return LOCAL_OPTIONS.sub("", command).startswith(LOCAL_OPTIONS.sub("", advice))
+
+
 def await_status(machines, text):
     eventually(lambda: text in machines.run("dynafast status"), text, every_s=0.3)
 
@@ -73,7 +77,7 @@ def replace_a_machine(machines, page):
     machines.lose("m3")
     assert "too-few-hosts" in machines.attempt("dynafast remove m3")[1]
     command = page.command("--replace m3 ")
-    assert command.startswith(machines.advice("m3"))
+    assert is_advised(command, machines.advice("m3"))
     machines.serve(command)
     machines.settle()
     old.launch()
@@ -88,7 +92,7 @@ def replace_a_worker(machines, page):
     os.kill(machine.pids(0)[-1], signal.SIGKILL)
     await_status(machines, "m2-1: worker m2-0 cannot open its store")
     command = page.command("--replace m2-0")
-    assert command.startswith(machines.advice("m2-0"))
+    assert is_advised(command, machines.advice("m2-0"))
     machine.stop()
     (machine.folder / "0").rename(machine.folder.parent / "corrupt")
     machines.start(machine, command)

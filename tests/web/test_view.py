@@ -10,7 +10,8 @@ from dynafast.web.view import Ring, State
 
 CLUSTER = {"r": 2, "w": 2, "quorum_hosts": 3, "warnings": ["there are fewer zones than replicas"]}
 NAMES = ["n1", "n2", "n3"]
-MEMBERS = [{"name": name, "host": name, "keys": 1, "bytes": 2, "seats": 3, "warnings": []} for name in NAMES]
+MEMBER = {"address": "127.0.0.1:1", "status": "up", "keys": 1, "bytes": 2, "seats": 3, "warnings": []}
+MEMBERS = [MEMBER | {"name": name, "host": name} for name in NAMES]
 
 
 def state(**told: dict[str, Any]) -> State:
@@ -78,9 +79,9 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
         "n1": {"hints": [hint], "damaged": 1, "moving": 1, "transfers": [transfer], "streaming": streaming},
         "n2": {"hints": [hint], "differ": [1, 2], "tombstones": {"waiting": 1500, "reason": "n3 is down"}},
     }
-    full = state(**told)
+    full, local = state(**told), "--data <DIR> --listen <HOST:PORT> --join 127.0.0.1:1"
     assert [(row["level"], row["text"]) for row in sentences(MEMBERS, full.told, CLUSTER)] == [
-        ("bad", "n3 is not responding. If it is lost: dynafast serve --replace n3"),
+        ("bad", f"n3 is not responding. If it is lost: dynafast serve --replace n3 {local}"),
         ("bad", "n1 has 1 corrupt record, to be repaired from other replicas."),
         ("wait", "4 writes for n3 wait at n1 and n2 (not connected)."),
         ("wait", "1 partition is on the way to n1."),

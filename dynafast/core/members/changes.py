@@ -353,14 +353,7 @@ class Changes(BackgroundTask):
         for partitions, reason in (
             (self.lost_with(entry.id), "no other node serves"),
             (sorted(filter(serves, cluster.seats.lost)), "are still being taken over from a node removed earlier"),
-            (
-                sorted(
-                    filter(
-                        serves, {cluster.partition_of(key) for key in cluster.replica.damaged} | cluster.replica.broken
-                    )
-                ),
-                f"have corrupt records at {cluster.own.name}",
-            ),
+            (sorted(filter(serves, self._corrupt_partitions())), f"have corrupt records at {cluster.own.name}"),
         ):
             if partitions:
                 raise RefusedError(
@@ -369,6 +362,21 @@ class Changes(BackgroundTask):
                     {"partitions": partitions[:LISTED_MAX], "count": len(partitions)},
                     code="would-lose",
                 )
+
+    def irreplaceable(self) -> set[bytes]:
+        """Return the members that are down, and that `_check_loss` refuses now or once another such member is gone."""
+        cluster = self.cluster
+        down = {peer for peer in cluster.view.peers if not peer.usable}
+        at_risk = self._corrupt_partitions().union(cluster.seats.lost)
+        found: set[bytes] = set()
+        for partition, holders in enumerate(cluster.view.holders if down else ()):
+            dead = down.intersection(holders)
+            if len(dead) > 1 or len(holders) == 1 or partition in at_risk:
+                found.update(peer.id for peer in dead)
+        return found
+
+    def _corrupt_partitions(self) -> set[int]:
+        return {self.cluster.partition_of(key) for key in self.cluster.replica.damaged} | self.cluster.replica.broken
 
     def _ping(self, entry: Entry, done: "Callable[..., None]") -> None:
         peer = self.cluster.peers[entry.id]

@@ -6,6 +6,7 @@ its background tasks.
 """
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import Any
 
 from xxhash import xxh3_64_intdigest
@@ -15,6 +16,7 @@ from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
 from dynafast.core.members.alarms import FULL, Alarms
+from dynafast.core.members.changes import Changes
 from dynafast.core.members.health import Health
 from dynafast.core.members.storage import space_to_wire
 from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
@@ -126,6 +128,7 @@ class StatusAnswers(BackgroundTask):
                 "w": facts.write_quorum,
                 "hash": facts.hash,
                 "quorum_hosts": self.cluster.view.most,
+                "access": self._access(),
                 "warnings": [*self.cluster.warnings, *shared_address_warnings(members)],
             },
             "node": self.cluster.own.name,
@@ -138,6 +141,12 @@ class StatusAnswers(BackgroundTask):
             answer["config"] = self.runner.settings
         connection.reply(id, answer)
 
+    def _access(self) -> list[str]:
+        """Return the options for access control that this node runs with, and that a new node therefore needs."""
+        settings: Mapping[str, Any] = self.runner.settings
+        options = {"keys": "certs", "trusted_network": "trusted-network"}
+        return [option for name, option in options.items() if settings.get(name, {}).get("value")]
+
     def _former_addresses(self) -> list[str]:
         """Return the addresses of the nodes that have left or were removed."""
         return sorted({entry.address for entry in self.cluster.membership.entries.values() if not entry.member})
@@ -148,6 +157,7 @@ class StatusAnswers(BackgroundTask):
             self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
             self._stored = Counter(peer.id for holders in cluster.view.holders for peer in holders)
         first, health = self._first, self.runner.task(Health)
+        irreplaceable = self.runner.task(Changes).irreplaceable()
         members: list[dict[str, object]] = []
         for shown in sorted(cluster.members(), key=lambda entry: entry.name):
             id, own = shown.id, shown.id == cluster.own.id
@@ -171,6 +181,7 @@ class StatusAnswers(BackgroundTask):
                     "bytes": report.bytes if alive else None,
                     "disk": space_to_wire(report.space) if alive else None,
                     "warnings": _warnings(report) + health.warnings(id) if alive else [],
+                    **({} if alive else {"replaceable": id not in irreplaceable}),
                 }
             )
         return members
