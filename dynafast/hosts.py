@@ -59,10 +59,10 @@ def outage_warnings(members: Sequence[Member], access: Collection[str]) -> Itera
                 options += " --trusted-network"
             yield f"{warning}. If it is lost: dynafast serve {options}"
         else:
-            credentials = " --ca <FILE> --token <TOKEN>" if "certs" in access else ""
+            options = f"--at {shlex.quote(seed)}" + " --ca <FILE> --token <TOKEN>" * ("certs" in access)
             yield (
                 f"{warning}. It may have the only copy of some writes, so start it if you can. If it is lost, remove "
-                f"it before you add a machine: dynafast remove {name} --accept-loss --at {shlex.quote(seed)}{credentials}"
+                f"it before you add a machine: dynafast remove {name} --accept-loss {options}"
             )
 
 
