@@ -1,10 +1,12 @@
 """A plan tells what a change then moves; weights are shares of the data."""
 
 from collections import Counter
+from typing import Any
 
 import pytest
 
 from dynafast.protocol import Op
+from dynafast.sim.scenarios.stage import Stage
 from tests.core.harness import Cluster
 from tests.core.load import Load, at_rest
 from tests.core.members import plan, seats
@@ -49,9 +51,26 @@ def test_plan_of_a_join_counts_what_the_new_node_gets() -> None:
     assert abs(to_new - 64 * 3 * 2 / 7) <= 5
 
 
+def test_plan_of_a_join_warns_if_the_new_node_makes_its_zone_too_heavy() -> None:
+    stage = Stage(nodes=6, zones=3, partitions=64)
+    stage.begin()
+
+    def planned(**zone: str) -> Any:
+        return stage.ok(stage.hosts[0], Op.PLAN, {"change": "join", "weight": 1, **zone})
+
+    for zone in ("z0", "z1", "z2"):
+        [warning] = planned(zone=zone)["warnings"]
+        assert warning.startswith(f"zone {zone} has 43 % of the usable weight")
+    assert planned(zone="another")["warnings"] == []
+    assert "pass --zone" in planned()["warnings"][0]
+    assert plan(Cluster(3), change="join", weight=1)["warnings"] == []
+
+
 @pytest.mark.parametrize(
     ("change", "code"),
     [
+        ({"change": "join", "weight": 1, "zone": "a b"}, "bad-request"),
+        ({"change": "leave", "name": "n1", "zone": "z"}, "bad-request"),
         ({"change": "leave", "name": "n9"}, "unknown-node"),
         ({"change": "grow"}, "bad-request"),
         ({"change": "join", "weight": 0}, "bad-request"),

@@ -40,14 +40,17 @@ class Plan(BackgroundTask):
             for entry in [entry for entry in entries if entry.status is not Status.LEAVING] or entries
         ]
         after = self._changed(members, fields[0])
+        assumed = _assumptions(fields[0], after)
         holders = [set(cluster.seats.holders(partition)) for partition in range(cluster.facts.partitions)]
         compare = partial(_compare, members, after, holders, replicas=cluster.facts.replicas)
-        self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves)))
+        self.runner.computations.add(compare, lambda moves: connection.reply(id, self._told(moves, assumed)))
 
     def _changed(self, members: list[Member], change: object) -> list[Member]:
         match change:
-            case {"change": "join", "weight": weight, **rest} if self._is_weight(weight) and not rest:
-                zone = min(members, key=lambda member: member.id).zone
+            case {"change": "join", "weight": weight, **rest} if (
+                self._is_weight(weight) and rest.keys() <= {"zone"} and all(map(is_label, rest.values()))
+            ):
+                zone = rest.get("zone") or min(members, key=lambda member: member.id).zone
                 return [*members, Member(id=_NEW, weight=weight, zone=zone, host=_NEW_HOST)]
             case {"change": "leave" | "remove", "name": name, **rest} if is_label(name) and not rest:
                 ids = self._ids(name)
@@ -64,7 +67,8 @@ class Plan(BackgroundTask):
                     for it in members
                 ]
         raise BadRequestError(
-            "a plan must be {change: join, weight}, {change: leave | remove, name} or {change: weight, name, weight}"
+            "a plan must be {change: join, weight} with an optional zone, {change: leave | remove, name} or "
+            "{change: weight, name, weight}"
         )
 
     def _is_weight(self, weight: object) -> bool:
@@ -80,7 +84,7 @@ class Plan(BackgroundTask):
             return on_host
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
 
-    def _told(self, moves: "_Moves") -> dict[str, object]:
+    def _told(self, moves: "_Moves", assumed: list[str]) -> dict[str, object]:
         size = self._partition_size(moves.held)
         rows = [
             {"from": self._name(source), "to": self._name(to), "partitions": count, "bytes": count * size}
@@ -92,7 +96,7 @@ class Plan(BackgroundTask):
             "partitions": moves.counts.total(),
             "bytes": moves.counts.total() * size,
             "disks": [disk.to_wire() for disk in disks],
-            "warnings": [*moves.warnings, *filter(None, (disk.warning() for disk in disks))],
+            "warnings": [*assumed, *moves.warnings, *filter(None, (disk.warning() for disk in disks))],
         }
 
     def _usage(self, id: bytes) -> tuple[int, Space | None]:
@@ -173,6 +177,13 @@ class _Moves:
     held: Counter[bytes] = field(default_factory=Counter)
     received: Counter[bytes] = field(default_factory=Counter)
     dropped: Counter[bytes] = field(default_factory=Counter)
+
+
+def _assumptions(change: dict[str, object], after: list[Member]) -> list[str]:
+    """Return a warning if the plan of a join had to choose among several zones."""
+    if change["change"] != "join" or "zone" in change or len({member.zone for member in after}) == 1:
+        return []
+    return [f"the plan assumes that the new node is in zone {after[-1].zone}: pass --zone to choose another"]
 
 
 def _compare(before: list[Member], after: list[Member], holders: list[set[bytes]], *, replicas: int) -> _Moves:
