@@ -22,6 +22,7 @@ from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import derived, excuses, invariants
+from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
@@ -139,6 +140,8 @@ class Simulation(SimulatedCluster):
         for number in range(self.options.clients):
             self._clients.append(Client(self, f"c{number}", self.histories, self.options.habits).start())
         self.begin_faults()
+        if not self.options.workloads:  # those account for every key
+            AvailabilityWatch(self).watch()
         if self.format < NEW_FORMAT:
             self._switch = FormatSwitch(self)
         until_ns = self.world.now + SAFETY_NS
