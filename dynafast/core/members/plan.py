@@ -50,7 +50,7 @@ class Plan(BackgroundTask):
             case {"change": "join", "weight": weight, **rest} if (
                 self._is_weight(weight) and rest.keys() <= {"zone"} and all(map(is_label, rest.values()))
             ):
-                zone = rest.get("zone") or min(members, key=lambda member: member.id).zone
+                zone = str(rest.get("zone") or min(members, key=lambda member: member.id).zone)
                 return [*members, Member(id=_NEW, weight=weight, zone=zone, host=_NEW_HOST)]
             case {"change": "leave" | "remove", "name": name, **rest} if is_label(name) and not rest:
                 ids = self._ids(name)
