@@ -156,11 +156,12 @@ def plan() -> None:
 @click.option(
     "--weight", "share", metavar="W", type=_weight, default=1, show_default=True, help="Weight of the new node."
 )
+@click.option("--zone", metavar="NAME", help="Zone of the new node. Default: that of some member.")
 @json_option
 @node_options()
-def plan_join(*, share: int, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
+def plan_join(*, share: int, zone: str | None, as_json: bool, at: tuple[str, ...], timeout: float) -> None:
     """Show what would move if a new node of weight W joined."""
-    _show_plan(at, timeout, as_json=as_json, change="join", weight=share)
+    _show_plan(at, timeout, as_json=as_json, change="join", weight=share, zone=zone)
 
 
 @plan.command("leave")

@@ -656,7 +656,13 @@ class Client(Lifecycle):
         return self._run(lambda call: call.weight(name, weight))
 
     def plan(
-        self, change: str, *, name: str | None = None, weight: int | None = None, at: str | None = None
+        self,
+        change: str,
+        *,
+        name: str | None = None,
+        weight: int | None = None,
+        zone: str | None = None,
+        at: str | None = None,
     ) -> dict[str, Any]:
         """Return which data a change of the members would move between which nodes. Nothing is changed.
 
@@ -664,9 +670,10 @@ class Client(Lifecycle):
             change: "join", "leave", "remove" or "weight".
             name: the member concerned; not for "join".
             weight: the weight of the new node for "join", the new weight of the member for "weight".
+            zone: the zone of the new node for "join"; None: that of some member.
             at: the address of the node to ask; None: any node.
         """
-        return self._run(lambda call: call.plan(change, name=name, weight=weight, at=at))
+        return self._run(lambda call: call.plan(change, name=name, weight=weight, zone=zone, at=at))
 
     def check(self, *, at: str | None = None, timeout: float | timedelta | None = None) -> dict[str, Any]:
         """Compare the replicas of every partition.

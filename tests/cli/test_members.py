@@ -117,6 +117,7 @@ def test_weight_wait_ends_when_the_weight_is_seen_and_everyone_has_its_share(nod
     [
         ("plan join", {"change": "join", "weight": 1}),
         ("plan join --weight 3", {"change": "join", "weight": 3}),
+        ("plan join --zone b", {"change": "join", "weight": 1, "zone": "b"}),
         ("plan leave n1", {"change": "leave", "name": "n1"}),
         ("plan remove n1", {"change": "remove", "name": "n1"}),
         ("plan weight n1 2", {"change": "weight", "name": "n1", "weight": 2}),
@@ -133,6 +134,12 @@ def test_plan_asks_what_a_change_would_move_and_shows_it(
         "7 partitions would move, about 700 B",
         "warning: one zone is small",
     ]
+
+
+def test_a_plan_for_a_zone_names_why_it_is_refused(node: StatusNode, run: Command) -> None:
+    assert "such as eu-west" in run("plan", "join", "--zone", "a b").err
+    node.rule = lambda item: Fail("bad-request") if item[0] == PLAN else None
+    assert "earlier release" in run("plan", "join", "--zone", "b").err
 
 
 @pytest.mark.parametrize("words", ["plan grow", "plan weight n1", "plan leave", "weight n1 0", "leave"])

@@ -18,7 +18,7 @@ from dynafast.errors import (
     DynafastError,
     RefusedError,
 )
-from dynafast.protocol import RESERVED_PREFIX, Op
+from dynafast.protocol import RESERVED_PREFIX, Op, is_label
 
 RESERVED_KEYS_MAX = 1000  # that `Call.upgrade` lists
 CHECK_S = 12.0  # a node takes up to 10 s to compare all replicas
@@ -68,7 +68,7 @@ class AdminCalls(MemberCalls):
         return [response if isinstance(response, DynafastError) else response.result for response in responses]
 
     def plan(
-        self, change: str, *, name: str | None, weight: int | None, at: str | None
+        self, change: str, *, name: str | None, weight: int | None, at: str | None, zone: str | None = None
     ) -> Generator[Step, Any, dict[str, Any]]:
         """Return what a change of the members would move."""
         if change not in CHANGES:
@@ -78,7 +78,15 @@ class AdminCalls(MemberCalls):
             wish["name"] = check_name(name)
         if change in ("join", "weight"):
             wish["weight"] = check_weight(weight)
-        return (yield from self._done(at, Request(Op.PLAN, (wish,))))
+        if zone is None:
+            return (yield from self._done(at, Request(Op.PLAN, (wish,))))
+        if change != "join" or not is_label(zone):
+            raise BadRequestError(f"only a join takes a zone, which must be a name such as eu-west, got {zone!r}")
+        try:
+            return (yield from self._done(at, Request(Op.PLAN, ({**wish, "zone": zone},))))
+        except BadRequestError:
+            message = "the node runs an earlier release, which cannot plan for a zone: ask an upgraded node"
+            raise RefusedError(message, code="version-mismatch") from None
 
     def check(self, *, at: str | None, timeout: float | timedelta | None) -> Generator[Step, Any, dict[str, Any]]:
         """Compare the replicas of every partition."""
