@@ -66,7 +66,7 @@ NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.item
 NATIVE_HEADERS = ["recursion", "data/positions"]  # declarations and inline functions, without a module
 NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
 NATIVE_SHELL = ["wire/reactor", "wire/reading"]
-NATIVE_CLIENT = ["client/boottime", "client/dispatcher", "client/driver"]  # a clock, an event loop, threads, sockets
+NATIVE_CLIENT = [f"client/{name}" for name in ("boottime", "dispatcher", "driver", "process")]  # they use the system
 NATIVE_GATEWAY = [f"dynamodb/{name}" for name in ("connections", "receipts", "runs", "shapes", "sized", "values")]
 NATIVE_LOAD = [f"load/{name}" for name in ("counts", "driver", "keys", "links", "native")]
 NATIVE_SIM = ["sim/timeline", "sim/wires"]
@@ -185,7 +185,7 @@ def test_every_native_module_has_a_room() -> None:
 def test_only_its_own_room_knows_a_native_module_of_the_system(room: str, names: list[str]) -> None:
     native = dotted(names)
     for path in (ROOT / "dynafast").rglob("*.py"):
-        assert path.parent.name == room or native.isdisjoint(python_imports(path)), path
+        assert path.is_relative_to(ROOT / "dynafast" / room) or native.isdisjoint(python_imports(path)), path
     for path in NATIVE_FILES:
         assert native.isdisjoint(cython_names(path).cimports), path
 

@@ -13,9 +13,12 @@ from dynafast._ext.client.core import Close, Open, Wake, Write
 from dynafast._ext.client.exchange import advance
 from dynafast._ext.client.limiter import Limiter
 
+from libc.stdint cimport uint64_t
+
 from dynafast._ext.client.core cimport Core
 from dynafast._ext.client.exchange cimport Wait
 from dynafast._ext.client.limiter cimport Slot
+from dynafast._ext.client.process cimport current_process
 
 __all__ = ["Dispatcher", "Running"]
 
@@ -60,6 +63,7 @@ cdef class Dispatcher:
     cdef type run_type
     cdef object limiter
     cdef dict sockets               # by link
+    cdef uint64_t process           # that has opened them
     cdef dict logged                # `Core.down`, as it was last logged
     cdef dict begun                 # the calls that have steps, as an ordered set; the limiter bounds their number
     cdef list ready                 # calls to advance in the next turn
@@ -75,6 +79,7 @@ cdef class Dispatcher:
         self.run_type = run_type
         self.limiter = Limiter(core.timeout_s)
         self.sockets = {}
+        self.process = current_process()
         self.logged = core.down
         self.begun = {}
         self.ready = []
@@ -175,8 +180,12 @@ cdef class Dispatcher:
 
     cdef int advance_due(self) except -1:
         """Advance the calls that are ready, and all others too if the alarm has rung."""
-        cdef list ready = self.ready
-        self.ready = []
+        cdef list ready
+        if self.process != current_process():   # a forked child runs the event loop of its parent
+            self.process = current_process()
+            self._core.disconnect("the process was forked")
+            self.perform()
+        ready, self.ready = self.ready, []
         if self.has_rung:
             self.has_rung = False
             self.alarm_at = _NEVER

@@ -12,6 +12,9 @@ Python runs signal handlers between any two of its own instructions, but never w
 module is compiled: its ``finally`` blocks always run, so no exception leaves a lock, a role or a slot taken. The Python
 code that moves bytes can be interrupted halfway. The flag `torn` is set while it runs. Whoever finds the flag set
 closes all connections, and their requests are retried on new ones.
+
+The lock and the connections belong to one process. Before each use of either, the driver checks whether it now runs in
+a forked child. If so, it makes a new lock, and the first thread to take that lock replaces the connections.
 """
 
 import socket
@@ -33,11 +36,13 @@ from cpython.pythread cimport (
     PyThread_type_lock,
 )
 from libc.errno cimport EAGAIN, EINTR, errno
+from libc.stdint cimport uint64_t
 
 from dynafast._ext.client.core cimport Core
 from dynafast._ext.client.exchange cimport Wait
 from dynafast._ext.client.limiter cimport Slot
 from dynafast._ext.client.link cimport Ticket
+from dynafast._ext.client.process cimport current_process
 
 cdef extern from "<sys/socket.h>" nogil:
     Py_ssize_t recv(int, void *, size_t, int)
@@ -86,6 +91,8 @@ cdef class Driver:
     cdef object socket_type         # what these two were when the scheduler was chosen
     cdef object get_ident
     cdef bint green
+    cdef uint64_t process           # to which the lock belongs
+    cdef bint inherited             # the connections belong to an ancestor of that process
     cdef PyThread_type_lock lock
     cdef object holder              # of the lock, or None
     cdef set inside                 # threads that are in a call, and not in a function of the user
@@ -106,23 +113,53 @@ cdef class Driver:
         self.call_type = call_type
         self.run_type = run_type
         self.logged = core.down
+        self.inside = set()
 
     def __dealloc__(self):
         if self.lock != NULL:
             PyThread_free_lock(self.lock)
 
     def _begin(self, wires):
-        """Set up what belongs to one process. After a fork, the old lock may be held by a thread that is gone."""
-        self.lock = PyThread_allocate_lock()
-        if self.lock == NULL:
+        """Set up what belongs to one process."""
+        self.make_lock()
+        self.use(wires)
+
+    cdef int make_lock(self) except -1:
+        """Make the lock of this process. No Python code runs here, so no other thread can make a second one."""
+        cdef PyThread_type_lock lock = PyThread_allocate_lock()
+        if lock == NULL:
             raise MemoryError
-        self.holder = self.reading = self.watcher = None
-        self.inside = set()
+        self.lock, self.process = lock, current_process()   # an inherited lock may be held by a thread that is gone
+        self.holder = None
+        self.inside.clear()
+        return 0
+
+    cdef int use(self, wires) except -1:
+        self.reading = self.watcher = None
         self.sleepers = {}
         self.limiter = Limiter(self._core.timeout_s)
         self._wires = wires
         self.retired = wires.retired
-        self.torn = False
+        return 0
+
+    cdef int notice_fork(self) except -1:
+        """Make a new lock if this is a child that has not used the client yet. `begin_io` does the rest."""
+        if self.process != current_process() and self.lock != NULL:
+            self.inherited = True
+            self.make_lock()
+        return 0
+
+    cdef int leave_to_parent(self) except -1:
+        """Replace the inherited connections. If this is interrupted, the next holder of the lock repeats it.
+
+        A thread of the parent may have been in the middle of any change. So this uses nothing of the old connections
+        but their sockets, which it closes.
+        """
+        self._wires.close_copies()
+        self.use(self._new_wires())
+        self._core.begin_in_child()
+        self.inherited = self.torn = False
+        return 0
 
     def _close(self):
         """Close all connections. If this interrupts a call that holds the lock, that call does it."""
@@ -195,7 +232,7 @@ cdef class Driver:
     cdef int enter(self, Waiter waiter) except -1:
         """Wait until there is room for one more call."""
         cdef double now = monotonic()
-        if self.torn or self.closing:
+        if self.torn or self.closing or self.inherited:
             self.perform()
         if now - self.watched_at > <double>IDLE_S and self._core.links and self.watcher is None:
             self.catch_up()
@@ -246,6 +283,8 @@ cdef class Driver:
         finally:
             self.inside.add(waiter.ident)
             self.reacquire(waiter.ident)
+        if self.inherited:
+            self.perform()
         self.limiter.resume(waiter)
         waiter.limiter = self.limiter
         return 0
@@ -254,6 +293,7 @@ cdef class Driver:
 
     cdef object identify(self):
         """Return the current thread or greenlet. gevent and eventlet may patch the process at any time."""
+        self.notice_fork()
         if socket.socket is not self.socket_type or threading.get_ident is not self.get_ident:
             self.scheduler = self._scheduler()
             self.green = self.scheduler.green
@@ -275,6 +315,9 @@ cdef class Driver:
     cdef int reacquire(self, me) except -1:
         """Take the lock back. If that is interrupted, take it nevertheless, and then raise."""
         interruption = None
+        if self.process != current_process():
+            self.notice_fork()
+            self.inside.add(me)
         while self.holder is not me:
             try:
                 self.acquire(me)
@@ -375,7 +418,8 @@ cdef class Driver:
         """Handle what a poll of all connections has found."""
         self.watched_at = monotonic()
         self.begin_io()
-        wires.handle(ready, watched, self.link_read())
+        if wires is self._wires:        # else the process was forked during the poll
+            wires.handle(ready, watched, self.link_read())
         self.torn = False
         return self.perform()
 
@@ -387,7 +431,11 @@ cdef class Driver:
     cdef int begin_io(self) except -1:
         """Set `torn`. If it is set already, first discard all that an interruption may have left half done."""
         cdef Waiter sleeper
-        if self.torn:
+        if self.process != current_process():   # a signal handler or a callback has forked while this held the lock
+            self.reacquire(self.identify())
+        if self.inherited:
+            self.leave_to_parent()
+        elif self.torn:
             self._core.disconnect("a call was interrupted")
             self._wires.end_all()
             for sleeper in list(self.sleepers):

@@ -1,7 +1,8 @@
 """The transport of the blocking client: a `Driver` with its `Wires`, across forks and signal handlers.
 
 After a fork, the child process has copies of the sockets, but the connections belong to the parent. So the child closes
-its copies at once, and connects again when it needs to.
+its copies, and connects again when it needs to. The driver sees to that before the child's first call. If the fork runs
+Python's hooks, the copies are closed at once, so that they do not keep the parent's connections open.
 
 A signal handler or a finalizer may make a call in the middle of another call of the same thread. The interrupted call
 may hold the lock, and cannot continue until the handler returns. So such a call gets connections of its own.
@@ -41,18 +42,11 @@ class Sockets(Driver):
         super().__init__(core, resolver, Call, Run)
         self._encrypt = encrypt
         self._nested: Sockets | None = None
-        self._begin(Wires(core, encrypt))
+        self._begin(self._new_wires())
         _everyone.add(self)
 
-    def begin_in_child(self) -> None:
-        """Start afresh in a process that was forked a moment ago, and leave all connections to the parent.
-
-        Only the thread that forked exists in this process. Another thread may have held the lock, or may have been in
-        the middle of any change. So this method uses nothing of the old state but the sockets, which it closes.
-        """
-        self._wires.close_copies()
-        self._begin(Wires(self._core, self._encrypt))
-        self._core.begin_in_child()
+    def _new_wires(self) -> Wires:
+        return Wires(self._core, self._encrypt)
 
     def close(self) -> None:
         """Close all connections. Calls in flight in other threads raise, and so do all later calls."""
@@ -114,7 +108,7 @@ _everyone: WeakSet[Sockets] = WeakSet()
 
 def _begin_in_child() -> None:
     for sockets in list(_everyone):
-        sockets.begin_in_child()
+        sockets._locked(lambda: None)  # whoever takes the lock first in a child replaces the connections
 
 
 os.register_at_fork(after_in_child=_begin_in_child)

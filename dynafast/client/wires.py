@@ -9,6 +9,7 @@ import codecs
 import errno
 import os
 import socket
+import stat
 import struct
 from collections.abc import Callable
 from contextlib import suppress
@@ -68,6 +69,7 @@ class Wires:
         self._core = core
         self._encrypt = encrypt
         self._bell: tuple[_socket.socket, _socket.socket] | None = None  # a byte to the second end wakes the watcher
+        self._inodes: dict[int, int] = {}  # file descriptor -> the inode of the last socket that had it
         self.by_link: dict[Link, Wire] = {}
         self.changed = False
         self.retired: list[tuple[Link | None, _socket.socket]] = []
@@ -79,7 +81,7 @@ class Wires:
         if self._bell is None:
             bell = _socket.socketpair()
             for end in bell:
-                end.settimeout(0)
+                self._prepare(end)
             self._bell = bell
         masks, watched = {self._bell[0].fileno(): POLLIN}, {}
         for wire in self.by_link.values():
@@ -147,7 +149,7 @@ class Wires:
             family, address = choices.pop(0)
             try:
                 wire.socket = _socket.socket(family, socket.SOCK_STREAM)
-                wire.socket.settimeout(0)
+                self._prepare(wire.socket)
                 wire.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 wire.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _RECEIVE_TIME)
                 code = wire.socket.connect_ex(address)
@@ -157,6 +159,10 @@ class Wires:
             if code in (0, errno.EINPROGRESS):
                 return
             reason = os.strerror(code)
+
+    def _prepare(self, sock: _socket.socket) -> None:
+        self._inodes[sock.fileno()] = os.fstat(sock.fileno()).st_ino
+        sock.settimeout(0)
 
     def _connected(self, wire: Wire, sock: _socket.socket) -> None:
         if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
@@ -256,12 +262,26 @@ class Wires:
         self.retired[:] = [(link, sock) for link, sock in self.retired if sock.fileno() >= 0]
 
     def close_copies(self) -> None:
-        """Close the sockets in a forked child. Shutting them down would end the parent's connections."""
+        """Close the sockets in a forked child. Shutting them down would end the parent's connections.
+
+        A child that has become a daemon may have closed all file descriptors, and reused their numbers.
+        """
         sockets = [wire.socket for wire in self.by_link.values()] + [sock for _, sock in self.retired]
         for sock in (*sockets, *(self._bell or ())):
-            if sock is not None:
+            if sock is not None and self._is_intact(sock):
                 sock.close()
+            elif sock is not None:
+                sock.detach()
         self.by_link, self._bell = {}, None
+
+    def _is_intact(self, sock: _socket.socket) -> bool:
+        """Return whether the file descriptor of *sock* still refers to that socket."""
+        try:
+            status = os.fstat(sock.fileno())
+        except OSError as error:
+            _reraise_foreign(error)
+            return False
+        return stat.S_ISSOCK(status.st_mode) and status.st_ino == self._inodes.get(sock.fileno())
 
     def _retire(self, wire: Wire) -> None:
         if wire.socket is not None:

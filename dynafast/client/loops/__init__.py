@@ -108,7 +108,7 @@ class Loop(Protocol):
         """Wait for the sockets, which have been told to close. The arguments are those of ``__aexit__``."""
 
     def is_current(self) -> bool:
-        """Whether the caller runs in this event loop, and in its process."""
+        """Whether the caller runs in this event loop."""
 
     def soon(self) -> None:
         """Call *turn* after the tasks that can run now. This works after `close` too."""

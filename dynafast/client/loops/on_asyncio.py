@@ -1,6 +1,12 @@
-"""The asynchronous client on asyncio and uvloop: callbacks and transports. Only connecting takes a task."""
+"""The asynchronous client on asyncio and uvloop: callbacks and transports. Only connecting takes a task.
+
+A forked child may run the event loop that it has inherited. It then opens connections of its own, and neither reads
+from its parent's nor writes to them.
+"""
 
 import asyncio
+import os
+import socket
 import sys
 from collections.abc import Callable
 from contextvars import Context
@@ -10,6 +16,7 @@ from typing import Any, cast
 
 import anyio
 
+from dynafast._ext.client.process import current_process
 from dynafast.address import parse_address
 from dynafast.client.loops import BROKEN, CLOSED_BY_NODE, RECEIVE_SIZE, Connection, Future
 
@@ -43,7 +50,7 @@ class AsyncioLoop:
             await asyncio.sleep(0)  # a transport closes its socket in the next turn
 
     def is_current(self) -> bool:
-        """See `Loop`. After a fork, asyncio itself forgets the running loop."""
+        """See `Loop`."""
         return asyncio._get_running_loop() is self._loop
 
     def soon(self) -> None:
@@ -59,10 +66,10 @@ class AsyncioLoop:
 
     def connect(self, connection: Connection) -> "_Socket":
         """See `Loop`."""
-        socket = _Socket(connection, self._buffer)
-        self._connecting.add(socket.connecting)
-        socket.connecting.add_done_callback(self._connecting.discard)
-        return socket
+        sock = _Socket(connection, self._buffer)
+        self._connecting.add(sock.connecting)
+        sock.connecting.add_done_callback(self._connecting.discard)
+        return sock
 
 
 def _has_happy_eyeballs(loop: asyncio.AbstractEventLoop) -> bool:
@@ -80,18 +87,34 @@ class _Socket(asyncio.BufferedProtocol):
         self._connection, self._buffer = connection, buffer
         self._transport: asyncio.Transport | None = None
         self._is_full = False
+        self._process = current_process()  # to which the transport's file descriptor belongs
         self.connecting = asyncio.create_task(self._connect(), context=Context())
         self.connecting.add_done_callback(self._connect_ended)
 
     def flush(self) -> None:
+        if self._process != current_process():
+            self._leave_to_parent()
         transport = self._transport
         while transport and not (self._is_full or transport.is_closing()) and (data := self._connection.output()):
             transport.write(data)
 
     def close(self) -> None:
         self.connecting.cancel()
+        if self._process != current_process():
+            self._leave_to_parent()
         if self._transport is not None:
             self._transport.abort()
+
+    def _leave_to_parent(self) -> None:
+        """Replace the transport's socket with one whose connection has ended.
+
+        Merely closing the transport would remove the socket from the loop's epoll instance, which the parent shares.
+        """
+        if self._transport is not None and not self._transport.is_closing():
+            ended, other = socket.socketpair()
+            with ended, other:
+                os.dup2(ended.fileno(), self._transport.get_extra_info("socket").fileno(), inheritable=False)
+            self._process = current_process()
 
     async def _connect(self) -> None:
         loop, options = asyncio.get_running_loop(), dict[str, Any]()
@@ -118,6 +141,8 @@ class _Socket(asyncio.BufferedProtocol):
         self.flush()
 
     def get_buffer(self, _sizehint: int) -> memoryview:
+        if self._process != current_process():
+            self._leave_to_parent()
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:

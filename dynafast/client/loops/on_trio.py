@@ -4,7 +4,6 @@ The tasks are shielded, and end when the client is closed. So a cancelled task c
 cancelled scope contains the whole client.
 """
 
-import os
 from collections.abc import Callable, Generator
 from types import TracebackType
 from typing import Any
@@ -13,6 +12,7 @@ import anyio
 import trio
 from trio.lowlevel import Abort, Task, current_task, current_trio_token, reschedule, wait_task_rescheduled
 
+from dynafast._ext.client.process import current_process
 from dynafast.address import parse_address
 from dynafast.client.loops import BROKEN, CLOSED_BY_NODE, RECEIVE_SIZE, Connection
 
@@ -22,7 +22,7 @@ class TrioLoop:
 
     def __init__(self, turn: Callable[[], None], ring: Callable[[], None]) -> None:
         self._turn, self._ring = turn, ring
-        self._pid, self._token = os.getpid(), current_trio_token()
+        self._process, self._token = current_process(), current_trio_token()
         self._tasks = anyio.create_task_group()
         self._scope, self._alarm = trio.CancelScope(shield=True), trio.CancelScope()
         self._wanted = trio.Event()
@@ -44,9 +44,9 @@ class TrioLoop:
             await self._tasks.__aexit__(None, None, None)
 
     def is_current(self) -> bool:
-        """See `Loop`."""
+        """See `Loop`. A forked child cannot continue a run of trio."""
         try:
-            return current_trio_token() is self._token and os.getpid() == self._pid
+            return current_trio_token() is self._token and current_process() == self._process
         except RuntimeError:  # trio does not run in this thread
             return False
 

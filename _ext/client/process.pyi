@@ -1,0 +1,3 @@
+__all__ = ["current_process"]
+
+def current_process() -> int: ...
