@@ -6,6 +6,9 @@ truncates the file step by step after RocksDB has deleted it. If the process end
 
 A file is truncated only if nobody can read it any more: it has no name, and no process has it open. Any other file is
 just released, so a hard link or a running ``cp`` loses nothing.
+
+A write lease tells whether a file is open, but only on a local file system that stores the file itself. It misses a
+reader in the upper directory of an overlay, behind a FUSE daemon, or on another machine.
 """
 
 import fcntl
@@ -27,6 +30,7 @@ BACKLOG_STEPS = 256  # each step frees at least this part of the backlog, so tha
 SCAN_S = 0.5
 MTIME_STEP_S = 2.0  # changes of a directory within this time may get the same timestamp
 TRIES_MAX = 4  # scans for which a deleted file may stay open elsewhere; the fsync thread closes a WAL within a second
+LEASES_SEE_ALL = frozenset({"bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs", "zfs"})
 
 
 class FileFreer:
@@ -117,7 +121,8 @@ class FileFreer:
     def _take_deleted(self, name: str) -> None:
         try:
             status = os.fstat(self._held[name])
-            if status.st_nlink == 0 and status.st_size > STEP_BYTES and not self.hurried:
+            is_worthwhile = status.st_nlink == 0 and status.st_size > STEP_BYTES and not self.hurried
+            if is_worthwhile and file_system(self._held[name]) in LEASES_SEE_ALL:
                 sync_directory(self._directory)  # or a power cut could bring the name back, with half of the file
                 self._deleted.append(_open_alone(self._held[name]))
         except BlockingIOError:
@@ -131,6 +136,16 @@ class FileFreer:
     def _release(self, name: str) -> None:
         self._tries.pop(name, None)
         _close(self._held.pop(name))
+
+
+def file_system(descriptor: int) -> str | None:
+    """Return the type of the file system of an open file; None if it is no longer mounted. Raises OSError."""
+    described = Path(f"/proc/self/fdinfo/{descriptor}").read_bytes().splitlines()
+    mounts = [line.split()[1] for line in described if line.startswith(b"mnt_id:")]
+    for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n"):
+        if line.partition(b" ")[0] in mounts:
+            return line.partition(b" - ")[2].partition(b" ")[0].decode(errors="replace")  # paths have no plain spaces
+    return None
 
 
 def _open_alone(held: int) -> int:

@@ -15,14 +15,19 @@ DISK_BYTES = 96 * 1024 * 1024  # less than the 64 MiB that RocksDB wants free be
 
 
 @contextlib.contextmanager
-def small_disk(folder: Path) -> Iterator[Path]:
+def small_disk(folder: Path, inodes: int = 100_000) -> Iterator[Path]:
     """Mount a small file system there, for a node to fill. Skips where the machine does not let us."""
     folder.mkdir(parents=True)
-    done = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "none", str(folder)], capture_output=True, check=False
-    )
+    with mounted("tmpfs", f"size={DISK_BYTES},nr_inodes={inodes}", folder):
+        yield folder
+
+
+@contextlib.contextmanager
+def mounted(kind: str, options: str, folder: Path) -> Iterator[Path]:
+    """Mount a file system of this *kind*. Skips where the machine does not let us."""
+    done = subprocess.run(["mount", "-t", kind, "-o", options, "none", str(folder)], capture_output=True, check=False)
     if done.returncode:
-        pytest.skip(f"no tmpfs can be mounted here: {done.stderr.decode().strip()}")
+        pytest.skip(f"no {kind} can be mounted here: {done.stderr.decode().strip()}")
     try:
         yield folder
     finally:

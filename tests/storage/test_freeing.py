@@ -11,6 +11,7 @@ import pytest
 from dynafast.storage import freeing
 from dynafast.storage.budget import MIB
 from dynafast.storage.freeing import FileFreer
+from tests.storage.disks import mounted
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs O_PATH and leases")
 
@@ -24,7 +25,9 @@ def table(tmp_path):
 
 
 @pytest.fixture
-def freer(table):
+def freer(table, monkeypatch):
+    with table.open("rb") as file:  # the tests may run on an overlay, and their readers use no other way
+        monkeypatch.setattr(freeing, "LEASES_SEE_ALL", {freeing.file_system(file.fileno())})
     with closing(FileFreer(table.parent)) as freer:
         freer.scan()
         yield freer
@@ -76,6 +79,38 @@ def test_a_file_that_is_being_copied_stays_whole(freer, table):
         table.unlink()
         run(freer)
         assert reader.read() == DATA
+    assert held(table.parent) == {}
+
+
+def test_a_file_stays_whole_for_a_reader_beneath_an_overlay(tmp_path):
+    with mounted("tmpfs", "size=16m", tmp_path):  # an overlay cannot have its upper directory on another one
+        lower, upper, work, merged = parts = [tmp_path / name for name in ("lower", "upper", "work", "merged")]
+        for part in parts:
+            part.mkdir()
+        with mounted("overlay", f"lowerdir={lower},upperdir={upper},workdir={work}", merged):
+            (merged / "000007.sst").write_bytes(DATA)
+            with closing(FileFreer(merged)) as freer, (upper / "000007.sst").open("rb") as reader:
+                freer.scan()
+                (merged / "000007.sst").unlink()
+                run(freer)
+                assert len(reader.read()) == len(DATA)
+                assert held(merged) == {}
+
+
+def test_a_file_shrinks_on_a_local_file_system_whatever_its_mount_point_is_called(tmp_path):
+    (disk := tmp_path / "a - overlay b").mkdir()
+    with mounted("tmpfs", "size=16m", disk), closing(FileFreer(disk)) as freer:
+        (disk / "000007.sst").write_bytes(DATA)
+        freer.scan()
+        (disk / "000007.sst").unlink()
+        run(freer, 1)
+        assert held(disk) == {"000007.sst": 3 * MIB}
+
+
+def test_a_file_stays_whole_on_an_unknown_file_system(freer, table, monkeypatch):
+    monkeypatch.setattr(freeing, "LEASES_SEE_ALL", set())
+    table.unlink()
+    run(freer, 1)
     assert held(table.parent) == {}
 
 
