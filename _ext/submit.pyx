@@ -9,6 +9,7 @@ from dynafast.errors import StoreError
 from dynafast.storage.interface import Family
 
 from cpython.bytes cimport PyBytes_GET_SIZE
+from cpython.ref cimport Py_INCREF
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.checksum cimport SEAL_BYTES
@@ -21,12 +22,13 @@ cdef object _WriteBatch = WriteBatch
 
 
 cdef class Committer:
-    """The write path of a store. Its subclass handles whatever is rare, in three methods.
+    """The write path of a store. Its subclass handles whatever is rare, in four methods.
 
     - ``_admit(frees_space, can_wait)`` is called before a write if the database is closed or `_allowed` is reached. It
       raises StoreError, or returns whether the disk is full for other writes.
     - ``_withheld()`` is called after the write in that case.
     - ``_refused(error)`` returns the error to raise for an error of rocksdict.
+    - ``_is_findable()`` is called if a sync has raised a doubt. It returns whether a restart would find the writes.
 
     Attributes:
         sequence, staged, journal: see `Store`.
@@ -81,6 +83,10 @@ cdef class Committer:
             raise
         self.synced_bytes = covered_bytes
         return result
+
+    def _abandon(self):
+        """Keep this object until the process ends, so that not even the garbage collector closes the database."""
+        Py_INCREF(self)
 
     cdef int submit(self, object add_more, bint frees_space, bint can_wait) except -1:
         cdef bint is_full = False
@@ -138,10 +144,13 @@ cdef class StoreFlusher:
     cdef Committer store
     cdef object logs
     cdef uint64_t covered_bytes         # by the sync in flight, at least
+    cdef object covered                 # what `end` has returned last
     cdef readonly int done
 
     def __init__(self, Committer store not None, logs not None):
         self.store, self.logs, self.done = store, logs, logs.done
+        self.covered = 0
+        logs.start()                    # the thread also watches the logs of an idle store
 
     def begin(self):
         """See `Flusher`."""
@@ -155,7 +164,11 @@ cdef class StoreFlusher:
 
     def end(self):
         """See `Flusher`."""
-        return self.store._finish_sync(self.logs.end, self.covered_bytes)
+        if self.logs.in_doubt and not self.store._is_findable():
+            self.store._finish_sync(self.logs.end, self.store.synced_bytes)     # this sync covers nothing new
+        else:
+            self.covered = self.store._finish_sync(self.logs.end, self.covered_bytes)
+        return self.covered
 
     def close(self):
         """See `Flusher`."""

@@ -18,6 +18,7 @@ _WARNINGS = frozenset(
         "file.corrupt",
         "store.unwritable",
         "store.full",
+        "store.at-risk",
         "transfer.paused",
         "store.refused",
         "actor.amnesia",

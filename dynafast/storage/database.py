@@ -28,6 +28,7 @@ from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.budget import Budget
 from dynafast.storage.directory import can_open, check_present, opening_error, prepare
 from dynafast.storage.failures import store_error
+from dynafast.storage.inodes import EXHAUSTED, count_inodes
 from dynafast.storage.interface import ON_DISK, CorruptFile, Family
 from dynafast.storage.locking import DirectoryLock
 from dynafast.storage.manifest import remove_table
@@ -41,6 +42,7 @@ PROBE_S = 1.0  # between two looks at RocksDB's count of background errors
 
 _NO_SPACE = re.compile(r"No space left on device|Disk quota exceeded")
 _NEEDED = "the disk is full: No space left on device, except what compaction and restarts need"
+_NO_KEY = b"store.absent"  # in the family META, where it never has an entry
 _TABLE_NAME = re.compile(r"\b\d{6,}\.sst\b")
 _LISTED_TABLE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)  # in the property "sstables"
 _LISTED_BLOBS = re.compile(
@@ -76,6 +78,8 @@ class Database(Committer):
         blob_cutoff: see `dynafast.storage.blobs`.
         in_use: held by a thread that compacts; the database is neither closed nor reopened meanwhile.
         fatal: why the database has closed permanently, or None.
+        is_halted: whether `halt` was called since the database was last opened.
+        lock: keeps other processes out of the directory.
         reserve: the disk space that is set aside. Each opening borrows it; after the first, the owner restores it.
     """
 
@@ -98,13 +102,13 @@ class Database(Committer):
         # `sequence` when writes began to be refused, and the time of that or of the last attempt to open again.
         self._refusing = (-1, 0.0)
         self._refusal = ""
-        self._lock = DirectoryLock(path)
+        self.lock = DirectoryLock(path)
         try:
             self._open()
         except BaseException:
             self._sectors.close()
             self.reserve.restore()
-            self._lock.release()
+            self.lock.release()
             raise
 
     def _open(self) -> None:
@@ -125,6 +129,7 @@ class Database(Committer):
         self._handles = {family: self._database.get_column_family_handle(family.value) for family in Family}
         self._objects = self._families[Family.OBJECTS]
         self._lookup.get, self._lookup.key_may_exist = self._objects.get, self._objects.key_may_exist
+        self.is_halted = False
         self.blob_cutoff, self._compacts_blobs = 0.0, False
         self._partitioned = False  # whether new SST files get partitioned indexes and filters
         self._probed = (0.0, 0)
@@ -135,6 +140,33 @@ class Database(Committer):
             closing.callback(self._database.close)  # runs last
             for family in self._families.values():
                 closing.callback(family.close)
+
+    @property
+    def is_open(self) -> bool:
+        """False after a reopening has failed, and after the store was closed."""
+        return bool(self._handles)
+
+    def flush_all(self) -> None:
+        """Write all memtables to SST files, and start a new WAL. This waits for the disk. Raises StoreError."""
+        try:
+            self._families[Family.META].delete(_NO_KEY)  # RocksDB keeps its WAL if there is nothing to flush
+            for family in self._families.values():
+                family.flush()
+        except Exception as error:
+            raise self.failure(error) from error
+
+    def halt(self) -> None:
+        """End all flushes and compactions until the database is reopened. Reads continue."""
+        if self.is_open and not self.is_halted:
+            self.is_halted = True
+            self._database.cancel_all_background(False)
+
+    def reopen_soon(self) -> None:
+        """Reopen the database within the next ticks."""
+        self._reopen_at = 0.0
+
+    def _check_closing(self) -> None:
+        """Raise StoreError if the database must not be closed now."""
 
     # ---- what RocksDB reports
 
@@ -244,7 +276,11 @@ class Database(Committer):
             if self._suspects or self._reopen_at is not None:
                 return StoreBusyError(f"the store is setting a corrupt file aside: {error}")
         no_space = _NO_SPACE.search(str(error))
-        self._refusal = f"the disk is full: {no_space[0]}" if no_space else str(refused)
+        # RocksDB repeats its error until it has recovered, even if inodes are free again.
+        if no_space and (self.refusal == EXHAUSTED or count_inodes(self._path).are_exhausted):
+            self._refusal = EXHAUSTED
+        else:
+            self._refusal = f"the disk is full: {no_space[0]}" if no_space else str(refused)
         refused, now = StoreError(self._refusal), time.monotonic()
         sequence, since = self._refusing
         if sequence != self.sequence:
@@ -257,10 +293,10 @@ class Database(Committer):
                     self._reopen()
         return refused
 
-    def _withheld(self) -> StoreError:
-        """Return the error to raise for a write that RocksDB might take, but that would use space needed to recover."""
-        self._refusal, self._refusing = _NEEDED, (self.sequence, time.monotonic())
-        return StoreError(_NEEDED)
+    def _withheld(self, reason: str = _NEEDED) -> StoreError:
+        """Return the error to raise for a write that RocksDB might take, but must not get."""
+        self._refusal, self._refusing = reason, (self.sequence, time.monotonic())
+        return StoreError(reason)
 
     def discard(self, file: CorruptFile) -> None:
         """See `Store`. This takes effect within the next ticks."""
@@ -323,6 +359,7 @@ class Database(Committer):
             raise StoreBusyError("reads are in flight")
         try:
             check_present(self._path)
+            self._check_closing()
             for part in (self._objects, *self._families.values(), self._database):  # threads read from the first
                 try:
                     part.close()

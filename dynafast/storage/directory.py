@@ -11,6 +11,7 @@ from rocksdict import Rdict
 from dynafast.errors import CorruptRecordError, StoreError, StoreFormatError
 from dynafast.storage.budget import Budget
 from dynafast.storage.failures import is_io_error, store_error
+from dynafast.storage.inodes import EXHAUSTED, count_inodes
 from dynafast.storage.interface import SCAN_SIZE, Family
 from dynafast.storage.locking import in_use_error, make_private, rocksdb_lock
 from dynafast.storage.logs import check_log
@@ -29,7 +30,9 @@ _OPENING_FILES = 32  # free file descriptors, the same
 
 
 def can_open(path: Path, budget: Budget) -> bool:
-    """Return whether a database could be opened now: there is room on the disk, and file descriptors are free."""
+    """Return whether a database could be opened now: it would get space, inodes and file descriptors."""
+    if count_inodes(path).are_exhausted:
+        return False
     with ExitStack() as held:
         try:
             file = held.enter_context(tempfile.TemporaryFile(dir=path))
@@ -54,6 +57,8 @@ def opening_error(path: Path, error: Exception) -> StoreError:
     mapped = store_error(error)
     if _LOCKED.search(str(error)):
         return in_use_error(path)
+    if "No space left on device" in str(error) and count_inodes(path).are_exhausted:
+        return StoreError(f"cannot open {path}: {EXHAUSTED}")
     if isinstance(mapped, CorruptRecordError) and is_io_error(error):
         return CorruptRecordError(
             f"{path} has a sector that cannot be read ({error}): check the disk, and start the node again. "

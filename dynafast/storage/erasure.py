@@ -118,6 +118,8 @@ class Eraser:
 
     def due(self, now: float) -> bool:
         """Return whether `work` has something to do at *now*, in seconds. Raises StoreError."""
+        if self._database.is_halted:
+            return False
         if self._remind_at is None:
             self._remind_at = now + FIRST_REMINDER_S
         if now >= self._remind_at:

@@ -24,7 +24,10 @@ class Flusher(Protocol):
         """Tell the thread that the store has accepted more. A sync whose work has not begun yet covers that too."""
 
     def end(self) -> int:
-        """Return the sequence number up to which the last sync has made changes durable. Errors as for `Store.sync`."""
+        """Return the sequence number up to which changes are durable. Raises StoreError if an fsync has failed.
+
+        If a restart would not find the changes, the number stays the same, and the next sync ends only once it would.
+        """
 
     def close(self) -> None:
         """End the thread, after the sync that is under way.

@@ -235,8 +235,9 @@ class Store(Protocol):
         This method blocks. The flush thread calls it while the owner goes on writing. Only one call may run at a time.
 
         Raises:
-            StoreError: accepted changes may be lost, and the node must stop as if it had crashed. All later calls raise
-                too, since a second fsync can succeed without having written what the first one lost.
+            StoreError: accepted changes may be lost, or a restart would not find them. The node must stop as if it had
+                crashed. All later calls raise too, since a second fsync can succeed without having written what the
+                first one lost.
         """
 
     @property
@@ -249,6 +250,9 @@ class Store(Protocol):
 
     def stats(self) -> dict[str, int]:
         """Return the store's metrics for ``status``. Raises StoreError."""
+
+    def warnings(self) -> list[str]:
+        """Return what an operator should know about the disk, besides the `refusal`. This is cheap."""
 
     def recheck_files(self) -> None:
         """Read bad sectors again, and take their files off `corrupt_files` unless they are still bad.

@@ -32,6 +32,7 @@ class DirectoryLock:
             raise StoreFormatError(f"{path} is not a directory: choose another") from error
         except OSError as error:
             raise StoreError(f"cannot use {path}: {error.strerror}") from error
+        self._descriptor = descriptor
         self._close = weakref.finalize(self, os.close, descriptor)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -40,6 +41,10 @@ class DirectoryLock:
             raise in_use_error(path) from error
         except OSError:  # the file system cannot lock a directory, which leaves RocksDB's lock
             return
+
+    def is_on(self, path: Path) -> bool:
+        """Return whether *path* leads to the locked directory. Raises OSError if it leads nowhere."""
+        return os.path.samestat(path.stat(), os.fstat(self._descriptor))
 
     def release(self) -> None:
         """Let others open the directory. Releasing twice is no error."""

@@ -164,6 +164,10 @@ class MemoryStore:
         """See `Store`. This store has no caches and no compaction to report on."""
         return {}
 
+    def warnings(self) -> list[str]:
+        """See `Store`."""
+        return []
+
     def recheck_files(self) -> None:
         """See `Store`. This store has no sectors."""
 

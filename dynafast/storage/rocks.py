@@ -27,7 +27,9 @@ from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
 from dynafast.storage.flushing import Flusher, ThreadFlusher
 from dynafast.storage.freeing import FileFreer
+from dynafast.storage.guard import RestartGuard
 from dynafast.storage.headroom import COPIES, Headroom
+from dynafast.storage.inodes import EXHAUSTED, SCARCE, count_inodes
 from dynafast.storage.interface import SCAN_SIZE, Batch, Family, Space, Until
 from dynafast.storage.opening import begin, finish
 from dynafast.storage.reclaiming import Reclaimer
@@ -75,13 +77,15 @@ class RocksStore(Database):
             path, self, self._headroom, self.eraser, stored=lambda: self.usage()[1], written=lambda: self.accepted_bytes
         )
         self._freer = FileFreer(path)
+        self._guard = RestartGuard(path, self)
+        self._inodes = count_inodes(path)
         self._watched = 0.0  # when `_watch_space` last looked
         self._cramped = False  # whether that check has failed since `_watch_space` last looked
         self._granted = START_BYTES  # `accepted_bytes` up to which writes are taken even then
         self._is_open = True
         try:
             if sys.platform == "linux":
-                self._logs = LogFlusher(path)
+                self._logs = self._guard.logs = LogFlusher(path)
             self.boot, self.was_clean = begin(self)
             self.eraser.deletions += self.boot > 1  # something may have been deleted before
         except OSError as error:
@@ -162,10 +166,24 @@ class RocksStore(Database):
         if not self._handles:
             self._check_open()
             raise self._refused(StoreError(self._refusal))  # why it could not be reopened
+        if self._guard.obstacle is not None and not self._is_findable():
+            raise StoreError(self._guard.obstacle)
         is_full = not self._has_space()
         if is_full and not (frees_space and self._reclaimer.admits_deletions(can_wait=can_wait)):
             raise self._withheld()
         return is_full
+
+    def _is_findable(self) -> bool:
+        """Return whether a restart would find all writes. If not, refuse further ones."""
+        obstacle = self._guard.check()
+        if obstacle is not None and self.is_open:
+            self._allowed = 0
+            self._withheld(obstacle)
+        return obstacle is None
+
+    def _check_closing(self) -> None:
+        """See `Database`."""
+        self._guard.check_closing()
 
     def _has_space(self) -> bool:
         """Allow as many more bytes as the disk has room for. Return whether the write that is being submitted fits."""
@@ -238,8 +256,14 @@ class RocksStore(Database):
         """See `Store`."""
         sequence, accepted_bytes = self.sequence, self.accepted_bytes
         self._check_open()
-        self._finish_sync(self._sync_in_rocksdb if self._logs is None else self._logs.sync, accepted_bytes)
+        self._finish_sync(self._sync_in_rocksdb if self._logs is None else self._sync_logs, accepted_bytes)
         return sequence
+
+    def _sync_logs(self) -> None:
+        assert self._logs is not None
+        self._logs.sync()
+        if self._logs.in_doubt and not self._is_findable():
+            raise StoreError(self._guard.obstacle)
 
     def _sync_in_rocksdb(self) -> None:
         try:
@@ -274,7 +298,12 @@ class RocksStore(Database):
     def tick(self) -> None:
         """Recover from errors, keep up the reserve, and adapt the throttle. Call this at each tick of the node."""
         with suppress(StoreError):  # the database is in use, or cannot be reopened, which each write reports
+            if self._guard.is_due:
+                self._is_findable()
+                self._inodes = count_inodes(self._path)
             self._recover()
+            if self._guard.obstacle is not None:
+                return  # the rest may write to the directory
             self._watch_space()
             if self._ticked != self.sequence or self.throttled:
                 self._ticked = self.sequence
@@ -320,7 +349,15 @@ class RocksStore(Database):
             "write_limit": self.throttle.rate,
             "throttled_ms": self.throttle.delayed_ns // 1_000_000,
             "write_stalls": self._stalls,
+            "wal_rescues": self._guard.rescues,
+            "inodes": self._inodes.total,
+            "free_inodes": self._inodes.free,
         }
+
+    def warnings(self) -> list[str]:
+        """See `Store`."""
+        few_inodes = self._inodes.are_scarce and self.refusal != EXHAUSTED
+        return self._guard.warnings() + [SCARCE] * few_inodes
 
     def usage(self) -> tuple[int, int]:
         """See `Store`. All writes of a key are counted until a flush or a compaction has merged them."""
@@ -339,6 +376,8 @@ class RocksStore(Database):
         if not self._is_open:
             return
         try:
+            with suppress(StoreError):  # this saves the writes of a lost WAL, and notices a moved directory
+                self._check_closing()
             if clean:
                 self.allow_last_writes()
                 finish(self)
@@ -347,7 +386,7 @@ class RocksStore(Database):
             self._sectors.close()
             try:
                 with ExitStack() as closing:
-                    closing.callback(self._lock.release)  # runs last
+                    closing.callback(self.lock.release)  # runs last
                     closing.callback(self._freer.close)
                     closing.callback(self._close_when_idle)
                     if self._logs is not None:
@@ -359,10 +398,14 @@ class RocksStore(Database):
         """Close the database. A forced compaction is aborted: everything is in the WAL, so nothing is lost."""
         if not self._handles:  # a reopening has failed
             return
+        if self.is_halted:  # closing deletes every file at the path that this database does not know
+            self._abandon()
+            return
         aborted = self.in_use.locked()
         if aborted:
             self._database.cancel_all_background(False)
-        with self.in_use, suppress(Exception) if aborted else nullcontext():  # RocksDB reports its shutdown as an error
+        is_known = aborted or self._guard.obstacle is not None  # RocksDB reports both as errors of the closing
+        with self.in_use, suppress(Exception) if is_known else nullcontext():
             self._close()
 
     def _check_open(self) -> None:

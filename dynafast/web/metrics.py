@@ -50,6 +50,8 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_disk_size_bytes", "Size of the node's disk.", _disk("size")),
     ("dynafast_disk_free_bytes", "Free space on that disk.", _disk("free")),
     ("dynafast_disk_spare_bytes", "The part of the free space that streams may fill.", _disk("spare")),
+    ("dynafast_disk_inodes", "Inodes of that disk; 0 if it sets no limit.", _storage("inodes")),
+    ("dynafast_disk_free_inodes", "Free inodes of that disk.", _storage("free_inodes")),
     (
         "dynafast_streaming_paused",
         "Whether streams to the node wait for disk space.",
@@ -134,6 +136,7 @@ COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_disk_lookups", "RocksDB lookups that waited for the disk or ran on a thread.", _storage("disk_lookups")),
     ("dynafast_throttled_seconds", "Time for which backpressure has delayed writers.", _storage("throttled_ms", 1e-3)),
     ("dynafast_write_stalls", "Batches that RocksDB has refused because of its backlog.", _storage("write_stalls")),
+    ("dynafast_wal_rescues", "Flushes that saved the writes of a deleted write-ahead log.", _storage("wal_rescues")),
 ]
 
 

@@ -163,6 +163,36 @@ def test_files_come_and_go_during_flushes(shim: ShimLog, folder: Path) -> None:
     assert all(shim.is_durable(write, before=answer) for write in left)
 
 
+@pytest.mark.usefixtures("watched")
+def test_a_sync_doubts_only_logs_that_a_restart_would_not_find(shim: ShimLog, folder: Path) -> None:
+    play(
+        shim,
+        folder,
+        """
+        def doubt():
+            flusher.sync()
+            return flusher.take_doubt() if flusher.in_doubt else None
+
+        for number in (4, 6, 8):
+            append(f"{number:06}.log", b"a")
+        append("000005.sst", b"b")
+        assert doubt() is None
+        (folder / "000005.sst").unlink()
+        assert doubt() is None
+        (folder / "000004.log").unlink()
+        (folder / "000006.log").rename(folder / "000006.log.1")
+        assert (doubt(), doubt()) == (6, None)
+        folder.rename(folder.with_name("away"))
+        assert (doubt(), doubt()) == (0, 0)
+        folder.with_name("away").rename(folder)
+        doubt()
+        assert doubt() is None
+        (folder / "000006.log.1").rename(folder / "000008.log")
+        assert doubt() == 8
+        """,
+    )
+
+
 def test_only_the_first_sync_reads_the_directory(shim: ShimLog, folder: Path) -> None:
     play(
         shim,
@@ -171,15 +201,23 @@ def test_only_the_first_sync_reads_the_directory(shim: ShimLog, folder: Path) ->
         libc, IN_ACCESS = ctypes.CDLL(None), 1
         reads = libc.inotify_init1(os.O_NONBLOCK)
         assert libc.inotify_add_watch(reads, bytes(folder), IN_ACCESS) >= 0
+
+        def was_listed():  # the event of a file has a name, and that of the directory has none
+            events, names = os.read(reads, 4096) if select.select([reads], [], [], 0)[0] else b"", []
+            while events:
+                names.append(int.from_bytes(events[12:16], sys.byteorder))
+                events = events[16 + names[-1] :]
+            return 0 in names
+
         append("000004.log", b"a")
         flush()
-        assert os.read(reads, 4096)
+        assert was_listed()
         append("000005.sst", b"b")
         append("000006.log", b"c")
         (folder / "000004.log").unlink()
         flush()
         assert held() == ["000006.log"]
-        assert not select.select([reads], [], [], 0)[0]
+        assert not was_listed()
         """,
     )
 
