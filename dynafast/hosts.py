@@ -10,8 +10,6 @@ from dynafast.protocol import Status
 
 Member = Mapping[str, Any]
 
-HOST_PREFIX = "host:"  # before a name, it means the host even if a node has or had the same name
-
 _WORKER = re.compile(r"(.+)-([0-9]{1,3})")
 
 
@@ -74,8 +72,7 @@ def _outages(members: Sequence[Member]) -> Iterator[tuple[str, str, list[Member]
         dead = [node for node in nodes if not node["alive"]]
         workers = _workers_count(host, nodes)
         if len(dead) == len(nodes) and (workers is not None or len(nodes) > 1):
-            options = f"--workers {len(nodes)} --replace {host}{_place_options(nodes)}"
-            yield f"host {host}", HOST_PREFIX + host, dead, options
+            yield f"host {host}", host, dead, f"--workers {len(nodes)} --replace {host}{_place_options(nodes)}"
         else:
             service = "" if workers is None else f"--workers {workers} "
             for node in dead:

@@ -20,7 +20,6 @@ from dynafast.cli.options import json_option, node_options, open_client
 from dynafast.cli.output import cell, print_json, print_table, print_text, some_of, warn
 from dynafast.client.calls import CHECK_S
 from dynafast.errors import NotReachedError, RequestError, WriteUncertainError
-from dynafast.hosts import HOST_PREFIX
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import GONE, Next, Status, meaning
 from dynafast.wording import size_text, streaming_text
@@ -218,8 +217,7 @@ def check(ctx: click.Context, *, as_json: bool, at: tuple[str, ...], timeout: fl
 def _request(change: Callable[[str], dict[str, Any]], client: Client, name: str, timeout: float) -> dict[str, Any]:
     """Ask for a change of *name*. Retry within *timeout* if a node was slow, or a host may be half changed.
 
-    An uncertain change of a single node is not retried here: once that node is gone, a node of release 0.3.0 may take
-    its name for its host.
+    An uncertain change of a single node is not retried here: once that node is gone, its name may mean its host.
     """
     deadline = time.monotonic() + timeout
     is_node = any(node["name"] == name for node in client.ring()["nodes"])
@@ -331,8 +329,6 @@ def _show(change: str, name: str, answer: dict[str, Any], *, done: bool, as_json
     click.echo(f"{change} {name}: {'done' if done else 'accepted'}")
     if "nodes" in answer:
         print_text(f"nodes: {cell(answer['nodes'])}")
-    if answer.get("former"):
-        print_text(f"the node {name} was gone already. To change the host of that name, pass {HOST_PREFIX}{name}")
     if answer.get("lost"):
         print_text(f"lost partitions: {cell(answer['lost'])}")
 

@@ -632,9 +632,8 @@ class Client(Lifecycle):
         `RefusedError` with the reason if it does not. The nodes then do the work in the background; `check` tells when
         it is done. *name* can also be the id of the member.
 
-        If no node ever had the name, these methods and `plan` take it for a host, and apply to each of its nodes.
-        ``host:NAME`` always means a host. A change lists the nodes under "nodes". If it fails after the first of them,
-        it raises `WriteUncertainError`: repeat the call.
+        If no node has the name, these methods and `plan` take it for a host, and apply to each of its nodes. A change
+        lists them under "nodes". If it fails after the first of them, it raises `WriteUncertainError`: repeat the call.
         """
         return self._run(lambda call: call.leave(name))
 

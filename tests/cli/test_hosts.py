@@ -134,20 +134,3 @@ def test_a_change_that_stops_halfway_says_what_was_done(node, run):
     done = run("remove", "m2")
     assert done.status == 5
     assert "accepted for m2-0, but failed at m2-1" in done.err
-
-
-def test_the_name_of_a_former_node_does_not_change_its_host(node, run):
-    node.statuses = [status_of(4, 2)]
-    node.rule = lambda item: Fail("unknown-node", details={"former": True}) if item[0] == WEIGHT else None
-    assert run("weight", "m2", "2").status == 4
-    assert [item[2] for item in node.requests(WEIGHT)] == ["m2"]
-
-
-@pytest.mark.parametrize(
-    ("name", "status", "asked"),
-    [("host:m2", 0, ["0200" * 4, "0201" * 4]), ("host:m2-0", 4, []), ("host:gone", 0, ["gone"])],
-)
-def test_a_prefix_makes_a_name_mean_a_host(node, run, name, status, asked):
-    node.statuses = [status_of(4, 2)]
-    assert run("leave", name).status == status
-    assert [item[2] for item in node.requests(LEAVE)] == asked

@@ -548,23 +548,14 @@ def test_a_host_is_replaced_whole_or_not_at_all(key):
         assert len(seed.node.cluster.members()) == 2
 
 
-@pytest.mark.parametrize("name", ["n3-0", "neighbour"])
-def test_the_name_of_a_former_node_never_means_its_host(name):
+@pytest.mark.parametrize(("name", "outcome"), [("n3-0", Op.ERROR), ("neighbour", Op.OK)])
+def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced_it(name, outcome):
     cluster = Cluster(4)
     kill(cluster, cluster.members[3])
     assert ask(cluster, 0, Op.REMOVE, "n3", False)[0] == Op.OK
-    assert ask(cluster, 0, Op.LEAVE, "n3")[2] == {}
-    neighbour = cluster.add(name, host="n3")
+    cluster.add(name, host="n3")
     cluster.run_until(lambda: at_rest(cluster))
-    assert ask(cluster, 0, Op.LEAVE, "n3")[2] == {"former": True}
-    assert ask(cluster, 0, Op.REMOVE, "n3", True)[2] == {"lost": [], "former": True}
-    for request in ([Op.WEIGHT, "n3", 2], [Op.STAY, "n3"], [Op.PLAN, {"change": "leave", "name": "n3"}]):
-        _, _, code, message, details = ask(cluster, 0, *request)
-        assert (code, details["former"]) == ("unknown-node", True)
-        assert message.endswith("pass host:n3")
-    assert neighbour.node.cluster.own.status is Status.UP
-    moves = ask(cluster, 0, Op.PLAN, {"change": "leave", "name": "host:n3"})[2]["moves"]
-    assert name in {move["from"] for move in moves}
+    assert ask(cluster, 0, Op.LEAVE, "n3")[0] == outcome
 
 
 @pytest.mark.parametrize(

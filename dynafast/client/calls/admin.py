@@ -6,12 +6,13 @@ from typing import Any
 
 from dynafast._ext.client.arguments import (
     as_key,
+    check_name,
     check_weight,
 )
 from dynafast._ext.client.exchange import Exchange
 from dynafast._ext.client.messages import Done, Request
 from dynafast.client.calls.base import Step
-from dynafast.client.calls.members import MemberCalls, check_member
+from dynafast.client.calls.members import MemberCalls
 from dynafast.errors import (
     BadRequestError,
     DynafastError,
@@ -74,7 +75,7 @@ class AdminCalls(MemberCalls):
             raise BadRequestError(f"a plan is for one of {', '.join(CHANGES)}, got {change!r}")
         wish: dict[str, object] = {"change": change}
         if change != "join":
-            wish["name"] = check_member(name)
+            wish["name"] = check_name(name)
         if change in ("join", "weight"):
             wish["weight"] = check_weight(weight)
         if zone is None:

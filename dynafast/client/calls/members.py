@@ -12,7 +12,7 @@ from dynafast._ext.client.messages import Request
 from dynafast.client.calls.base import Step
 from dynafast.client.calls.scan import ScanCalls
 from dynafast.errors import DynafastError, RefusedError, WriteUncertainError
-from dynafast.hosts import HOST_PREFIX, Member, by_host
+from dynafast.hosts import Member, by_host
 from dynafast.protocol import Op, Status
 
 _Change = Generator[Step, Any, dict[str, Any]]
@@ -25,48 +25,40 @@ class MemberCalls(ScanCalls):
 
     def leave(self, name: str) -> _Change:
         """Tell a node or a host to hand over its data and leave the cluster."""
-        return (yield from self._change_named(Op.LEAVE, check_member(name)))
+        return (yield from self._change_named(Op.LEAVE, check_name(name)))
 
     def cancel_leave(self, name: str) -> _Change:
         """Tell a leaving node or host to stay."""
-        return (yield from self._change_named(Op.STAY, check_member(name)))
+        return (yield from self._change_named(Op.STAY, check_name(name)))
 
     def remove(self, name: str, *, accept_loss: bool = False) -> _Change:
         """Remove a dead node or host from the cluster permanently."""
         if not isinstance(accept_loss, bool):
             raise TypeError(f"accept_loss must be a boolean, not {type(accept_loss).__name__}")
-        return (yield from self._change_named(Op.REMOVE, check_member(name), accept_loss))
+        return (yield from self._change_named(Op.REMOVE, check_name(name), accept_loss))
 
     def weight(self, name: str, weight: int) -> _Change:
         """Change the weight of a node, or of each node of a host."""
-        return (yield from self._change_named(Op.WEIGHT, check_member(name), check_weight(weight)))
+        return (yield from self._change_named(Op.WEIGHT, check_name(name), check_weight(weight)))
 
     def _change_named(self, op: Op, name: str, *fields: object) -> _Change:
-        """Change the node *name*. If there never was one, or after `HOST_PREFIX`, change the host of that name."""
-        host = name.removeprefix(HOST_PREFIX)
-        refusal = RefusedError(f"the cluster has no host named {host!r}", {"name": host}, code="unknown-node")
-        if host == name:
-            try:
-                return (yield from self._change_node(name, Request(op, (name, *fields))))
-            except RefusedError as error:
-                if error.code != "unknown-node" or error.details.get("former"):
-                    raise
-                refusal = error
-        status = yield from self._done(None, Request(Op.STATUS, (), {}))
-        is_host = host in by_host(status["members"])
-        is_node = any(member["name"] == host for member in status["members"])
-        if is_host and not (host == name and is_node):
-            return (yield from self._change_host(op, host, status, fields))
-        if host == name or is_node:
-            raise refusal
-        return (yield from self._change_node(host, Request(op, (host, *fields))))  # the host may be gone already
-
-    def _change_host(self, op: Op, host: str, status: dict[str, Any], fields: Sequence[object]) -> _Change:
-        nodes = by_host(status["members"])[host]
-        _check_states(op, host, nodes)
+        """Change the node *name*. If there is none, change the host of that name."""
+        try:
+            return (yield from self._change_node(name, Request(op, (name, *fields))))
+        except RefusedError as error:
+            if error.code != "unknown-node":
+                raise
+            status = yield from self._done(None, Request(Op.STATUS, (), {}))
+            hosts = by_host(status["members"])
+            if name not in hosts or any(member["name"] == name for member in status["members"]):
+                raise
+        _check_states(op, name, hosts[name])
         accepts_loss = op is Op.REMOVE and fields[0]
         if op in (Op.LEAVE, Op.REMOVE) and not accepts_loss:
-            _check_enough_hosts(host, status)
+            _check_enough_hosts(name, status)
+        return (yield from self._change_host(op, hosts[name], fields))
+
+    def _change_host(self, op: Op, nodes: Sequence[Member], fields: Sequence[object]) -> _Change:
         changed: list[str] = []
         lost: set[int] = set()
         for node in nodes:
@@ -95,13 +87,6 @@ class MemberCalls(ScanCalls):
         """
         self._core.spare(name)
         return (yield from self._done(None, request, effect=True))
-
-
-def check_member(name: str | None) -> str:
-    """Return *name* if it can name a node or a host. Raises as `check_name` does."""
-    if isinstance(name, str) and name.startswith(HOST_PREFIX):
-        return HOST_PREFIX + check_name(name.removeprefix(HOST_PREFIX))
-    return check_name(name)
 
 
 def _check_states(op: Op, host: str, nodes: Sequence[Member]) -> None:

@@ -42,7 +42,7 @@ from dynafast.errors import (
     StoreError,
     WriteUncertainError,
 )
-from dynafast.hosts import HOST_PREFIX
+from dynafast.hosts import worker_index
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Batch
@@ -96,8 +96,7 @@ class Changes(BackgroundTask):
     def _named(self, name: object) -> Entry:
         """Return the entry of the node with that name or id (in hex), a member if there is one.
 
-        The id is needed when a node was replaced, and is still a member: then two nodes have the name. A former node
-        keeps its name, even if a host has the same. Otherwise a repeated request would hit the host's other nodes.
+        The id is needed when a node was replaced, and is still a member: then two nodes have the name.
         """
         if not is_label(name):
             raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
@@ -106,6 +105,8 @@ class Changes(BackgroundTask):
         on_host = [entry for entry in entries if entry.host == name]
         if not any(entry.member for entry in on_host):
             found = found or on_host  # so that the departure or removal of a host can be repeated
+        elif any(entry.member and worker_index(entry.name, name) is not None for entry in on_host):
+            found = [entry for entry in found if entry.member]  # workers have replaced a former node of this name
         for entry in sorted(found, key=lambda entry: not entry.member):
             return self.cluster.own if entry.id == self.cluster.own.id else entry
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
@@ -125,7 +126,7 @@ class Changes(BackgroundTask):
 
         def told(kept: bool) -> None:  # noqa: FBT001 - a callback
             if kept:
-                connection.reply(id, {**result, "former": True} if _is_host(self.cluster, name) else result)
+                connection.reply(id, result)
             else:
                 _fail(connection, id, _little_known(name))
 
@@ -175,7 +176,7 @@ class Changes(BackgroundTask):
         """WEIGHT [name, weight] -> {}."""
         entry = self._named(fields[0])
         if not entry.member:
-            raise former_node(self.cluster, entry.name)
+            raise RefusedError(f"{entry.name} has left or was removed", {"name": entry.name}, code="unknown-node")
         if not is_uint(fields[1]) or not 1 <= fields[1] <= WEIGHT_MAX:
             raise BadRequestError(f"the weight must be an integer in 1..{WEIGHT_MAX}")
         if self._pass_on(entry, connection, id, Op.WEIGHT, fields):
@@ -223,7 +224,7 @@ class Changes(BackgroundTask):
         """STAY [name] -> {}: cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
         cluster, entry = self.cluster, self._named(fields[0])
         if not entry.member:
-            raise former_node(cluster, entry.name) if _is_host(cluster, entry.name) else _too_late(entry.name)
+            raise _too_late(entry.name)
         peer = cluster.peers[entry.id]
         if peer.link is not None and not cluster.knows(peer, Op.STAY):
             message = f"{entry.name} runs an earlier release, which cannot cancel a departure: upgrade that node first"
@@ -537,16 +538,6 @@ class Changes(BackgroundTask):
                 self.runner.trace("store.refused", what="permit", error=str(error))  # after a restart it lapses again
         self._permit = permit
         self._until_ns = self.runner.now_ns + PERMIT_NS
-
-
-def former_node(cluster: ClusterState, name: str) -> RefusedError:
-    """Return the refusal to change a node that is gone. Its detail ``former`` keeps clients from trying its host."""
-    remedy = f". To change the host of that name, pass {HOST_PREFIX}{name}" if _is_host(cluster, name) else ""
-    return RefusedError(f"{name} has left or was removed{remedy}", {"name": name, "former": True}, code="unknown-node")
-
-
-def _is_host(cluster: ClusterState, name: str) -> bool:
-    return any(entry.host == name for entry in cluster.members())
 
 
 def _too_late(name: str) -> RefusedError:

@@ -13,9 +13,7 @@ from typing import Any
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundTask, Ops
 from dynafast.core.cluster.placement import Member, Placement, place
-from dynafast.core.members.changes import former_node
 from dynafast.errors import BadRequestError, RefusedError
-from dynafast.hosts import HOST_PREFIX
 from dynafast.limits import WEIGHT_MAX
 from dynafast.protocol import Op, Status, is_label, is_uint
 from dynafast.storage.interface import Space
@@ -54,14 +52,14 @@ class Plan(BackgroundTask):
             ):
                 zone = str(rest.get("zone") or min(members, key=lambda member: member.id).zone)
                 return [*members, Member(id=_NEW, weight=weight, zone=zone, host=_NEW_HOST)]
-            case {"change": "leave" | "remove", "name": name, **rest} if _is_name(name) and not rest:
+            case {"change": "leave" | "remove", "name": name, **rest} if is_label(name) and not rest:
                 ids = self._ids(name)
                 after = [member for member in members if member.id not in ids]
                 if not after:
                     raise RefusedError(f"{name} is the only member", {"name": name}, code="too-few-hosts")
                 return after
             case {"change": "weight", "name": name, "weight": weight, **rest} if (
-                _is_name(name) and self._is_weight(weight) and not rest
+                is_label(name) and self._is_weight(weight) and not rest
             ):
                 ids = self._ids(name)
                 return [
@@ -77,14 +75,12 @@ class Plan(BackgroundTask):
         return is_uint(weight) and 1 <= weight <= WEIGHT_MAX
 
     def _ids(self, name: str) -> list[bytes]:
-        """Return the id of the node *name*. If there never was one, return those of the host of that name."""
+        """Return the id of the node *name*. If there is none, return the ids of the nodes on the host of that name."""
         members = self.cluster.members()
         for entry in members:
             if entry.name == name:
                 return [entry.id]
-        if any(entry.name == name for entry in self.cluster.membership.entries.values()):
-            raise former_node(self.cluster, name)
-        if on_host := [entry.id for entry in members if entry.host == name.removeprefix(HOST_PREFIX)]:
+        if on_host := [entry.id for entry in members if entry.host == name]:
             return on_host
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
 
@@ -181,10 +177,6 @@ class _Moves:
     held: Counter[bytes] = field(default_factory=Counter)
     received: Counter[bytes] = field(default_factory=Counter)
     dropped: Counter[bytes] = field(default_factory=Counter)
-
-
-def _is_name(name: object) -> bool:
-    return isinstance(name, str) and is_label(name.removeprefix(HOST_PREFIX))
 
 
 def _assumptions(change: dict[str, object], after: list[Member]) -> list[str]:
