@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast.errors import DynafastError
-from dynafast.protocol import Status
+from dynafast.protocol import Op, Status
 from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.excuses import Excuse
@@ -207,8 +208,10 @@ def test_two_members_that_are_cut_off_get_writes_with_a_quorum_of_one(stage):
 
 def test_a_member_that_knows_of_a_removal_has_no_excuse_for_keeping_its_link(stage):
     removed, member, _ = split_off_two_replicas(stage, remove_first=True)
-    assert excuses.for_withholding_write(stage.sim, removed.process)
+    in_flight = [(Request(Op.PUT, (KEY,), {"w": 1}), stage.world.now)]
+    assert excuses.for_withholding_write(stage.sim, removed.process, in_flight)
+    assert not excuses.for_withholding_write(stage.sim, removed.process, [])
     entries = member.node.cluster.membership.entries
     entries[removed.id] = replace(entries[removed.id], status=Status.REMOVED)
-    assert not excuses.for_withholding_write(stage.sim, removed.process)
-    assert not excuses.for_withholding_write(stage.sim, member.process)
+    assert not excuses.for_withholding_write(stage.sim, removed.process, in_flight)
+    assert not excuses.for_withholding_write(stage.sim, member.process, in_flight)

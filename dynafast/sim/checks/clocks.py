@@ -1,8 +1,8 @@
 """Watches the clocks of a run: checks the time of every node, and tells the histories when a value may expire.
 
 The times here are *offsets* from the true time of the simulation, in nanoseconds. Histories allow only for the offsets
-that nodes really had while a value lived, and `ClockWatch.check` limits those. So a wrong clock excuses nothing once it
-is right again, and a wrong clock on a minority of the hosts excuses no early expiry at all.
+that nodes really had while a value lived. Each process checks at every tick that its own is not `is_too_far_ahead`. So
+a wrong clock on a minority of the hosts excuses no early expiry at all.
 """
 
 from collections.abc import Sequence
@@ -50,6 +50,8 @@ class ClockWatch:
         self._leads: list[tuple[int, int]] = [(0, 0)]  # (since when at the earliest, highest offset of any node)
         self._fastest: dict[str, int] = {}  # host -> the highest offset that its system clock has had
         self._allowed_ns = 0
+        self._apart: list[tuple[int, int]] = []  # the periods in which offsets differed by CALM_NS or more
+        self._apart_since_ns = NEVER  # the beginning of such a period that has not ended
 
     # ---- what happens
 
@@ -62,15 +64,28 @@ class ClockWatch:
         if span is None or abs(offset_ns - span.offset_ns) > SLACK_NS:
             if span is not None:
                 span.until_ns = now_ns
+            offsets = [offset_ns, *(other.offset_ns for other, _ in self._running.values())]
+            if max(offsets) - min(offsets) >= CALM_NS:  # its own last offset is among them, so a leap counts too
+                self._apart.append((seen_ns, now_ns))
             span = _Span(offset_ns, seen_ns)
             self._spans.append(span)
             self._lowest_ns = min(self._lowest_ns, offset_ns)
+            self._running[node] = span, now_ns
+            self._close_period()
         self._running[node] = span, now_ns
 
     def ended(self, node: Timed) -> None:
         """Record the last offset of a node whose process ends."""
         self.see(node)
         self._running.pop(node)[0].until_ns = self.world.now
+        self._close_period()
+
+    def _close_period(self) -> None:
+        """End the period in which the running nodes were apart, and begin the next one if they still are."""
+        now_ns, offsets = self.world.now, [span.offset_ns for span, _ in self._running.values()]
+        if self._apart_since_ns != NEVER:
+            self._apart.append((self._apart_since_ns, now_ns))
+        self._apart_since_ns = now_ns if offsets and max(offsets) - min(offsets) >= CALM_NS else NEVER
 
     def system_clock_set(self, host: str, offset_ns: int) -> None:
         """Record a step of a system clock."""
@@ -101,10 +116,21 @@ class ClockWatch:
         for node in list(self._running):
             self.see(node)
 
-    def is_calm(self) -> bool:
-        """Whether no node's time has been so far ahead that others would not follow it."""
+    def is_calm(self, since_ns: int, until_ns: int = NEVER) -> bool:
+        """Whether in a period no node's time has leapt, or has been so far ahead that others would not follow it."""
+        if self._apart_since_ns <= min(until_ns, self.world.now):
+            return False
+        return not any(began_ns <= until_ns and ended_ns >= since_ns for began_ns, ended_ns in self._apart)
+
+    def is_followed(self, time: int, since_ns: int, until_ns: int) -> bool:
+        """Whether all nodes of a period would follow a timestamp that was issued at its beginning."""
+        least_ns = offset_of(time, since_ns) - CALM_NS
+        return least_ns < self.lowest(0) or least_ns < self.lowest(since_ns, until_ns)
+
+    def latest_time(self) -> int:
+        """Return the latest timestamp that any node can have reached."""
         self.refresh()
-        return self.highest() - self.lowest(0) < CALM_NS
+        return from_ms(EPOCH_MS + (self.world.now + self.highest()) // MS)
 
     def fastest_system_time(self) -> int:
         """Return the latest timestamp that any system clock can have shown."""
@@ -125,6 +151,14 @@ class ClockWatch:
     def highest(self, until_ns: int = NEVER) -> int:
         """Return the highest offset that any node had up to a time."""
         return max(offset_ns for since_ns, offset_ns in self._leads if since_ns <= until_ns) + 2 * SLACK_NS
+
+    def highest_since(self, since_ns: int) -> int:
+        """Return the highest offset that any node has had since a time, with a margin for timestamps in transit."""
+        highest_ns = self.highest()
+        if highest_ns <= LEAD_SLACK_NS:
+            return highest_ns
+        offsets = (span.offset_ns for span in self._spans if span.until_ns >= since_ns)
+        return min(highest_ns, max(offsets, default=highest_ns) + LEAD_SLACK_NS)
 
     def first_reached(self, time_ns: int) -> int:
         """Return the earliest true time at which the clock of any node can have shown *time_ns*."""

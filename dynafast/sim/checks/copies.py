@@ -5,6 +5,7 @@ and ended with the copying, so it reflects each write that was acknowledged befo
 """
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from dynafast._ext.data.atomic import register_of
@@ -14,6 +15,7 @@ from dynafast.sim.checks import excuses, judge
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
 from dynafast.sim.checks.invariants import merged_record
+from dynafast.sim.checks.losses import Losses
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
 from dynafast.sim.workloads.collections import members_of
@@ -44,16 +46,16 @@ class Period:
     def __init__(self, source: SimulatedCluster, *, sloppy: bool = False) -> None:
         self._source, self._began_ns = source, source.world.now
         self._readings = {history.key: history.begin_read() for history in source.histories}
-        if sloppy and not excuses.granted(excuses.for_uncopied_sloppy_writes(source)):
+        if sloppy:
             self._readings = {one.key: replace(self._readings[one.key], must=one.acked) for one in source.histories}
 
     def end(self) -> "Period":
         """Note that the copying has ended."""
         source = self._source
-        self._ended_ns, self._excuse = source.world.now, excuses.for_lost_tail(source)
+        self._ended_ns = source.world.now
         self._histories = [object.__new__(KeyHistory) for _ in source.histories]
         for frozen, history in zip(self._histories, source.histories, strict=True):
-            vars(frozen).update(vars(history), writes=history.writes[:])
+            vars(frozen).update(vars(history), writes=history.writes[:], losses=Losses(history.losses.events[:]))
         return self
 
     def check(self, target: SimulatedCluster, invariant: str) -> None:
@@ -62,7 +64,8 @@ class Period:
             for history in self._histories:
                 self._check_key(history, self._readings.get(history.key) or Reading(0, 0, 0, {}), target)
             for atomic in self._source.atomics:
-                if not excuses.granted(self._excuse):
+                excuse = excuses.for_restored_key(self._source, ATOMIC_PREFIX + atomic.key, self._ended_ns)
+                if not excuses.granted(excuse):
                     self._check_atomic(atomic, target)
         except ViolationError as error:
             when = f"from {self._began_ns / MS:.3f} to {self._ended_ns / MS:.3f} ms"
@@ -79,10 +82,11 @@ class Period:
             judge.check_expiry(history, write, expiry)
             found.append(((name_of(write.id), 1 << 62), write))  # a copy has no dots: it may be a stranded retry's
             seen |= write.bit | write.seen
-        with excuses.waiving(self._excuse or excuses.for_stale_read(history, self._began_ns, strict=True)):
+        with excuses.waiving(excuses.for_stale_read(history, self._began_ns, strict=True)):
             target.clocks.refresh()
             now_ns = target.world.now + target.clocks.highest()  # a value may have expired by the target's clocks
-            judge.check_fresh(history, reading, found, seen, now_ns)
+            missable = partial(excuses.for_uncopied_writes, self._source, history)
+            judge.check_fresh(history, reading, found, seen, now_ns, missable=missable)
 
     def _check_atomic(self, history: AtomicHistory, target: SimulatedCluster) -> None:
         """Check that a get could have found the copy's value. One with a TTL may expire sooner or later there."""
@@ -90,7 +94,8 @@ class Period:
         value, expiry = values[0] if values else (None, 0)
         if marks and marks[2]:
             value, expiry = members_of(value), 0
-        others, errors = excuses.for_other_atomic_values(history, value, expiry), []
+        horizon = excuses.expiry_horizon(self._source, target)
+        others, errors = excuses.for_other_atomic_values(history, value, expiry, horizon), []
         for choice in (value, *others):
             get = Operation("get", self._began_ns, choice, ended_ns=self._ended_ns, outcome="ok")
             try:

@@ -3,25 +3,30 @@
 A checker that finds something wrong asks a function here, which returns an `Excuse` or None. The checker passes that to
 `granted` or `waiving`, which count it. Functions that work on sets of writes return `Reasons` instead.
 
+An excuse names the writes and the period that its fault has touched. None may rest on the fact that a fault has struck
+at some time in the run.
+
 This module records nothing in a history, and raises no violation.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum, unique
 from itertools import zip_longest
 
-from dynafast._ext.clock import from_ms
+from dynafast._ext.client.messages import Request
 from dynafast._ext.data.record import REPLACED_MAX_COUNT, name_of
 from dynafast._ext.sim.wires import End
 from dynafast.core.repair.tombstones import REST_NS
 from dynafast.protocol import Op
 from dynafast.sim.checks.atomic import AtomicHistory
-from dynafast.sim.checks.clocks import offset_of
+from dynafast.sim.checks.clocks import NEVER, offset_of
 from dynafast.sim.checks.history import KeyHistory, Reading, ViolationError
+from dynafast.sim.checks.losses import ACKNOWLEDGED, SILENT, Cause, Loss
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before, unreplaced
 from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.world import SECOND
 
@@ -32,7 +37,6 @@ GATEWAY = "reference/dynamodb-guarantees.md"
 NOTICE_NS = 3 * SECOND  # how long nodes may take to notice a partition
 SICK_NS = 10 * SECOND  # how long calls may fail after a machine fell sick
 RETRY_LEAD_NS = 60 * SECOND  # a retry does not lose to a timestamp that is further ahead
-SOON_MS = 3_600_000  # a node whose clock is ahead may at any time delete values that expire so soon
 NOT_BY_REPLICAS = 0b101  # the flags of a receipt that is sloppy, or counts none of the key's own replicas
 
 
@@ -101,6 +105,14 @@ class Excuse(Enum):
 
 
 Reasons = dict[Excuse, int]  # for each excuse, the set of writes to which it applies
+Sent = tuple[Request, int]  # a client's request that is in flight, and when it was sent
+
+_FOR_LOSS = {
+    Cause.DISK: Excuse.LOST_DISK,
+    Cause.UNSYNCED: Excuse.LOST_DISK,
+    Cause.TAIL: Excuse.LOST_TAIL,
+    Cause.RESTORE: Excuse.RESTORED_DIRECTORY,
+}
 
 # ---- counting
 
@@ -154,9 +166,9 @@ def union(reasons: Reasons) -> int:
 # ---- durability and availability
 
 
-def for_lower_quorum(sim: SimulatedCluster) -> Excuse | None:
-    """Excuse a receipt that needs fewer hosts than usual. While members change, fewer may serve a partition."""
-    return Excuse.FEW_HOSTS if sim.members_change else None
+def for_lower_quorum(sim: SimulatedCluster, key: bytes, hosts: int, since_ns: int) -> Excuse | None:
+    """Excuse a receipt that fits a partition on fewer *hosts* than N, if a node saw no more during the request."""
+    return Excuse.FEW_HOSTS if sim.seats.has_had_at_most(hosts, sim.partition(key), since_ns) else None
 
 
 def for_degrading(options: dict[str, object]) -> Excuse | None:
@@ -164,60 +176,108 @@ def for_degrading(options: dict[str, object]) -> Excuse | None:
     return Excuse.DEGRADED if options.get("degrade") else None
 
 
-def for_missing_copies(sim: SimulatedCluster, history: KeyHistory, write: Write) -> Excuse | None:
-    """Excuse that fewer disks have a write than its receipt says, by the time that the receipt arrives."""
-    if sim.lost_data_ns >= write.started_ns:
-        return Excuse.LOST_DISK
+def for_lost_copies(history: KeyHistory, write: Write, *, synced: bool) -> dict[str, Excuse]:
+    """Say which machines have lost their copy of a write, or with *synced* one that they can have synced."""
+    causes = (Cause.DISK, Cause.RESTORE) if synced else ACKNOWLEDGED
+    return {loss.host: _FOR_LOSS[loss.cause] for loss in history.losses.of(write, causes)}
+
+
+def for_collected_copies(history: KeyHistory, write: Write) -> Excuse | None:
+    """Excuse that disks have dropped a deleted or expired write, by the time that its receipt arrives."""
     is_slow = history.now - write.started_ns > REST_NS
     if is_slow and write.bit & (history.deleted() | union(for_expiry(history, history.now))):
         return Excuse.COLLECTED
     return None
 
 
-def for_missing_hints(sim: SimulatedCluster) -> Excuse | None:
-    """Excuse that only the fallbacks' copies are missing.
+def for_missing_hints(sim: SimulatedCluster, history: KeyHistory, write: Write, replicas: int) -> Excuse | None:
+    """Excuse that the fallbacks' copies are missing, if as many disks have had the write as its receipt has *replicas*.
 
-    A hint for a node that has gone is delivered to its successors, which the receipt may have counted already.
+    A hint for a node that has gone is delivered to its successors, which the receipt may have counted already. So the
+    key's partition must have changed hands while the write was in flight.
     """
-    return Excuse.MOVED_HINT if sim.members_change else None
+    had = sum(any(had.get(actor, 0) >= counter for actor, counter in write.dots) for had in history.reached.values())
+    has_moved = sim.seats.has_moved(sim.partition(history.key), write.started_ns)
+    return Excuse.MOVED_HINT if has_moved and had >= replicas else None
 
 
-def for_lost_state(sim: SimulatedCluster) -> Excuse | None:
-    """Excuse what relies on synced data, as Paxos and the feed do, once a snapshot has passed for a power cut."""
-    return Excuse.RESTORED_DIRECTORY if sim.votes_lost else None
+def for_missed_write(
+    history: KeyHistory, write: Write, since_ns: int, until_ns: int = NEVER, causes: Collection[Cause] = SILENT
+) -> Excuse | None:
+    """Excuse that a quorum has missed a write in a period, if a disk had lost it and not all seats had it again."""
+    for loss in history.losses.of(write, causes):
+        if loss.at_ns <= until_ns and not history.losses.is_repaired(loss, write, since_ns):
+            return _FOR_LOSS[loss.cause]
+    return None
 
 
-def for_lost_tail(sim: SimulatedCluster) -> Excuse | None:
-    """Excuse stale data once a replica has lost acknowledged writes, and has kept its seats."""
-    return for_lost_state(sim) or (Excuse.LOST_TAIL if sim.tails_lost else None)
+def for_missed_writes(history: KeyHistory, since_ns: int, causes: Collection[Cause] = SILENT) -> Reasons:
+    """Say which writes a quorum may have missed since a time. See `for_missed_write`."""
+    reasons: Reasons = defaultdict(int)
+    for write in history.writes if history.losses.events else ():
+        if excuse := for_missed_write(history, write, since_ns, causes=causes):
+            reasons[excuse] |= write.bit
+    return reasons
 
 
-def for_hiding_response(sim: SimulatedCluster, end: End) -> Excuse | None:
-    """Keep a response from the client at *end* if it comes from a removed node that cannot know of its removal.
+def _for_any(losses: Iterable[Loss]) -> Excuse | None:
+    return next((_FOR_LOSS[loss.cause] for loss in losses), None)
 
-    That node reaches no member, and had never been told when it accepted the connection.
+
+def for_restored_key(sim: SimulatedCluster, key: bytes, by_ns: int = NEVER) -> Excuse | None:
+    """Excuse what relies on synced data, as Paxos and the feed do, if a restore had changed *key* by a time."""
+    is_restored = any(restore.at_ns <= by_ns and stored_as(key) in restore.keys for restore in sim.restores)
+    return Excuse.RESTORED_DIRECTORY if is_restored else None
+
+
+def for_hiding_response(sim: SimulatedCluster, end: End, in_flight: Iterable[Sent]) -> Excuse | None:
+    """Keep responses from the client at *end* if a removed node, which cannot know better, may serve one by itself.
+
+    That node reaches no member, and had never been told when the request was sent. And either the request needs only
+    one host, or another removed node has run since.
     """
     process = end.far.owner
-    if not isinstance(process, Process) or not _is_removed(sim, process.host) or end.far in process.accepted_when_told:
+    if not isinstance(process, Process) or not _is_removed(sim, process.host):
         return None
-    members = {host.id for host in sim.hosts}
-    return None if any(peer.id in members for peer in process.node.cluster.linked_peers()) else Excuse.UNTOLD_REMOVAL
+    cluster, members = process.node.cluster, {host.id for host in sim.hosts}
+    if any(peer.id in members for peer in cluster.linked_peers()):
+        return None
+    is_sole_host = any(len({peer.host for peer in holders}) == 1 for holders in cluster.view.holders)
+    others = [host for host in sim.every_host if host is not process.host and host.id not in members]
+    for request, sent_ns in in_flight:
+        has_company = any(host.up or host.stopped_ns >= sent_ns for host in others)
+        if sent_ns <= process.told_ns and (is_sole_host or has_company or _needs_one_host(sim, request)):
+            return Excuse.UNTOLD_REMOVAL
+    return None
 
 
-def for_withholding_write(sim: SimulatedCluster, process: object) -> Excuse | None:
-    """Keep a write with W=1 from a *process* that may leave its only copy on a removed node, and cannot know better.
+def _needs_one_host(sim: SimulatedCluster, request: Request) -> bool:
+    """Whether one host may serve a request. That counts for all but gets, puts and changes, as for a poll of a log."""
+    options = request.options or {}
+    if request.op == Op.CHANGE:
+        return sim.options.replicas == 1
+    if request.op == Op.PUT:
+        return bool(options.get("w", sim.options.w) == 1)
+    return bool(request.op != Op.GET or options.get("r", sim.options.r) == 1)
+
+
+def for_withholding_write(sim: SimulatedCluster, process: object, in_flight: Iterable[Sent]) -> Excuse | None:
+    """Keep writes with W=1 from a *process* that may leave their only copy on a removed node, and cannot know better.
 
     It is that node, or is linked to it. Neither the node nor a member that is linked to it has heard of the removal.
     """
     if not isinstance(process, Process):
         return None
-    for removed in sim.every_host:
-        if not _is_removed(sim, removed) or not removed.up or removed.running.started_when_told:
-            continue
+    untold = [host for host in sim.every_host if host.up and _is_removed(sim, host) and host.running.told_ns >= 0]
+    times = [
+        ns for request, ns in (in_flight if untold else ()) if request.op == Op.PUT and _needs_one_host(sim, request)
+    ]
+    for removed in untold if times else ():
         linked = {peer.id for peer in removed.node.cluster.linked_peers()}
         companions = [host for host in sim.running if host.id in linked]
         entries = [host.node.cluster.membership.entries.get(removed.id) for host in companions]
-        if process.host in (removed, *companions) and all(entry is None or entry.member for entry in entries):
+        is_at_risk = process.host in companions or (process.host is removed and min(times) <= process.told_ns)
+        if is_at_risk and all(entry is None or entry.member for entry in entries):
             return Excuse.UNTOLD_REMOVAL
     return None
 
@@ -252,7 +312,7 @@ def for_weak_quorum(sim: SimulatedCluster, op: Op, receipt: list[int]) -> Excuse
         is_enough = needed >= options.w
     else:
         is_enough = needed >= options.r and options.r + options.w > options.replicas
-    return Excuse.SLOPPY_READ if fallbacks or flags & NOT_BY_REPLICAS or not is_enough else for_lost_tail(sim)
+    return Excuse.SLOPPY_READ if fallbacks or flags & NOT_BY_REPLICAS or not is_enough else None
 
 
 def is_strict(sim: SimulatedCluster, op: Op, receipt: list[int]) -> bool:
@@ -263,7 +323,7 @@ def is_strict(sim: SimulatedCluster, op: Op, receipt: list[int]) -> bool:
 def for_stale_read(history: KeyHistory, began_ns: int, *, strict: bool) -> Excuse | None:
     """Excuse a read that does not reflect an earlier strict write."""
     if not strict:
-        return Excuse.LOST_TAIL if history.has_lost_tail else Excuse.SLOPPY_READ
+        return Excuse.SLOPPY_READ
     return Excuse.LOST_DISK if began_ns <= history.drifted_ns else None
 
 
@@ -295,36 +355,54 @@ def _add_losers(history: KeyHistory, missing: int, seen: int, reasons: Reasons) 
     An overwrite explains a loss only if it is accounted for itself: it is in the set *seen*, or has a reason to be
     gone. So two concurrent overwrites do not excuse each other's absence.
     """
-    known, calm = seen | union(reasons), history.clocks.is_calm()
+    known = seen | union(reasons)
     writes = [write for write in reversed(history.writes) if write.took_effect]
     unused = [write for write in writes if write.overwrite]
     while missing & ~known and (winner := next((write for write in unused if write.bit & known), None)):
         unused.remove(winner)
         for write in writes:
-            if not write.bit & known and (excuse := _for_losing(history, write, winner, calm=calm)):
+            if not write.bit & known and (excuse := _for_losing(history, write, winner)):
                 reasons[excuse] |= (write.bit | write.seen) & ~known
                 known |= write.bit | write.seen
 
 
-def _for_losing(history: KeyHistory, write: Write, overwrite: Write, *, calm: bool) -> Excuse | None:
+def _for_losing(history: KeyHistory, write: Write, overwrite: Write) -> Excuse | None:
     """Excuse that *write* has lost to any copy of *overwrite*, which may have been resent or have failed."""
-    if calm and write.started_ns > overwrite.stored_ns > 0 and write.sent > overwrite.stored_time:
-        return None
-    return _for_ranking_below(history, write, overwrite, write.follows | write.met, calm=calm)
+    is_later = write.started_ns > overwrite.stored_ns > 0 and write.sent > overwrite.stored_time
+    return _for_ranking_below(history, write, overwrite, write.follows | write.met, is_later=is_later)
 
 
-def _for_ranking_below(history: KeyHistory, write: Write, other: Write, met: int, *, calm: bool) -> Excuse | None:
-    """Excuse that *write* counts as earlier than *other*. Its quorum has overlapped with those of the set *met*."""
-    if calm and write.is_stamped_after(other):
-        return None
+def _for_ranking_below(
+    history: KeyHistory, write: Write, other: Write, met: int, *, is_later: bool = False
+) -> Excuse | None:
+    """Excuse that *write* counts as earlier than *other*. Its quorum has overlapped with those of the set *met*.
+
+    With *is_later*, its timestamp is known to be the later one.
+    """
+    if is_later or write.is_stamped_after(other):
+        error = for_ignored_timestamps(history, write, other)
+        return error if error and _for_unordered(history, write, other, met) else None
+    return _for_unordered(history, write, other, met)
+
+
+def _for_unordered(history: KeyHistory, write: Write, other: Write, met: int) -> Excuse | None:
+    """Say why the quorums of two writes need not have put *write* after *other*."""
     if not (write.acked_ns and other.acked_ns <= write.started_ns and other.is_over):
         return Excuse.OVERWRITTEN
-    return for_beaten_retry(history, write, other) if met & other.bit else Excuse.DISJOINT_QUORUMS
+    if not met & other.bit:
+        return Excuse.DISJOINT_QUORUMS
+    return for_beaten_retry(history, write, other) or for_missed_write(history, other, write.started_ns, write.acked_ns)
 
 
-def for_ignored_timestamps(history: KeyHistory) -> Excuse | None:
-    """Excuse an order that contradicts the clients' timestamps, once the times of the nodes have been far apart."""
-    return None if history.clocks.is_calm() else Excuse.CLOCK_ERROR
+def for_ignored_timestamps(history: KeyHistory, later: Write, earlier: Write) -> Excuse | None:
+    """Excuse an order that contradicts the timestamps of two writes.
+
+    The times of the nodes must have been far apart while one of them was in flight, or far behind its timestamp.
+    """
+    clocks = history.clocks
+    flights = [(one.sent, (one.started_ns, one.acked_ns if one.is_over else NEVER)) for one in (later, earlier)]
+    is_calm = all(clocks.is_calm(*period) and clocks.is_followed(sent, *period) for sent, period in flights)
+    return None if is_calm else Excuse.CLOCK_ERROR
 
 
 def for_beaten_retry(history: KeyHistory, write: Write, earlier: Write) -> Excuse | None:
@@ -344,12 +422,15 @@ def for_earlier_winner(history: KeyHistory, winner: Write, loser: Write) -> Excu
     """
     if not winner.bit & (history.strict | loser.met) and winner.told >= loser.sent > 0:
         return Excuse.DISJOINT_QUORUMS
+    if winner.told >= loser.sent and (excuse := for_missed_write(history, winner, loser.started_ns, loser.acked_ns)):
+        return excuse
     return for_beaten_retry(history, loser, winner) or for_crossing(history, winner) or for_crossing(history, loser)
 
 
 def for_late_arrival(history: KeyHistory, shown: Write, later: Write, now_ns: int) -> Excuse | None:
-    """Excuse that a sloppy write is *shown*, if a *later* overwrite may have expired before the two met."""
-    if not shown.bit & history.strict and later.bit & union(for_absence(history, later.bit, 0, now_ns, 0)):
+    """Excuse that a sloppy or lost write is *shown*, if a *later* overwrite may have expired before the two met."""
+    is_missable = not shown.bit & history.strict or for_missed_write(history, shown, later.started_ns)
+    if is_missable and later.bit & union(for_absence(history, later.bit, 0, now_ns, 0)):
         return Excuse.FORGOTTEN_WINNER
     return None
 
@@ -397,9 +478,9 @@ def _has_overtaken(other: Write, write: Write) -> bool:
 def for_surviving_delete(history: KeyHistory, delete: Write) -> Reasons:
     """Say which writes may survive a delete without a context that has just been acknowledged."""
     reasons: Reasons = defaultdict(int)
-    calm = history.clocks.is_calm()
+    history.clocks.refresh()
     for write in history.writes:
-        if excuse := _for_ranking_below(history, delete, write, delete.follows, calm=calm):
+        if excuse := _for_ranking_below(history, delete, write, delete.follows):
             reasons[excuse] |= write.bit
     return reasons
 
@@ -416,19 +497,25 @@ def for_surviving_empty_delete(history: KeyHistory, reading: Reading, *, unasked
     reasons = {
         Excuse.SLOPPY_READ: sum(write.bit for write in history.writes if write.quorum <= unasked),
         Excuse.DELETE_BEFORE_DOUBT: missable & ~over_before(history.writes, began_ns - NOTICE_NS),
-        Excuse.LOST_DISK: missable if history.has_lost else 0,
+        Excuse.LOST_DISK: missable & union(for_missed_writes(history, began_ns, [Cause.DISK])),
     }
+    reasons |= for_missed_writes(history, began_ns)
     expired = for_expiry(history, history.now, began_ns)
     _add_losers(history, earlier & ~union(reasons), 0, expired)
     return reasons | {Excuse.FORGOTTEN_WINNER: union(expired)}
 
 
-def for_undone_delete(history: KeyHistory, deletion: Deletion) -> Reasons:
-    """Say which earlier writes may be shown after a delete, given the faults that have followed it."""
+def for_undone_delete(history: KeyHistory, deletion: Deletion, since_ns: int | None) -> Reasons:
+    """Say which earlier writes may be shown after a delete, by a read that began at *since_ns*; None: at the end."""
     reasons: Reasons = defaultdict(int, deletion.spared)
-    if history.has_lost or history.tail_lost_ns >= deletion.ended_ns:
-        reasons[Excuse.LOST_DISK] |= deletion.borrowed
-    if not deletion.strict and not history.clocks.is_calm():  # a leap of the clocks ends the TTL of its tombstone
+    if excuse := _for_any(loss for loss in history.losses.events if loss.at_ns >= deletion.began_ns):
+        reasons[excuse] |= deletion.borrowed
+    tombstone = deletion.tombstone
+    if tombstone is not None and since_ns is not None and (excuse := for_missed_write(history, tombstone, since_ns)):
+        reasons[excuse] |= deletion.earlier
+    history.clocks.refresh()
+    is_missable = not deletion.strict or (tombstone is not None and history.losses.of(tombstone, SILENT))
+    if is_missable and not history.clocks.is_calm(deletion.began_ns):  # a leap ends the TTL of its tombstone
         reasons[Excuse.DELETE_BEFORE_DOUBT] |= deletion.earlier
     return reasons
 
@@ -438,10 +525,13 @@ def for_expiry(history: KeyHistory, now_ns: int, since_ns: int | None = 0) -> Re
 
     *since_ns* says which touches count, as for `Write.was_extended`.
     """
-    history.clocks.refresh()
-    latest_ns = now_ns + history.clocks.highest()
+    clocks = history.clocks
+    clocks.refresh()
+    highest_ns = clocks.highest()
+    has_fallen = clocks.highest_since(history.now) < highest_ns  # an earlier lead excuses only the writes of its time
     reasons: Reasons = defaultdict(int)
     for write in history.writes:
+        latest_ns = now_ns + (clocks.highest_since(write.started_ns) if has_fallen else highest_ns)
         if excuse := _for_expiry_of(history, write, latest_ns, since_ns):
             reasons[excuse] |= write.bit | write.seen
     return reasons
@@ -462,12 +552,16 @@ def _for_expiry_of(history: KeyHistory, write: Write, latest_ns: int, since_ns: 
     # A read can find the value expired before the touch arrives. A write with its context replaces the value unseen.
     if any(other.took_effect and other.replaces(write) and not other.seen & write.bit for other in history.writes):
         return Excuse.WRITE_BEATS_TOUCH
-    return for_lost_touch(history)
+    return next(filter(None, (for_lost_touch(history, write, end) for end in passed)), None)
 
 
-def for_lost_touch(history: KeyHistory) -> Excuse | None:
-    """Excuse an expiry that a touch has replaced. Faults spare the last copy of a version, but not that of a touch."""
-    return Excuse.LOST_DISK if history.has_lost else None
+def for_lost_touch(history: KeyHistory, write: Write, end: int) -> Excuse | None:
+    """Excuse the expiry *end* of a write, if a disk has lost the key's record since a touch began to replace it.
+
+    Faults spare the last copy of a version, but not that of a touch.
+    """
+    began_ns = write.touched_ns.get(end, NEVER)
+    return _for_any(loss for loss in history.losses.events if loss.cause in ACKNOWLEDGED and loss.at_ns >= began_ns)
 
 
 def for_return(history: KeyHistory, write: Write) -> Excuse | None:
@@ -480,9 +574,12 @@ def _for_outlasting(history: KeyHistory, write: Write) -> Excuse | None:
     replacements = [other for other in history.writes if other.acked_ns and other.replaces(write)]
     if not (write.touched and replacements):
         return None
-    calm, latest_ns = history.clocks.is_calm(), history.now + history.clocks.highest()
+    clocks = history.clocks
+    clocks.refresh()
+    latest_ns = history.now + clocks.highest_since(write.started_ns)
     have_expired = all(
-        not calm if one.value is None else _for_expiry_of(history, one, latest_ns, 0) for one in (write, *replacements)
+        not clocks.is_calm(one.started_ns) if one.value is None else _for_expiry_of(history, one, latest_ns, 0)
+        for one in (write, *replacements)
     )
     return Excuse.FORGOTTEN_WINNER if have_expired else None
 
@@ -522,35 +619,46 @@ def _named_by(one: Write, writes: list[Write], last: Write, limit: int) -> list[
 # ---- the change feed, copies of a cluster, and the gateway
 
 
-def expiry_horizon(time: int) -> int:
-    """Return the timestamp up to which values may have expired in only one of a cluster and its copy."""
-    return time + from_ms(SOON_MS)
+def expiry_horizon(*sites: SimulatedCluster) -> int:
+    """Return the timestamp up to which values may have expired for some node of these clusters."""
+    return max(site.clocks.latest_time() for site in sites)
 
 
-def for_differing_copy(expiries: list[int], time: int) -> Excuse | None:
-    """Excuse that values with these *expiries* are in only one of a cluster and its copy. 0 means no expiry."""
-    return Excuse.SHIFTED_EXPIRY if all(0 < expiry <= expiry_horizon(time) for expiry in expiries) else None
+def for_differing_copy(expiries: list[int], horizon: int) -> Excuse | None:
+    """Excuse that values with these *expiries* are in only one of a cluster and its copy. 0 means no expiry.
+
+    Each must have expired by the *horizon*, since neither the feed nor a backup records an expiry.
+    """
+    return Excuse.SHIFTED_EXPIRY if all(0 < expiry <= horizon for expiry in expiries) else None
 
 
-def for_other_atomic_values(history: AtomicHistory, value: bytes | None, expiry: int) -> dict[bytes | None, Excuse]:
-    """Say what else the source of a copy with *value* may have had, since a TTL can end sooner in either cluster."""
-    if value is None:
-        return {one.value: Excuse.SHIFTED_EXPIRY for one in history.operations if one.ttl_ns}
-    return {None: Excuse.SHIFTED_EXPIRY} if expiry else {}
+def for_other_atomic_values(
+    history: AtomicHistory, value: bytes | None, expiry: int, horizon: int
+) -> dict[bytes | None, Excuse]:
+    """Say what else the source of a copy with *value* may have had, if a TTL has ended by the *horizon*."""
+    if value is not None:
+        return {None: Excuse.SHIFTED_EXPIRY} if for_differing_copy([expiry], horizon) else {}
+    due = (one for one in history.operations if one.started_ns + one.offset_ns + one.ttl_ns <= offset_of(horizon, 0))
+    return {one.value: Excuse.SHIFTED_EXPIRY for one in due if one.ttl_ns}
 
 
-def for_uncopied_sloppy_writes(sim: SimulatedCluster) -> Excuse | None:
-    """Excuse that a mirror has copied only the strict writes, if clients choose quorums of their own."""
-    return Excuse.FEWER_LOGS if sim.options.habits.odd_quorum else None
+def for_uncopied_writes(sim: SimulatedCluster, history: KeyHistory) -> Reasons:
+    """Say which writes a copy may lack, since they are in fewer logs than W. A repair does not make up for that."""
+    reasons = for_missed_writes(history, 0)
+    reasons[Excuse.FEWER_LOGS] = sum(write.bit for write in history.writes if 0 < write.quorum < sim.options.w)
+    return reasons
 
 
 def for_gap(sim: SimulatedCluster, named: list[str], lost: set[str], quorum: int) -> Excuse | None:
-    """Excuse a gap in the feed if it has *named* a *quorum* of hosts, all of which have *lost* a log."""
-    return Excuse.LOST_LOGS if set(named) <= lost and len(named) >= quorum else for_lost_state(sim)
+    """Excuse a gap in the feed if it has *named* a *quorum* of hosts, which have all *lost* a log or been restored."""
+    others = set(named) - lost
+    if len(named) < quorum or not others <= {restore.label for restore in sim.restores}:
+        return None
+    return Excuse.RESTORED_DIRECTORY if others else Excuse.LOST_LOGS
 
 
 def for_extra_copy(*, table_is_deleted: bool) -> Excuse | None:
-    """Let an unanswered copy of a gateway's request count by itself, in a table that takes its retry records along."""
+    """Let a retry of a gateway's request apply twice if its table was deleted, since the retry records go with it."""
     return Excuse.DELETED_TABLE if table_is_deleted else None
 
 

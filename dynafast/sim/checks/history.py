@@ -17,6 +17,7 @@ from functools import partial
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of, open_context
 from dynafast.sim.checks.clocks import ClockWatch
+from dynafast.sim.checks.losses import Context, Losses, context_of
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen
 from dynafast.sim.machines.world import MS
 
@@ -135,9 +136,8 @@ class KeyHistory:
         self._stored_time = 0  # the latest time of any node when it stored an overwrite. Later ones may rank above it
         self._overwrites_at: dict[str, int] = {}  # replica -> the set of overwrites that it has stored
         self.drifted_ns = -1  # when `drift` was last called
-        self.tail_lost_ns = -1  # when a disk last lost unsynced writes
-        self.has_lost_tail = False  # whether acknowledged writes can have been among them
-        self.has_lost = False  # whether a disk has lost data. The fault budget protects versions, but not their touches
+        self.losses = Losses()
+        self.reached: dict[str, Context] = {}  # machine -> all that its records of this key have ever covered
         self._story: list[tuple[int, Callable[[], str]]] = []
 
     @property
@@ -201,15 +201,9 @@ class KeyHistory:
             self.dead = joined(self.dead, write.covers)
             self.gone |= write.seen
 
-    def tail_lost(self) -> None:
-        """Note that a disk has lost its unsynced writes."""
-        self.tail_lost_ns = self.now
-        self._overwrites_at.clear()
-
-    def data_lost(self) -> None:
-        """Note that a disk has lost writes that it had acknowledged."""
-        self.has_lost = True
-        self._overwrites_at.clear()
+    def forget_ranks(self, host: str) -> None:
+        """Note that a machine need not remember the overwrites that it has stored, since its disk has lost data."""
+        self._overwrites_at.pop(host, None)
 
     def stored(self, record: Record, host: str, time: int, *, keeps_ranks: bool) -> None:
         """Note the copies of writes in a record that a node has stored. *time* is the one by which it orders writes.
@@ -217,6 +211,7 @@ class KeyHistory:
         A copy takes effect when its dot first appears. But all retries have one dot, so that counts once on each host.
         A node *keeps_ranks* if it is one of the key's own replicas, and has format 5.
         """
+        self.reached[host] = joined(self.reached.get(host, {}), context_of(record))
         overwrites = self._overwrites_at.get(host, 0) if keeps_ranks else 0
         for (actor, counter, _, id, _), end in zip(record.versions, record.expiries, strict=True):
             if (write := self.by_id.get(id)) is None:
@@ -230,7 +225,8 @@ class KeyHistory:
             if copy not in write.copies:
                 write.copies.add(copy)
                 write.stored_ns = self.now
-                if write.overwrite:
+                self.clocks.refresh()
+                if write.overwrite or not self.clocks.is_calm(write.started_ns):  # overwrites may inherit its rank
                     write.stored_time = self._stored_time = max(self._stored_time, time + from_ms(2))
         self._overwrites_at[host] = overwrites
 
@@ -241,6 +237,7 @@ class KeyHistory:
         earliest_ns = self.now + self.clocks.lowest(0) + ttl_ns
         write.earliest_ns = min(write.earliest_ns, earliest_ns) if write.touched else earliest_ns
         write.touched = True
+        write.touched_ns.setdefault(basis.sole[1], self.now)
         self.note(lambda: f"{client} touches w{write.index} ttl={ttl_ns // MS}")
 
     def acknowledge_touch(self, basis: Shown, *, strict: bool) -> None:
@@ -276,6 +273,14 @@ class KeyHistory:
     def begin_read(self) -> Reading:
         """Note that a client is about to send a get."""
         return Reading(self.now, self.strict, self.gone, self.dead)
+
+    def without(self, reading: Reading, spared: int) -> Reading:
+        """Return a reading that need not reflect the writes in the set *spared*."""
+        must, gone, dead = reading.must & ~spared, 0, dict[int, int]()
+        for write in self.writes:
+            if write.bit & must & self.strict:
+                gone, dead = gone | write.seen, joined(dead, write.covers)
+        return Reading(reading.started_ns, must, gone, dead)
 
     def note_read(self, reading: Reading, found: list[Write], *, strict: bool, client: str) -> None:
         """Note what a get has shown."""

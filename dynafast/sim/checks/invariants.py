@@ -3,6 +3,7 @@
 Each check raises `ViolationError` with the name of the invariant. docs/internals/simulation.md lists all invariants.
 """
 
+from dataclasses import replace
 from functools import reduce
 from typing import Any
 
@@ -13,8 +14,9 @@ from dynafast._ext.data.replica import MODE_NONE, MODE_SEATED
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at
 from dynafast.sim.checks import excuses, judge
-from dynafast.sim.checks.atomic import Operation
+from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import KeyHistory, ViolationError
+from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.checks.writes import Dot, Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import Disk, bare, record_of, stored_as
@@ -26,12 +28,11 @@ DAMAGED = b"damaged"  # stands for a record that cannot be read
 
 
 def check_options(
-    sim: SimulatedCluster, history: KeyHistory, op: Op, options: dict[str, Any], receipt: list[int]
+    sim: SimulatedCluster, history: KeyHistory, op: Op, options: dict[str, Any], receipt: list[int], *, since_ns: int
 ) -> None:
     """Check that an ok answer met what its request asked for: R or W, primaries, synced replicas, no fallback.
 
-    While members change, fewer hosts than N may serve a partition, and then all of them are enough. The receipt tells
-    their number only if it is smaller than R or W. Else there are at least as many, and the check asks for no more.
+    If fewer hosts than N have served the partition since the request began, all of them are enough.
     """
     needed, replicas, primaries, fallbacks, synced, _ = receipt
     reads = op is Op.GET
@@ -46,9 +47,10 @@ def check_options(
             and (options.get("sloppy", True) or not fallbacks)
         )
 
-    if is_met(min(sim.options.replicas, sim.options.hosts)):
+    if is_met(sim.options.replicas):
         return
-    if not (is_met(needed) and excuses.granted(excuses.for_lower_quorum(sim))):
+    fitting = filter(is_met, range(1, sim.options.replicas))
+    if not any(excuses.granted(excuses.for_lower_quorum(sim, history.key, hosts, since_ns)) for hosts in fitting):
         raise ViolationError("quorum-met", f"{op.name} with {options} was answered with {receipt}", history)
 
 
@@ -66,15 +68,20 @@ def check_receipt(sim: SimulatedCluster, history: KeyHistory, write: Write, rece
         raise ViolationError("receipts-true", f"durability is group, and unsynced votes count: {receipt}", history)
     key = stored_as(history.key)
     # A copy whose deletion is not synced counts: another machine has the record.
-    disks = [[sure for data, sure in host.disk.copies(key) if _covers(data, write.dots)] for host in sim.every_host]
-    present, durable = sum(map(bool, disks)), sum(map(any, disks))
-    if present >= replicas and durable >= synced:
+    copies = [(host.name, *copy) for host in sim.every_host for copy in host.disk.copies(key)]
+    disks = [(name, sure) for name, data, sure in copies if _covers(data, write.dots)]
+    present, durable = {name for name, _ in disks}, {name for name, sure in disks if sure}
+    if len(present) >= replicas and len(durable) >= synced:
         return
-    if present >= primaries and durable >= synced - fallbacks and excuses.granted(excuses.for_missing_hints(sim)):
+    lost, lost_synced = (excuses.for_lost_copies(history, write, synced=is_synced) for is_synced in (False, True))
+    missing = max(replicas - len(present | lost.keys()), synced - len(durable | lost_synced.keys()))
+    if missing <= 0:
+        excuses.granted(next(why for name, why in lost.items() if name not in durable))
         return
-    if not excuses.granted(excuses.for_missing_copies(sim, history, write)):
-        detail = f"w{write.index} was acknowledged with receipt {receipt}; {present} disks have it, {durable} synced"
-        raise ViolationError("receipts-true", detail, history)
+    moved = excuses.for_missing_hints(sim, history, write, replicas) if missing <= fallbacks else None
+    if not excuses.granted(moved or excuses.for_collected_copies(history, write)):
+        found = f"{len(present)} disks have it, {len(durable)} synced"
+        raise ViolationError("receipts-true", f"w{write.index} was acknowledged with {receipt}; {found}", history)
 
 
 def check_views(sim: SimulatedCluster) -> None:
@@ -207,16 +214,31 @@ def check_histories(sim: SimulatedCluster) -> None:
 
 def check_atomic(sim: SimulatedCluster) -> None:
     """Check that the answers about each atomic key are linearizable, and what the replicas have at the end too."""
-    if excuses.granted(excuses.for_lost_state(sim)):
-        return
     for history in sim.atomics:
-        now, record = sim.world.now, merged_record(sim, ATOMIC_PREFIX + history.key)
+        key, now = ATOMIC_PREFIX + history.key, sim.world.now
+        if excuses.granted(excuses.for_restored_key(sim, key)):
+            _check_until_restored(sim, history)
+            continue
+        record = merged_record(sim, key)
         register = Register() if record is None else register_of(record)
         if not register.end:
             value = members_of(register.value) if register.collection else register.value
             history.begin(Operation("get", now, value, ended_ns=now, outcome="ok"))
         if not history.check(now):
             sim.unchecked.append(f"atomic key {history.key!r}, {len(history.operations)} operations")
+
+
+def _check_until_restored(sim: SimulatedCluster, history: AtomicHistory) -> None:
+    """Check the responses that came before a restored directory took back a node's votes on an atomic key."""
+    times = (restore.at_ns for restore in sim.restores)
+    until_ns = next((ns for ns in times if excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key, ns)), 0)
+    operations = [
+        one if one.ended_ns < until_ns else replace(one, ended_ns=FOREVER, outcome="unknown", result=None)
+        for one in history.operations
+        if one.started_ns < until_ns
+    ]
+    if not replace(history, operations=operations).check(until_ns):
+        sim.unchecked.append(f"atomic key {history.key!r}, {len(operations)} operations")
 
 
 def _covers(data: bytes, dots: list[Dot]) -> bool:

@@ -3,12 +3,14 @@
 They state the guarantees without their exceptions, which are in `excuses`.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from dynafast._ext.data.record import Record
 from dynafast.sim.checks import excuses
-from dynafast.sim.checks.excuses import granted, unexcused, union, waiving
+from dynafast.sim.checks.excuses import Reasons, granted, unexcused, union, waiving
 from dynafast.sim.checks.history import ALL, KeyHistory, Kind, Reading, Shown, ViolationError, members, opened
 from dynafast.sim.checks.writes import Deletion, Dot, Write, and_seen, over_before
 from dynafast.sim.machines.world import MS
@@ -25,7 +27,8 @@ def acknowledge(history: KeyHistory, write: Write, dot: Dot, time: int, *, stric
     if write.value is None and write.overwrite:
         strict = not excuses.for_stale_read(history, write.started_ns, strict=strict)
         earlier = over_before(history.writes, write.started_ns)
-        history.deletions.append(Deletion(history.now, earlier, excuses.for_surviving_delete(history, write), strict))
+        spared = excuses.for_surviving_delete(history, write)
+        history.deletions.append(Deletion(write.started_ns, history.now, earlier, spared, strict, tombstone=write))
 
 
 def acknowledge_empty_delete(history: KeyHistory, reading: Reading, *, unasked: int, strict: bool, client: str) -> None:
@@ -37,7 +40,7 @@ def acknowledge_empty_delete(history: KeyHistory, reading: Reading, *, unasked: 
     spared = excuses.for_surviving_empty_delete(history, reading, unasked=unasked, strict=strict)
     others = earlier & ~union(spared) & ~deleted
     borrowed = deleted | union(excuses.for_absence(history, others, deleted, history.now, began_ns))
-    history.deletions.append(Deletion(history.now, earlier, spared, strict, borrowed))
+    history.deletions.append(Deletion(began_ns, history.now, earlier, spared, strict, borrowed))
 
 
 # ---- responses
@@ -64,7 +67,8 @@ def check_read(
     _check_one_outcome(history, [write for _, write in found], shown.covers)
     with waiving(excuses.for_stale_read(history, began_ns, strict=strict)):
         _check_touches_and_deletes(history, rows, began_ns)
-        check_fresh(history, reading, found, shown.seen, history.now)
+        missable = partial(excuses.for_missed_writes, history, began_ns)
+        check_fresh(history, reading, found, shown.seen, history.now, missable=missable)
     return replace(shown, sole=(found[0][1], _expiry_of(rows[0]))) if len(found) == 1 else shown
 
 
@@ -91,8 +95,24 @@ def check_expiry(history: KeyHistory, write: Write, end: int) -> None:
         raise ViolationError("ends-agree", f"a copy of w{write.index} ends at {end}, another at {write.end}", history)
 
 
-def check_fresh(history: KeyHistory, reading: Reading, found: Found, seen: int, now_ns: int) -> None:
-    """Check that a read reflects each write that it must know. *seen* is the set of writes that it does know."""
+def check_fresh(
+    history: KeyHistory, reading: Reading, found: Found, seen: int, now_ns: int, *, missable: Callable[[], Reasons]
+) -> None:
+    """Check that a read reflects each write that it must know, except those that *missable* returns.
+
+    *seen* is the set of writes that it does know.
+    """
+    try:
+        _check_fresh(history, reading, found, seen, now_ns)
+    except ViolationError:
+        reasons = missable()
+        if not reading.must & union(reasons):
+            raise
+        _check_fresh(history, history.without(reading, union(reasons)), found, seen, now_ns)
+        unexcused(reading.must, reasons)
+
+
+def _check_fresh(history: KeyHistory, reading: Reading, found: Found, seen: int, now_ns: int) -> None:
     for dot, write in found:
         if _is_back(history, write, dot, reading, seen):
             detail = f"w{write.index} is back: an acknowledged write had seen it before this get"
@@ -103,20 +123,18 @@ def check_fresh(history: KeyHistory, reading: Reading, found: Found, seen: int, 
         raise ViolationError("read-your-writes", detail, history)
 
 
-def check_listed(history: KeyHistory, acked: int, times: int) -> None:
-    """Check how often a scan that ends now has listed the key.
-
-    *acked* is the set of writes that were strictly acknowledged before the scan began. If it is empty, the scan may
-    miss the key.
-    """
+def check_listed(history: KeyHistory, reading: Reading, times: int, *, strict: bool) -> None:
+    """Check how often a scan that ends now has listed the key. It may miss only what a get could miss."""
     history.note(lambda: f"listed {times} times")
     if times > 1 or (times and not history.writes):
         raise ViolationError("listed-once", f"a scan has listed the key {times} times", history)
-    if times or not acked & history.strict or history.deleted():
+    if times:
         return
-    has_expired = union(excuses.for_expiry(history, history.now))
-    if _lost(history, acked & history.strict, 0, history.now, 0) and not has_expired:
-        raise ViolationError("listed-once", "a scan has missed the key, which had a value all the time", history)
+    with waiving(excuses.for_stale_read(history, reading.started_ns, strict=strict)):
+        missed = _lost(history, reading.must, 0, history.now, 0)
+        if missed and (missed := unexcused(missed, excuses.for_missed_writes(history, reading.started_ns))):
+            detail = f"a scan has missed the key, which had {members(missed)} or a later value all the time"
+            raise ViolationError("listed-once", detail, history)
 
 
 def check_imported(history: KeyHistory, outcome: object) -> None:
@@ -202,8 +220,11 @@ def _check_one_outcome(history: KeyHistory, shown: list[Write], covers: dict[int
     for write in values:
         for other in history.writes[write.index + 1 :]:
             wins = other.overwrite and other.acked_ns and other.is_stamped_after(write)
-            has_won = wins and all(covers.get(actor, 0) >= counter for actor, counter in other.dots)
-            if has_won and not granted(excuses.for_ignored_timestamps(history) or excuses.for_crossing(history, write)):
+            if not (wins and all(covers.get(actor, 0) >= counter for actor, counter in other.dots)):
+                continue
+            history.clocks.refresh()
+            error = excuses.for_ignored_timestamps(history, other, write)
+            if not granted(error or excuses.for_crossing(history, write)):
                 detail = f"w{write.index} is shown, although the later overwrite w{other.index} has arrived"
                 raise ViolationError("one-outcome", detail, history)
 
@@ -215,13 +236,15 @@ def _check_touches_and_deletes(history: KeyHistory, rows: Rows, since_ns: int | 
         if _had_expired(history, end, history.now):
             continue
         is_outdated = write.was_extended(end, since_ns)
-        if is_outdated and not granted(excuses.for_lost_touch(history) or excuses.for_return(history, write)):
+        if is_outdated and not granted(
+            excuses.for_lost_touch(history, write, end) or excuses.for_return(history, write)
+        ):
             raise ViolationError("touch-holds", f"w{write.index} has the expiry that a touch has replaced", history)
         for deletion in history.deletions:
             if write.bit & deletion.earlier and (
                 since_ns is None or (deletion.strict and deletion.ended_ns < since_ns)
             ):
-                is_back = unexcused(write.bit, excuses.for_undone_delete(history, deletion))
+                is_back = unexcused(write.bit, excuses.for_undone_delete(history, deletion, since_ns))
                 if is_back and not granted(excuses.for_return(history, write)):
                     detail = f"w{write.index} shown after the delete that returned at {deletion.ended_ns / MS:.3f} ms"
                     raise ViolationError("delete-holds", detail, history)

@@ -50,6 +50,7 @@ class Write:
     met: int = 0  # the set of overwrites that a replica had stored before it took this write, while that was in flight
     touched: bool = False  # whether a client has begun to change its expiry
     earliest_ns: int = 0  # the earliest expiry that any touch has asked for
+    touched_ns: dict[int, int] = field(default_factory=dict)  # expiry -> when a client first began to replace it
     ends: set[int] = field(default_factory=set)  # the expiries with which it has been stored
     extended: dict[int, tuple[int, bool]] = field(default_factory=dict)  # expiry -> when a touch ended it, if strictly
     bit: int = field(init=False)  # the set that holds this write alone
@@ -95,18 +96,21 @@ class Deletion:
     """A delete without a context that has succeeded, whether or not it wrote a tombstone.
 
     Attributes:
-        ended_ns: when it returned.
+        began_ns, ended_ns: when it was called, and when it returned.
         earlier: the set of writes that were over when it began.
         spared: the excuses that some of them had by then for surviving it.
         strict: whether later strict reads must reflect it. Otherwise only the converged replicas must.
         borrowed: the writes for which it relied on the tombstone of another delete, which may not be synced.
+        tombstone: its write, if it has written one.
     """
 
+    began_ns: int
     ended_ns: int
     earlier: int
     spared: dict[Any, int]
     strict: bool
     borrowed: int = 0
+    tombstone: Write | None = None
 
 
 def over_before(writes: Iterable[Write], time_ns: int) -> int:

@@ -80,6 +80,7 @@ class Budget:
         If the other seats lack an acknowledged version, it comes back from a hint. Until then even a strict read may
         miss it.
         """
+        self._sim.lose_records(host, keys)
         for history in self._sim.histories if keys is None else keys:
             if not self._spared(host, history, seated=True):
                 history.drift()

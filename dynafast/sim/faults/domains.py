@@ -43,8 +43,7 @@ def _interrupt(sim: SimulatedCluster, rng: Random, nodes: list[Host]) -> None:
     """Cut the power of some nodes, and start each of them again after a time of its own."""
     assume(all(map(Budget(sim, together=nodes).allows_lost_tail, nodes)))
     for node in nodes:
-        if node.lose_power():
-            sim.tail_lost()
+        sim.cut_power(node)
         sim.heal_later(a_while(rng), partial(sim.restart, node))
 
 

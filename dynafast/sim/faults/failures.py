@@ -162,8 +162,7 @@ def power(sim: SimulatedCluster, rng: Random) -> str:
     """Cut a machine's power: all or some of its unsynced writes are lost."""
     host = _victim(sim, rng)
     assume(Budget(sim).allows_lost_tail(host))
-    if host.lose_power():
-        sim.tail_lost()
+    sim.cut_power(host)
     sim.heal_later(a_while(rng), lambda: sim.restart(host))
     return host.name
 
@@ -275,8 +274,7 @@ def bad_flush(sim: SimulatedCluster, rng: Random) -> str:
         if not _may_go_down(sim) or not Budget(sim).allows_lost_tail(host):
             return False
         host.flush_fails = None
-        if host.lose_power(silent=False):
-            sim.tail_lost()
+        sim.cut_power(host, silent=False)
         sim.heal_later(away, lambda: sim.restart(host))
         return True
 
@@ -329,6 +327,5 @@ def corrupt(sim: SimulatedCluster, rng: Random) -> str:
     assume(stored_as(history.key) in host.disk.object_keys())
     budget.strike(host, [history])
     assume(host.disk.damage(stored_as(history.key)))
-    sim.lose_data()
     sim.damaged.add(history.key)
     return f"{label(history.key)} on {host.name}"

@@ -234,9 +234,8 @@ def backup(sim: SimulatedCluster, rng: Random) -> str:
     has_collected = host.node.cluster.replica.round != identity.load_round(kept[1])
     assume(not told and not has_collected if same else _is_known_after(sim, host, last))
     _destroy(sim, host)
-    sim.lose_data()
     if same:
-        sim.tail_lost(everywhere=True)  # nobody can tell this from a power failure
+        sim.restore_directory(host, kept[1])
         sim.end_change(host)
     else:
         host.counts = False  # the node notices that its folder is old, and must start over
@@ -287,7 +286,7 @@ def tidy(sim: SimulatedCluster, strangers: frozenset[str] = frozenset()) -> None
 
 def start_over(sim: SimulatedCluster, host: Host, *, replaced: str | None) -> None:
     """Let a machine join as a new node with an empty disk, in the place of the member named *replaced*, if any."""
-    sim.lose_data()
+    sim.lose_records(host)
     host.counts = False
     host.wipe()
     enter(sim, host, replaced, change=host)

@@ -1,7 +1,7 @@
 """A simulated cluster: its machines, what its users have done, and the faults in progress. `run` adds the phases."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from math import lcm
 
@@ -9,11 +9,13 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.keys import position_of
 from dynafast.core.cluster.identity import ClusterFacts
 from dynafast.errors import CorruptRecordError
-from dynafast.protocol import partition_at
+from dynafast.protocol import Status, partition_at
 from dynafast.sim.checks.atomic import OPERATIONS_MAX, AtomicHistory
 from dynafast.sim.checks.clocks import ClockWatch
 from dynafast.sim.checks.history import KeyHistory, Kind, ViolationError
-from dynafast.sim.machines.disk import record_of, stored_as
+from dynafast.sim.checks.losses import Cause, Loss, Restore
+from dynafast.sim.checks.seats import Row, SeatWatch
+from dynafast.sim.machines.disk import Disk, record_of, stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Network
 from dynafast.sim.machines.world import MS, SECOND, World
@@ -34,6 +36,7 @@ class SimulatedCluster:
         hosts: the machines that belong to the cluster, or should.
         every_host: all machines of the run, those that have gone too.
         clocks: how far the time of the nodes has been off.
+        seats: where the nodes have believed the seats to be.
         histories: what the clients of each key asked and were told.
     """
 
@@ -45,6 +48,7 @@ class SimulatedCluster:
         if options.distance_ms:
             self.network.spread(options.distance_ms)
         self.clocks = ClockWatch(world)
+        self.seats = SeatWatch(world, options.partitions)
         self.hosts: list[Host] = []
         self.every_host: list[Host] = []
         rng = world.random(name or "cluster")
@@ -75,14 +79,11 @@ class SimulatedCluster:
         self._wounds: dict[int, Callable[[], object]] = {}  # the faults in progress, and how to end each
         self._wound_count = 0
         self.lasting: list[Callable[[], str | None]] = []  # faults do not end before each of these returns None
-        self.lost_data_ns = -1  # when a disk last lost something
+        self.restores: list[Restore] = []  # the old copies of data directories that have gone undetected
         self.slowed_ns = -1  # requests sent up to this time may be answered late, since a machine was slow
-        self.members_change = False  # whether a change of the members has begun in this run
         self.changing: list[Host] = []  # machines whose membership an operator is changing
         self.damaged: set[bytes] = set()  # keys of records that were damaged on some disk
         self.faulty = False  # whether faults may strike
-        self.votes_lost = False  # whether an old backup has taken back what a node had promised for atomic keys
-        self.tails_lost = False  # whether a node with seats has lost acknowledged writes
         self.format = options.format  # the one that clients may rely on
         self.is_lull = False  # whether clients and faults pause
         self.ops = 0
@@ -126,26 +127,33 @@ class SimulatedCluster:
         if host in self.hosts and not host.doomed:
             host.start()
 
-    def lose_data(self) -> None:
-        """Note that a disk has lost writes that it had acknowledged."""
-        self.lost_data_ns = self.world.now
-        for history in self.histories:
-            history.data_lost()
+    def lose_records(self, host: Host, keys: list[KeyHistory] | None = None) -> None:
+        """Note that a machine is about to lose its records of *keys* (None: of all), or that they count no more."""
+        for history in self.histories if keys is None else keys:
+            history.forget_ranks(host.name)
+            if had := host.disk.context(stored_as(history.key)):
+                history.losses.events.append(Loss(Cause.DISK, host.name, self.world.now, had, {}))
 
-    def tail_lost(self, *, everywhere: bool = False) -> None:
-        """Note that a disk has lost its last writes.
+    def cut_power(self, host: Host, *, silent: bool = True, whole_tail: bool = False) -> None:
+        """Turn a machine off as `Host.lose_power` does, and note what its disk has lost."""
+        before = host.disk.copy()
+        if host.lose_power(silent=silent, whole_tail=whole_tail):
+            self._note_rollback(host, before, Cause.UNSYNCED if self.options.group else Cause.TAIL)
 
-        Acknowledged writes are among them in durability ``interval``, or if an old backup was put back (*everywhere*).
-        The node keeps its seats, so read and write quorums need not meet any more.
-        """
-        self.lost_data_ns = self.world.now
-        self.votes_lost = self.votes_lost or everywhere
-        self.tails_lost = self.tails_lost or everywhere or not self.options.group
+    def restore_directory(self, host: Host, copy: Disk) -> None:
+        """Put an old *copy* of its disk into a machine that is down, which no node can tell from a power cut."""
+        before, host.disk = host.disk, copy
+        self.restores.append(Restore(host.label, self.world.now, self._note_rollback(host, before, Cause.RESTORE)))
+
+    def _note_rollback(self, host: Host, before: Disk, cause: Cause) -> frozenset[bytes]:
+        """Note the losses of a machine whose disk was like *before*, and return the object keys that differ."""
+        changed = frozenset(key for key, _ in before.contents().items() ^ host.disk.contents().items())
         for history in self.histories:
-            history.tail_lost()
-            history.has_lost_tail = self.tails_lost
-        if self.tails_lost:
-            self.lose_data()
+            history.forget_ranks(host.name)
+            if (key := stored_as(history.key)) in changed:
+                had = before.context(key) or history.reached.get(host.name, {})  # it may be corrupt, or just deleted
+                history.losses.events.append(Loss(cause, host.name, self.world.now, had, host.disk.context(key) or {}))
+        return changed
 
     # ---- machines
 
@@ -154,7 +162,7 @@ class SimulatedCluster:
         name = f"{self.name or 'n'}{len(self.every_host)}"
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
-        host.on_stored = self._stored
+        host.on_stored, host.on_seats = self._stored, self._see_seats
         self._locate(host, len(self.every_host))
         self.every_host.append(host)
         return host
@@ -189,6 +197,32 @@ class SimulatedCluster:
             if data := host.disk.present(object_key):
                 is_replica = bool(host.node.cluster.view.own[self.partition(history.key)])
                 history.stored(record_of(data), host.name, time, keeps_ranks=is_replica and self.format > RANKS_FORMAT)
+        if host.node.cluster.own.status is Status.LEAVING:  # it hands its hints to other nodes
+            self.seats.move(self.partition(history.key))
+        if history.losses.events and (shared := self._shared_by_seats(history.key)):
+            history.losses.shared.append((self.world.now, shared))
+
+    def _shared_by_seats(self, key: bytes) -> dict[int, int]:
+        """Return what the records of a key cover on all of its seats, or nothing while a seat has no running owner."""
+        partition, served, contexts = self.partition(key), 0, []
+        for host in self.running:
+            if host.counts and (seats := host.node.cluster.view.own[partition]):
+                served |= seats
+                contexts.append(host.disk.context(stored_as(key)) or {})
+        if served.bit_count() < self.options.replicas:
+            return {}
+        return {actor: min(context.get(actor, 0) for context in contexts) for actor in contexts[0]}
+
+    def _see_seats(self, host: Host, partitions: Iterable[int]) -> None:
+        """Show `seats` what a node now knows of some partitions, or that it is down."""
+        for partition in partitions:
+            row = None
+            if host.up:
+                cluster = host.node.cluster
+                holders = cluster.view.holders[partition]
+                owners, targets = frozenset(peer.id for peer in holders), frozenset(cluster.targets(partition))
+                row = Row(len({peer.host for peer in holders}), owners, targets)
+            self.seats.see(host.name, partition, row)
 
     def welcome(self, host: Host) -> None:
         """Note that a machine belongs to the cluster now."""
@@ -197,6 +231,7 @@ class SimulatedCluster:
 
     def forget(self, host: Host) -> None:
         """Note that a machine does not belong to the cluster any more."""
+        self.lose_records(host)
         if host in self.hosts:
             self.hosts.remove(host)
 
@@ -209,7 +244,6 @@ class SimulatedCluster:
         if len(self.changing) >= self.options.most_changes or any(host in self.changing for host in hosts):
             return False
         self.changing += hosts
-        self.members_change = True
         return True
 
     def end_change(self, host: Host) -> None:

@@ -12,7 +12,7 @@ from random import Random
 from dynafast._ext.checksum import try_unseal, unseal
 from dynafast._ext.data.record import Record
 from dynafast._ext.keys import position_of
-from dynafast.errors import StoreError
+from dynafast.errors import CorruptRecordError, StoreError
 from dynafast.storage.interface import ON_DISK, Batch, CorruptFile, Family, Place, Until, object_key
 from dynafast.storage.memory import MemoryStore
 
@@ -183,6 +183,14 @@ class Disk(MemoryStore):
         stored = self._stored[family].get(key)
         return None if stored is None else unseal(key, stored)
 
+    def context(self, key: bytes) -> dict[int, int] | None:
+        """Return what the object as last written covers, as ``{actor: counter}``, or None if it is corrupt."""
+        try:
+            data = self.present(key)
+            return {} if data is None else {actor: counter for actor, counter, _ in record_of(data).context}
+        except (CorruptRecordError, ValueError):
+            return None
+
     def object_keys(self) -> list[bytes]:
         """Return all object keys, in order."""
         return list(self._keys[Family.OBJECTS])
@@ -198,7 +206,7 @@ class Disk(MemoryStore):
         return True
 
     def contents(self) -> dict[bytes, bytes]:
-        """Return all objects, sealed, for `corrupt_file`."""
+        """Return all objects, sealed, for `corrupt_file` or for a comparison."""
         return dict(self._stored[Family.OBJECTS])
 
     def corrupt_file(self, older: dict[bytes, bytes], first: bytes = b"\0", last: bytes = b"\xff" * 9) -> None:

@@ -4,7 +4,7 @@ A machine keeps its disk, its address and its clock through crashes. A process i
 not decide anything about data or members.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
 from typing import Any
 
@@ -23,7 +23,7 @@ from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
 from dynafast.shell.sleeping import Sleep
 from dynafast.shell.stalling import CHECK_NS, stalled
-from dynafast.sim.checks.clocks import ClockWatch, offset_of
+from dynafast.sim.checks.clocks import NEVER, ClockWatch, offset_of
 from dynafast.sim.checks.derived import check_derived, check_digests
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.disk import Disk
@@ -62,6 +62,7 @@ class Host:
         self.slow_until_ns = 0  # when the last of those that were slowed ends, which may be after the fault
         self.flush_fails: Callable[[], bool] | None = None  # called after a flush; True: it failed, the process ended
         self.lives = 0  # how many processes have run here
+        self.stopped_ns = -1  # when the last of them ended
         self.ended: str | None = None  # why the node has ended itself (see `ClusterState.ended`)
         self.counts = True  # whether the data on its disk still counts as a copy
         self.doomed = False  # whether the machine must stay off
@@ -70,6 +71,7 @@ class Host:
         self.seeds: list[str] = []  # where its node looks for others while none answers at its own address
         self.on_ended: Callable[[Host], None] = lambda _host: None
         self.on_stored: Callable[[Host, bytes], None] = lambda _host, _object_key: None
+        self.on_seats: Callable[[Host, Iterable[int]], None] = lambda _host, _partitions: None  # its view has changed
         self.quiet: list[End] = []  # ends of wires cut by a power loss, of which the far ends know nothing yet
         self._rng = world.random(f"host/{name}")
         self._reads = world.random(f"reads/{name}")
@@ -178,6 +180,7 @@ class Host:
             self.disk.drop_trees()  # a slow build needs something to build
         self.process = Process(self, who, entry)
         self.disk.watch = partial(self.on_stored, self)
+        self.on_seats(self, range(self.options.partitions))
         node = self.process.node
         check_derived(self.name, self.disk, node.cluster.replica)
         # Runs are short and small. Hurry checkpoints and the scrub, so that writes and crashes fall into them.
@@ -196,11 +199,14 @@ class Host:
         self.kill()
         self.start()
 
-    def lose_power(self, *, silent: bool = True) -> int:
-        """Turn the machine off, and return how many unsynced writes are lost. Unless *silent*, peers are told."""
+    def lose_power(self, *, silent: bool = True, whole_tail: bool = False) -> int:
+        """Turn the machine off, and return how many unsynced writes are lost: some, or with *whole_tail* all.
+
+        Unless *silent*, peers are told.
+        """
         if not self._end(silent=silent):
             return 0
-        lost = self.disk.lose_power(self._rng)
+        lost = self.disk.lose_power(None if whole_tail else self._rng)
         self.world.trace(f"{'power' if silent else 'flush failed'} {self.name} {lost}")
         return lost
 
@@ -228,6 +234,24 @@ class Host:
         self.ended = None
 
 
+class _WatchedNode(Node):
+    """A node that tells its process of the changes that the checks must know the time of."""
+
+    process: "Process | None" = None  # None while it starts
+
+    def partitions_changed(self, partitions: set[int]) -> None:
+        """See `Node`."""
+        if self.process is not None and self.process.alive:
+            self.process.host.on_seats(self.process.host, partitions)
+        super().partitions_changed(partitions)
+
+    def ended_itself(self) -> None:
+        """See `Node`."""
+        if self.process is not None and self.cluster.ended == "removed":
+            self.process.told_ns = min(self.process.told_ns, self.process.world.now)
+        super().ended_itself()
+
+
 class Process:
     """One life of a node, with its connections, ticks, flushes and reads."""
 
@@ -242,8 +266,7 @@ class Process:
             self.disk.is_slow = True
         self.reading = 0
         self.fetched: set[bytes] = set()  # keys that a thread has read, and whose result the core does not have yet
-        self.started_when_told = host.ended == "removed"  # whether an earlier process had heard of the node's removal
-        self.accepted_when_told: set[End] = set()  # the connections that came after any process had heard of it
+        self.told_ns = -1 if host.ended == "removed" else NEVER  # when it heard of its removal; -1: before this life
         self.alive = True
         self.paused = False
         self.flushing = False
@@ -260,7 +283,7 @@ class Process:
         self._worked_ns = 0
         self._load = self._work_rng.choice([0.0, 0.5, 0.65])  # of the event loop; with more, a pause would look busy
         self._computed_ns = 0  # in `compute`
-        self.node = Node(
+        self.node = _WatchedNode(
             identity=who,
             own=own,
             store=self.disk,
@@ -279,6 +302,7 @@ class Process:
             seeds=host.seeds,
             feed=host.options.feed,
         )
+        self.node.process = self
         self.id = own.id
         self._duties = Duties(
             self.node,
@@ -333,8 +357,6 @@ class Process:
         """See `Owner`."""
         connection = self.node.accept_redis() if end.far.owner.place == REDIS_CLIENTS else self.node.accept()
         assert connection is not None  # the node is never crowded
-        if self.started_when_told or self.node.ended == "removed":
-            self.accepted_when_told.add(end)
         self._adopt(end, connection)
 
     def _adopt(self, end: End, connection: Connection) -> None:
@@ -570,7 +592,9 @@ class Process:
     def end(self, *, silent: bool) -> list[End]:
         """End this life and its wires; return the ends of wires whose far ends were not told (*silent*)."""
         self.alive = False
+        self.host.stopped_ns = self.world.now
         self.host.clocks.ended(self)
+        self.host.on_seats(self.host, range(self.host.options.partitions))
         self._backlog.clear()
         ends = list(self._ends.values())
         for end in ends:

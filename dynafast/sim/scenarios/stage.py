@@ -178,6 +178,7 @@ class Stage:
         history = self.history(key)
         reading = history.begin_read()
         answer = self._served(host, Op.GET, key, options or None)
+        invariants.check_options(self.sim, history, Op.GET, options, answer[4], since_ns=reading.started_ns)
         strict = excuses.is_strict(self.sim, Op.GET, answer[4])
         return judge.check_read(history, reading, answer[2], answer[3], strict=strict, client="story")
 
@@ -195,6 +196,7 @@ class Stage:
         strict = excuses.is_strict(self.sim, Op.PUT, receipt)
         judge.acknowledge(history, write, (dot[0], dot[1]), dot[2], strict=strict)
         self._sent.setdefault(key, [key, value, basis.context, id, {**options, "repeat": True, "time": dot[2]}])
+        invariants.check_options(self.sim, history, Op.PUT, options, receipt, since_ns=write.started_ns)
         invariants.check_receipt(self.sim, history, write, receipt)
         if versions is not None:  # asked for by the option ``return``: what the coordinator has now
             reading = history.begin_read()

@@ -69,7 +69,7 @@ class _ToldCall(Call):
         reading = self.history.begin_read()
         result = yield from super()._reading(kind, key, options)
         client, rows = self.client, [list(version) for version in result.versions]
-        strict = self._read_strictly = self._is_strict(Op.GET, options, result.receipt)
+        strict = self._read_strictly = self._is_strict(Op.GET, options, result.receipt, reading.started_ns)
         self.shown = judge.check_read(self.history, reading, rows, result.context, strict=strict, client=client.name)
         client.stale[self.history.key] = self.shown
         return result
@@ -83,12 +83,12 @@ class _ToldCall(Call):
         options: dict[str, object],
         id: bytes | None,
     ) -> Generator[Step, Any, PutResult]:
-        self._has_written = True
+        self._has_written, began_ns = True, self.client.now
         ttl_ns = int(options.get("ttl", 0)) * MS  # type: ignore[call-overload]
         if options.get("touch"):
             self.client.beginning = partial(self.history.begin_touch, basis=self.shown, ttl_ns=ttl_ns)
             result = yield from super()._writing(kind, key, value, context, options, id)
-            strict = self._is_strict(Op.PUT, options, result.receipt)
+            strict = self._is_strict(Op.PUT, options, result.receipt, began_ns)
             self.history.acknowledge_touch(self.shown, strict=strict)
             return result
         begin = partial(self.history.begin_write, value=value, basis=self.shown, ttl_ns=ttl_ns)
@@ -98,17 +98,17 @@ class _ToldCall(Call):
         except DynafastError as error:
             self.client.end_write(self.history, error)
             raise
-        strict = self._is_strict(Op.PUT, options, result.receipt)
+        strict = self._is_strict(Op.PUT, options, result.receipt, began_ns)
         self.client.acknowledge(self.history, result, options, strict=strict)
         return result
 
-    def _is_strict(self, op: Op, options: dict[str, object], receipt: Receipt) -> bool:
+    def _is_strict(self, op: Op, options: dict[str, object], receipt: Receipt, began_ns: int) -> bool:
         """Check that a response has met the options of its request, and return whether it is strict."""
         if receipt.degraded and excuses.granted(excuses.for_degrading(options)):
             lowered = {"r": receipt.needed, "w": receipt.needed, "sloppy": options.get("sloppy", True)}
-            invariants.check_options(self.client._sim, self.history, op, lowered, _listed(receipt))
+            invariants.check_options(self.client._sim, self.history, op, lowered, _listed(receipt), since_ns=began_ns)
             return False
-        invariants.check_options(self.client._sim, self.history, op, options, _listed(receipt))
+        invariants.check_options(self.client._sim, self.history, op, options, _listed(receipt), since_ns=began_ns)
         return excuses.is_strict(self.client._sim, op, _listed(receipt))
 
 
@@ -277,7 +277,7 @@ class Client(Program):
 
     def _list(self) -> Script[None]:
         """List all keys, and check how often each one comes."""
-        before = [history.strict for history in self._keys]
+        readings = [history.begin_read() for history in self._keys]
         if self._wishes.random() < 0.5:
             pages: list[Any] | None = yield from self._scan(Call.keys, None)
         else:
@@ -286,9 +286,10 @@ class Client(Program):
             return
         found = [key for keys, _, _ in pages for key in keys]
         strict = all(excuses.is_strict(self._sim, Op.GET, [replicas, 0, 0, 0, 0, 0]) for _, _, replicas in pages)
-        for history, acked in zip(self._keys, before, strict=True):
-            listed = strict and not item_start(history.key)  # a scan of keys leaves items out
-            judge.check_listed(history, acked if listed else 0, found.count(history.key))
+        for history, reading in zip(self._keys, readings, strict=True):
+            times = found.count(history.key)
+            if times or not item_start(history.key):  # a scan of keys leaves items out
+                judge.check_listed(history, reading, times, strict=strict)
 
     def _segment_keys(
         self, call: Call, prefix: bytes, segments: list[Segment], **options: Any

@@ -7,7 +7,6 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
-from dynafast._ext.clock import from_ms
 from dynafast._ext.data.feed import LOG_PREFIX
 from dynafast.client.feed import Change, ChangePage
 from dynafast.client.feed.consumer import Consumer
@@ -107,7 +106,7 @@ class Follower:
             self._versions[key] = max(least, change.version) + deleted
         else:
             older = last is not None and self._is_older(change, last)
-        if older and not excuses.granted(excuses.for_lost_state(self.sim)):
+        if older and not excuses.granted(excuses.for_restored_key(self.sim, key)):
             raise ViolationError("feed-in-order", f"{self.name} was given {change[:-1]} after {last and last[:-1]}")
 
     def _is_older(self, change: Change, last: Change) -> bool:
@@ -128,22 +127,24 @@ class Follower:
         return opened(change.context, change.stored_key, self.sim.facts.cluster) if change.context else {}
 
     def _lasting(self, change: Change) -> set[Version]:
-        return {one for one in change.versions if not excuses.for_differing_copy([one.end], one.time)}
+        """Return the values of a state that cannot have expired by now. The feed does not deliver an expiry."""
+        horizon = excuses.expiry_horizon(self.sim)
+        return {one for one in change.versions if not excuses.granted(excuses.for_differing_copy([one.end], horizon))}
 
     def check_copy(self) -> None:
-        """Check that the copy equals the store, but for values that expire soon."""
+        """Check that the copy equals the store, but for values that may have expired."""
         sim = self.sim
-        if excuses.granted(excuses.for_lost_state(sim)):
-            return
         stored = {key[8:] for host in sim.hosts for key in host.disk.object_keys()}
-        now = sim.time + from_ms(sim.clocks.highest() // MS)
+        horizon = excuses.expiry_horizon(sim)
         for key in sorted({key for key in stored if key.startswith(listed_prefixes(self.prefix))} | self.copy.keys()):
             (want, marks), change = state_of(sim, key, 0), self.copy.get(key)
             have = [] if change is None else [(version.value, version.end) for version in change.versions]
             if marks and change and (change.version, change.collection) != (marks[0], marks[2]):
                 have.append((b"another version", want[0][1]))
             expiries = [one[1] for one in want + have if want.count(one) != have.count(one)]
-            if expiries and not excuses.granted(excuses.for_differing_copy(expiries, now)):
+            if not expiries:
+                continue
+            if not excuses.granted(excuses.for_differing_copy(expiries, horizon) or excuses.for_restored_key(sim, key)):
                 raise ViolationError("feed-complete", f"the store has {want} under {key!r}, and {self.name} has {have}")
 
     def told_of_gap(self, error: FeedGapError) -> None:

@@ -1,6 +1,6 @@
 """A program in virtual time: a process that runs calls of the shipped client library, several at once if it likes."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -91,8 +91,7 @@ class _WatchedCore(Core):
         ticket = super().send(address, request, deadline, owner)
         if request.op in (Op.GET, Op.PUT):  # nodes are told the deadlines of these requests alone
             self.program.watch(ticket)
-        if request.op == Op.PUT:
-            self.program.note_quorum(request, ticket.link)
+        self.program.note_request(request, ticket)
         return ticket
 
 
@@ -106,7 +105,7 @@ class Program(Owner):
         self._sim, self._world = sim, sim.world
         self._waiting: dict[Task, Wait | list[Task]] = {}
         self._ends: dict[Link, End] = {}
-        self._single_copy_links: set[Link] = set()  # those that have been given a write with W=1
+        self._sent: list[tuple[Ticket, excuses.Sent]] = []  # the requests that may be in flight
         zones = [None] if sim.network.distance_ns is None else [None, *REGIONS]  # not always the client's own
         self.core = _WatchedCore(
             [host.address for host in sim.hosts],
@@ -213,16 +212,18 @@ class Program(Owner):
             self.core.connected(link)
         self._perform_effects()
 
-    def note_quorum(self, write: Request, link: Link) -> None:
-        """Note whether one node can acknowledge a write that is about to go through *link*."""
-        if (write.options or {}).get("w", self._sim.options.w) == 1:
-            self._single_copy_links.add(link)
+    def note_request(self, request: Request, ticket: Ticket) -> None:
+        """Note a request that is about to be sent."""
+        overdue = self.core.clock() - PATIENCE_MS / 1000
+        self._sent = [(one, sent) for one, sent in self._sent if not one.settled and one.deadline > overdue]
+        self._sent.append((ticket, (request, self._world.now)))
+
+    def _in_flight(self, end: End) -> Iterator[excuses.Sent]:
+        return (sent for ticket, sent in self._sent if ticket.link is end.tag and not ticket.settled)
 
     def _risks_only_copy(self, end: End) -> bool:
         """Whether a removed node alone may acknowledge a write on this connection, which no guarantee covers."""
-        if end.tag not in self._single_copy_links:
-            return False
-        return excuses.granted(excuses.for_withholding_write(self._sim, end.far.owner))
+        return excuses.granted(excuses.for_withholding_write(self._sim, end.far.owner, self._in_flight(end)))
 
     def watch(self, ticket: Ticket) -> None:
         """Check later that a request has had its response in time."""
@@ -240,7 +241,8 @@ class Program(Owner):
 
     def received(self, end: End, data: bytes) -> None:
         """See `Owner`."""
-        if excuses.granted(excuses.for_hiding_response(self._sim, end)) or self._risks_only_copy(end):
+        excuse = excuses.for_hiding_response(self._sim, end, self._in_flight(end))
+        if excuses.granted(excuse) or self._risks_only_copy(end):
             self._sim.network.reset(end)
         elif isinstance(end.tag, Link):
             self.core.received(end.tag, data)

@@ -76,10 +76,15 @@ def check_equal(
     Without *tables*, the keys of gateways are left out: a restore rebuilds those under new names.
     """
     keys = {key[8:] for host in (*source.hosts, *target.hosts) for key in host.disk.object_keys()}
+    horizon = excuses.expiry_horizon(source, target)
     for key in sorted(key for key in keys if tables or not _is_of_gateways(source, key)):
         (want, marks), (have, copied) = state_of(source, key, now), state_of(target, key, now)
         is_lower = any(ours < theirs for theirs, ours in zip(marks, copied, strict=False))
-        if want != have or marks[2:] != copied[2:] or is_lower:
+        if want == have and marks[2:] == copied[2:] and not is_lower:
+            continue
+        expiries = [one[1] for one in want + have if want.count(one) != have.count(one)]
+        excuse = excuses.for_differing_copy(expiries or [one[1] for one in want], horizon)
+        if not excuses.granted(excuse or excuses.for_restored_key(source, key)):
             message = f"the source has {want} {marks} under {key!r}, and the copy has {have} {copied}"
             raise ViolationError(invariant, message)
 
@@ -89,10 +94,9 @@ def _is_of_gateways(source: Simulation, key: bytes) -> bool:
 
 
 def check_lasting(source: Simulation, target: Simulation, invariant: str, *, tables: bool = True) -> None:
-    """Do as `check_equal` for the values that do not expire soon, unless an old snapshot has taken back synced data."""
-    if not excuses.granted(excuses.for_lost_state(source)):
-        check_equal(source, target, excuses.expiry_horizon(max(source.time, target.time)), invariant, tables=tables)
-        source.outcomes[f"{target.name} compared"] = 1
+    """Do as `check_equal` for the values that have not expired, and count that among the outcomes."""
+    check_equal(source, target, min(source.time, target.time), invariant, tables=tables)
+    source.outcomes[f"{target.name} compared"] = 1
 
 
 def promote(standby: Simulation) -> None:
