@@ -72,6 +72,7 @@ cdef struct Slot:
     uint64_t limit  # of a RANGE
     uint64_t last_sum  # of a counter, when the request began
     double due
+    bint counts  # whether it was due after the warm-up
     int64_t begun
     int64_t sent  # when the last attempt was sent; if WAITING, when the next one is due
     uint32_t tried  # a bit for each replica that was asked since the last pause
@@ -138,6 +139,7 @@ cdef class Driver(Links):
     cdef int timer
     cdef int64_t timeout_ns, look_ns, timer_ns
     cdef double due_ns, end_ns
+    cdef double begin_ns  # the end of the warm-up
     cdef bint was_full  # whether `start` last ended for lack of a slot or a connection
     cdef int64_t full_until_ns
     cdef Cells lag  # how late requests were sent, apart from the wait for a slot
@@ -249,6 +251,10 @@ cdef class Driver(Links):
             self.paces[index] = Pace(until=<int64_t>until_ns, interval=1e9 / rate)
         self.pace_count, self.pace, self.due_ns = len(paces), 0, start_ns
 
+    def count_from(self, int64_t begin_ns):
+        """Count no request that is due before *begin_ns*, whenever it ends. Only a wrong value always counts."""
+        self.begin_ns = begin_ns
+
     def limit(self, int64_t requests):
         """Send only so many more requests; -1: there is no limit."""
         self.remaining = requests
@@ -281,14 +287,6 @@ cdef class Driver(Links):
     def take_lag(self):
         """Return how late this process has sent requests through its own fault, as `take_cells` does."""
         return take_cells(&self.lag)
-
-    def reset(self):
-        """Set the counts to 0 after a warm-up. Only a wrong value is never forgotten."""
-        self.take()
-        self.take_lag()
-        self.errors = {}
-        memset(self.versions, 0, sizeof(self.versions))
-        self.done = self.failed = self.unsent = self.retries = self.queued = self.lost_connections = 0
 
     @property
     def version_counts(self):
@@ -403,9 +401,9 @@ cdef class Driver(Links):
                 if self.due_ns > now:
                     break
                 due = self.next_due()
-                if due < self.full_until_ns:
-                    self.queued += 1
-                count(&self.lag, now - max(<int64_t>due, self.full_until_ns))
+                if due >= self.begin_ns:
+                    self.queued += due < self.full_until_ns
+                    count(&self.lag, now - max(<int64_t>due, self.full_until_ns))
             if self.remaining > 0:
                 self.remaining -= 1
             self.begin_request(due, now)
@@ -439,6 +437,7 @@ cdef class Driver(Links):
         cdef Slot *slot = &self.slots[index]
         self.free_slot = slot.next
         slot.kind, slot.due, slot.begun, slot.tried = self.pick_kind(), due, now, 0
+        slot.counts = due >= self.begin_ns
         slot.key = self.keys.insert() if slot.kind == INSERT else self.keys.pick()
         if self.keys.counters:
             slot.last_sum = self.checks.last_sum(slot.key)
@@ -585,7 +584,7 @@ cdef class Driver(Links):
         slot = &self.slots[answer.id]
         if slot.conn != index:
             return False
-        if answer.kind == FOUND:
+        if answer.kind == FOUND and slot.counts:
             self.versions[min(answer.versions, <uint32_t>VERSIONS_MAX)] += 1
         if answer.kind == FAILED:
             self.refused(<int>answer.id, answer, now)
@@ -599,14 +598,15 @@ cdef class Driver(Links):
             self.keys.select(slot.key)
             self.write(<int>answer.id, answer, now)
         else:
-            self.done += 1
+            self.done += slot.counts
             self.settle(<int>answer.id, now, slot.kind)
         return True
 
     cdef void settle(self, int index, int64_t now, int kind) noexcept:
         """Count how long a request took under *kind*, and free its slot."""
         cdef Slot *slot = &self.slots[index]
-        count(&self.cells[kind], now - <int64_t>slot.due)
+        if slot.counts:
+            count(&self.cells[kind], now - <int64_t>slot.due)
         if slot.kind == INSERT:
             self.keys.inserted(slot.key)
         if not self.by_key and self.conns[slot.conn].open:
@@ -630,27 +630,31 @@ cdef class Driver(Links):
         if not self.routed:
             self.fail(index, now, why)
             return
-        self.retries += 1
+        self.retries += self.slots[index].counts
         self.last_errors[index] = why
         self.slots[index].conn = WAITING
         self.slots[index].sent = self.look_ns = now
 
     cdef void fail(self, int index, int64_t now, str why) noexcept:
-        self.failed += 1
+        if self.slots[index].counts:
+            self.failed += 1
+            if why in self.errors or len(self.errors) < REASONS:
+                self.errors[why] = self.errors.get(why, 0) + 1
         self.settle(index, now, FAILURE)
-        if why in self.errors or len(self.errors) < REASONS:
-            self.errors[why] = self.errors.get(why, 0) + 1
 
     cdef int give_up(self, int64_t now) except -1:
         """Count requests in flight as failed, and due ones that were never sent as unsent, with their waiting time."""
         cdef int i
+        cdef double due
         for i in range(self.slot_count):
             if self.slots[i].conn >= 0:
                 self.lose(self.slots[i].conn, now, b"no response at the end")
             if self.slots[i].conn == WAITING:
                 self.fail(i, now, self.last_errors[i])
         while self.due_ns != NEVER:
-            count(&self.cells[FAILURE], now - <int64_t>self.next_due())
-            self.unsent += 1
+            due = self.next_due()
+            if due >= self.begin_ns:
+                count(&self.cells[FAILURE], now - <int64_t>due)
+                self.unsent += 1
             PyErr_CheckSignals()
         return 0

@@ -21,12 +21,14 @@ cdef enum:
     ZIPFIAN = 1
     LATEST = 2
     SEQUENCE = 3
+    YCSB = 4
 
 cdef uint64_t RECORDS_MAX = 100_000_000_000  # leaves numbers for inserts
+cdef uint64_t YCSB_RANKS = 10_000_000_000  # its ScrambledZipfianGenerator has so many, whatever the number of records
 
 __all__ = ["DISTRIBUTIONS", "Keys"]
 
-DISTRIBUTIONS = {"uniform": UNIFORM, "zipfian": ZIPFIAN, "latest": LATEST, "sequence": SEQUENCE}
+DISTRIBUTIONS = {"uniform": UNIFORM, "ycsb": YCSB, "zipfian": ZIPFIAN, "latest": LATEST, "sequence": SEQUENCE}
 
 cdef enum:
     WINDOW = 65536  # most inserts from the oldest unanswered one to the newest; a power of two
@@ -66,8 +68,9 @@ cdef class Keys:
     """The keys of one process.
 
     Args:
-        distribution: "uniform", "zipfian" (the popular records are spread over all), "latest" (Zipfian by age, the
-            newest record is the most popular) or "sequence" (each record of this process's share once).
+        distribution: "uniform", "zipfian" (each record has one rank), "ycsb" (ten billion ranks are hashed onto the
+            records, so the long tail is spread evenly), "latest" (Zipfian by age, the newest record is the most
+            popular) or "sequence" (each record of this process's share once).
         records: number of records that exist from the start.
         size_min, size_max: of values, in bytes; each key has its own size between them.
         theta: skew of the Zipf distribution: 0 is uniform, YCSB uses 0.99.
@@ -143,6 +146,8 @@ cdef class Keys:
         cdef uint64_t rank
         if self.distribution == UNIFORM:
             return self.random() % self.records
+        if self.distribution == YCSB:
+            return mix(self.rank(YCSB_RANKS) + 1) % self.records
         if self.distribution == ZIPFIAN:
             return self.rank(self.records) * SCRAMBLE % self.records
         if self.distribution == LATEST:

@@ -44,7 +44,7 @@ def parser() -> argparse.ArgumentParser:
     what.add_argument("--workload", choices=sorted(YCSB), help="a workload of YCSB: kinds of requests, keys and sizes")
     what.add_argument("--reads", type=float, metavar="PERCENT", help="share of gets, the others are puts; default 50")
     what.add_argument("--keys", choices=DISTRIBUTIONS)
-    what.add_argument("--theta", type=float, help="skew of zipfian and latest keys; default 0.99")
+    what.add_argument("--theta", type=float, help="skew of ycsb, zipfian and latest keys; default 0.99")
     what.add_argument("--size", metavar="BYTES|MIN-MAX", help="size of values; default 100")
     what.add_argument("--records", type=int, help="number of records; default 100,000")
     what.add_argument("--no-fill", action="store_true", help="with --at: use the records of an earlier run")

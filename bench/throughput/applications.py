@@ -98,7 +98,7 @@ class Shop:
 class Threads:
     """YCSB's workload E, threaded conversations. A thread is a key, and its posts are items.
 
-    A range begins at a post with a Zipfian distribution, and has 1 to `RANGE_MAX` of them. Unlike in YCSB, it ends with
+    A range begins at a post with YCSB's distribution, and has 1 to `RANGE_MAX` of them. Unlike in YCSB, it ends with
     its thread.
     """
 
@@ -108,7 +108,7 @@ class Threads:
         self._client = client
         self._records, self._user, self._users = records, user, users
         self._random = Random(user)
-        self._starts = Keys("zipfian", records, seed=user)
+        self._starts = Keys("ycsb", records, seed=user)
         self._next = records + user
         self.actions: dict[Action, int] = {self.read_range: 95, self.insert: 5}
 

@@ -84,7 +84,7 @@ def bench(
 
     Without --at, it starts a temporary cluster. It writes only keys under a fresh prefix, and deletes them afterwards.
     Failed and unsent requests count as too slow. The exit status is 7 if an SLA was missed or a value was wrong, and
-    without an SLA if any request failed.
+    without an SLA if any request failed. Ctrl-C ends the load, and prints what it has measured so far.
     """
     check_platform()
     settings = _settings(**options)
@@ -104,7 +104,9 @@ def bench(
         _print(outcome)
     if html is not None:
         _write_page(html, outcome, description)
-    if not outcome.main.met:
+    if outcome.is_interrupted:
+        raise KeyboardInterrupt
+    if not outcome.met:
         click.get_current_context().exit(Exit.SLA_MISSED)
     if benchmark.cleanup_error:
         click.get_current_context().exit(Exit.UNKNOWN)

@@ -62,7 +62,7 @@ class Benchmark:
     """One benchmark of the cluster of *client*, with that client's timeout and credentials.
 
     Attributes:
-        is_interrupted: a signal handler may set it. `run` then deletes the records, and raises KeyboardInterrupt.
+        is_interrupted: a signal handler may set it. `run` then ends the load, and deletes the records.
         cleanup_error: why some records were left to expire; None if all were deleted.
     """
 
@@ -84,8 +84,9 @@ class Benchmark:
         Raises:
             ConfigError: the cluster cannot serve the settings. Nothing was written.
             LoadError: the records do not fit on the disks, or could not be written.
+            KeyboardInterrupt: it was interrupted before it had measured anything.
         """
-        settings = self._settings
+        settings, is_cut_short = self._settings, False
         self._check_cluster()
         self._display.say(f"Keys begin with {self._workload.prefix} and have a TTL of {duration_text(self._ttl_s)}.")
         try:
@@ -93,11 +94,15 @@ class Benchmark:
             if settings.find_rate:
                 search.find_rate(self._meets, settings.rate_min, settings.rate or RATE_MAX)
             else:
-                self._trials.append(self._measure(settings.rate))
+                self._measure(settings.rate)
+        except KeyboardInterrupt:
+            if not self._trials:
+                raise
+            is_cut_short = True
         finally:
             if clean_up and self._extent:
                 self._clean_up()
-        return Outcome(settings, self._workload.prefix, self._trials)
+        return Outcome(settings, self._workload.prefix, self._trials, is_cut_short)
 
     # ---- the steps
 
@@ -130,11 +135,11 @@ class Benchmark:
 
     def _meets(self, rate: int) -> bool:
         trial = self._measure(rate)
-        self._trials.append(trial)
         self._display.say(trial.step)
         return trial.met
 
     def _measure(self, rate: int | None) -> Trial:
+        """Run one load, and add it to the trials unless it was interrupted in its warm-up."""
         settings, router = self._settings, Router(self._client)
         plan = replace(
             self._plan(router, self._workload, settings.concurrency_at(rate), settings.seconds),
@@ -147,10 +152,16 @@ class Benchmark:
             logs = SlowLogs(self._client, since=generator.begins_at)
             with repeating(logs.refresh):
                 timeline = list(self._follow(generator, router, logs))
-        self._extent = max(self._extent, generator.result.extent)
-        self._raise_if_interrupted()
-        logs.refresh()
-        return Trial(settings, generator.result, timeline, generator.unconnected, logs.longest(), logs.missing)
+        result, is_cut_short = generator.result, self.is_interrupted
+        self._extent = max(self._extent, result.extent)
+        if not is_cut_short:  # a frozen node would hold up the end
+            logs.refresh()
+        trial = Trial(settings, result, timeline, generator.unconnected, logs.longest(), logs.missing, is_cut_short)
+        if result.seconds or not is_cut_short:
+            self._trials.append(trial)
+        if is_cut_short:
+            raise KeyboardInterrupt
+        return trial
 
     def _follow(self, generator: Generator, router: Router, logs: SlowLogs) -> Iterator[Point]:
         """Yield the timeline of a load. A search ends the load as soon as it can no longer meet an SLA."""
@@ -181,6 +192,8 @@ class Benchmark:
                 self.cleanup_error = result.errors_text or "the cluster is too slow"
         except DynafastError as error:
             self.cleanup_error = str(error)
+        except KeyboardInterrupt:  # a second Ctrl-C must not lose the results
+            self.cleanup_error = "the cleanup was interrupted"
         if self.cleanup_error is None:
             self._display.say("Deleted the benchmark's keys.")
         else:

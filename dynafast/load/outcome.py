@@ -38,6 +38,7 @@ class Trial:
     unconnected: int = 0
     waits: list[LongWait] = field(default_factory=list)
     unread_logs: dict[str, str] = field(default_factory=dict)
+    is_interrupted: bool = False
 
     @cached_property
     def latency(self) -> Histogram:
@@ -46,9 +47,15 @@ class Trial:
 
     @cached_property
     def verdicts(self) -> list[Verdict]:
-        """The verdict on each SLA. Without an SLA, all requests must succeed. A wrong value is never allowed."""
+        """The verdict on each SLA. Without an SLA, all requests must succeed. A wrong value is never allowed.
+
+        An interrupted load meets no target, since its rest might have missed it.
+        """
         done, failures = self.result.done, self.result.failed + self.result.unsent
-        if self.settings.slas:
+        if self.is_interrupted:
+            share = f"{self.result.seconds:.1f} of {self.settings.seconds:g} s"
+            verdicts = [Verdict(False, f"No verdict: the load was interrupted after {share}.")]
+        elif self.settings.slas:
             verdicts = [sla.judge(self.latency, failures) for sla in self.settings.slas]
         elif done and not failures:
             verdicts = [Verdict(True, "All requests succeeded.")]
@@ -121,7 +128,7 @@ class Trial:
             yield f"The load generator was a bottleneck: {self.bottleneck}."
         if self.settings.slas and not result.offered:
             yield "Without --rate, the load slows down with the cluster, so the percentiles understate stalls."
-        if not self.met:
+        if not self.met and (self.waits or not self.is_interrupted):
             yield from self._causes()
 
     def _causes(self) -> Iterator[str]:
@@ -152,6 +159,12 @@ class Outcome:
     settings: Settings
     prefix: str
     trials: list[Trial]
+    is_interrupted: bool = False
+
+    @property
+    def met(self) -> bool:
+        """Whether the benchmark has run to its end, and has met its targets."""
+        return self.main.met and not self.is_interrupted
 
     @property
     def main(self) -> Trial:
@@ -164,7 +177,10 @@ class Outcome:
         """Yield the verdicts on the main load, and the result of a search."""
         yield from self.main.verdicts
         rate = self.main.result.offered
-        if self.settings.find_rate and self.main.met:
+        if self.settings.find_rate and self.is_interrupted:
+            so_far = f"The highest rate that had met the SLA was {rate:,.0f}/s" if self.main.met else "It has no result"
+            yield Verdict(False, f"The search was interrupted. {so_far}.")
+        elif self.settings.find_rate and self.main.met:
             capped = (
                 " That is the limit of --rate, so the cluster may serve more." if rate == self.settings.rate else ""
             )
@@ -182,11 +198,13 @@ class Outcome:
     def json(self) -> dict[str, Any]:
         """Return the metrics of the main load, with the settings, and the steps of a search."""
         found = self.main.json() | {
+            "met": self.met,
+            "interrupted": self.is_interrupted,
             "workload": asdict(self.settings.workload) | {"prefix": self.prefix},
             "quorums": dict(self.settings.quorums),
             "notes": list(self.notes()),
         }
         if self.settings.find_rate:
-            found["found_rate"] = self.main.result.offered if self.main.met else None
+            found["found_rate"] = self.main.result.offered if self.met else None
             found["trials"] = [trial.json() for trial in self.trials]
         return found

@@ -44,7 +44,7 @@ class Result:
         done, failed: the numbers of requests that succeeded, and that failed.
         unsent: requests that were due, but still waited for a free slot at the end.
         queued: requests that were sent after such a wait.
-        wrong: responses with a wrong value, including those of the warm-up. They count as failed too.
+        wrong: responses with a wrong value, including those of the warm-up. The others count as failed too.
         retries: attempts of routed requests that failed in a way that another node might not.
         lost_connections: connections that were closed before the end.
         errors: why requests failed -> how many.

@@ -83,6 +83,7 @@ class Worker:
         self._parent.send(driver.connected)
         start_ns = self._parent.recv()
         begin_ns = start_ns + _ns(plan.warmup)
+        driver.count_from(begin_ns)
         if plan.paces:
             lengths, rates = zip(*plan.paces, strict=True)
             ends = (begin_ns + _ns(end_s) for end_s in accumulate(lengths))
@@ -90,11 +91,10 @@ class Worker:
             driver.schedule(paces, start_ns + _ns(self._number / rates[0]))
         time.sleep(max(0, start_ns - clock_ns()) / 1e9)
         self._run_until(begin_ns)
-        driver.reset()
         self._measure(begin_ns)
 
     def _measure(self, begin_ns: int) -> None:
-        driver, cpu_before_s = self._driver, time.process_time()
+        driver, cpu_before_s, lost_before = self._driver, time.process_time(), self._driver.lost_connections
         end_ns, tick_ns = begin_ns + _ns(self._plan.seconds), _ns(self._plan.tick)
         for at_ns in range(begin_ns + tick_ns, end_ns, tick_ns):
             self._run_until(at_ns)
@@ -105,6 +105,7 @@ class Worker:
         ran_s, in_time, cpu_s = max(0, clock_ns() - begin_ns) / 1e9, driver.done, time.process_time() - cpu_before_s
         driver.drain(clock_ns() + _ns(self._plan.timeout + 1))
         counters = {name: getattr(driver, name) for name in COUNTERS}
+        counters["lost_connections"] -= lost_before
         lag, extent = driver.take_lag(), self._keys.extent
         totals = Totals(counters, driver.errors, driver.version_counts, in_time, cpu_s, lag, extent)
         self._parent.send(Report(ran_s, driver.take(), totals))

@@ -5,7 +5,7 @@ from typing import Any, Self
 
 from dynafast.errors import ConfigError
 
-DISTRIBUTIONS = ("uniform", "zipfian", "latest")
+DISTRIBUTIONS = ("uniform", "ycsb", "zipfian", "latest")
 KINDS = ("reads", "updates", "inserts", "changes", "ranges", "deletes")
 DIGITS = 12  # of the number in a key
 
@@ -21,8 +21,9 @@ class Workload:
         changes: percent that read a record and then write it with the context that was read.
         ranges: percent that read a range of items.
         deletes: percent that delete a record.
-        keys: "uniform", "zipfian" (some keys are much more frequent) or "latest" (the newest ones are).
-        theta: the skew of "zipfian" and "latest".
+        keys: "uniform", "zipfian" (some keys are much more frequent), "ycsb" (YCSB's own Zipfian distribution, which
+            is less skewed) or "latest" (the newest keys are the most frequent).
+        theta: the skew of all but "uniform".
         records: the number of records before the load starts.
         size_min, size_max: the size of values in bytes.
         prefix: what all keys begin with.
@@ -93,7 +94,7 @@ class Workload:
 
 
 # The core workloads of the Yahoo! Cloud Serving Benchmark (2010), with records of 1 kB. Any store can run these.
-_YCSB = Workload(keys="zipfian", size_min=1000, size_max=1000)
+_YCSB = Workload(keys="ycsb", size_min=1000, size_max=1000)
 YCSB = {
     "a": _YCSB,
     "b": replace(_YCSB, reads=95, updates=5),

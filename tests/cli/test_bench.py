@@ -1,6 +1,7 @@
 """``dynafast bench`` on real nodes with TLS, beside a key that it must leave alone."""
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -92,10 +93,25 @@ def test_a_missed_sla_names_the_node_that_others_waited_for(bench, cluster, clie
     assert any("n3" in wait["cause"] for wait in json.loads(out)["waits"])
 
 
-def test_ctrl_c_deletes_the_records_and_the_inserts(bench, client):
-    with measuring(client, *bench, "--workload=d", "--seconds=600") as process:
+def test_ctrl_c_prints_what_was_measured_and_deletes_the_records_and_the_inserts(bench, client):
+    with measuring(client, *bench, "--workload=d", "--seconds=600", "--sla=p50=60s") as process:
         process.send_signal(signal.SIGINT)
-        assert process.wait(60) == 130
+        out, _ = process.communicate(timeout=60)
+    assert process.returncode == 130
+    assert re.search(r"(?ms)^insert +[1-9].*^No verdict: the load was interrupted after [\d.]+ of 600 s", out)
+    assert "met" not in out
+
+
+@pytest.mark.parametrize("warmup", [0, 600])
+def test_an_interrupted_search_has_no_result_and_its_warm_up_no_output(bench, client, warmup):
+    options = "--seconds=600", f"--warmup={warmup}", "--find-rate", "--sla=p50=60s", "--json"
+    with measuring(client, *bench, "--workload=d", *options) as process:
+        process.send_signal(signal.SIGTERM)
+        out, _ = process.communicate(timeout=60)
+    assert (process.returncode, bool(out)) == (130, not warmup)
+    if out:
+        found = json.loads(out)
+        assert (found["interrupted"], found["met"], found["found_rate"], found["done"] > 0) == (True, False, None, True)
 
 
 @pytest.mark.parametrize("name", ["d", "e"])

@@ -2,10 +2,12 @@
 
 from collections import Counter
 from math import sqrt
+from random import Random
 
 import pytest
 
 from dynafast._ext.load.keys import Keys
+from dynafast.load.workload import WORKLOADS
 
 DRAWS = 200_000
 
@@ -42,6 +44,34 @@ def test_zipfian_keys_are_the_ranks_spread_one_to_one() -> None:
     pairs = set(zip(ranks, keys, strict=True))
     assert len(pairs) == len(set(ranks)) == len(set(keys))
     assert sorted(rank for rank, _ in pairs) != [key for _, key in sorted(pairs)]
+
+
+def drawn_by_ycsb(records: int) -> Counter[int]:
+    """Draw as YCSB does: a rank from ten billion by the approximation of Gray et al. (1994), and then a hash of it."""
+    ranks, theta, total, random = 10**10, 0.99, 26.46902820178302, Random(1)  # the total of all weights is YCSB's
+    first_two = (1 + 2**-theta) / total
+    slope = (1 - (2 / ranks) ** (1 - theta)) / (1 - first_two)
+    drawn = Counter(
+        int(u >= 1 / total) if u < first_two else int(ranks * (1 - slope * (1 - u)) ** (1 / (1 - theta)))
+        for u in (random.random() for _ in range(DRAWS))
+    )
+    counts = Counter[int]()
+    for count in drawn.values():
+        counts[random.randrange(records)] += count
+    return counts
+
+
+@pytest.mark.parametrize("records", [1000, 50_000])
+def test_the_workloads_of_ycsb_are_as_skewed_as_ycsb_and_zipfian_is_more_so(records: int) -> None:
+    def shares(counts: Counter[int]) -> list[float]:
+        return [sum(count for _, count in counts.most_common(top)) / DRAWS for top in (1, 100, records // 10)]
+
+    [name] = {WORKLOADS[workload].keys for workload in "abcef"}
+    ours, zipfian = (Counter(Keys(keys, records, seed=1).draw(DRAWS)) for keys in (name, "zipfian"))
+    theirs = shares(drawn_by_ycsb(records))
+    assert max(ours) < records
+    assert shares(ours) == pytest.approx(theirs, rel=0.05)
+    assert shares(zipfian)[0] > 2 * theirs[0]
 
 
 def test_uniform_keys_are_uniform() -> None:

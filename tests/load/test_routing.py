@@ -1,5 +1,6 @@
 """A routed load chooses nodes as the client does, retries, and checks ranges and counters."""
 
+import time
 from dataclasses import replace
 
 import pytest
@@ -30,7 +31,7 @@ def run(server, workload, **options):
         router = Router(client)
     target = atomic_target(router.nodes, {}, counters=True) if workload.counters else ordinary_target(router.nodes, {})
     plan = Plan(target=target, workload=workload, routes=router.routes, connections=3, concurrency=20, seconds=60)
-    with generating(replace(plan, requests=20, **options)) as generator:
+    with generating(replace(plan, **{"requests": 20} | options)) as generator:
         list(generator.ticks())
     return generator.result
 
@@ -65,6 +66,25 @@ def test_a_request_that_no_replica_serves_fails_with_the_reason(server, code, is
         node.rule = always(Op.PUT, Fail(code))
     result = run(server, WRITES, timeout=1.3)
     assert (result.failed, code in result.errors, result.retries > 0) == (20, True, is_retried)
+
+
+@pytest.mark.parametrize("failure", [None, Fail("forbidden")])
+def test_a_request_of_the_warm_up_does_not_count_although_it_ends_later(server, failure):
+    """With two slots, some requests are in flight when the warm-up ends, and others have not been sent."""
+
+    def stall(item):
+        if item[0] != Op.PUT:
+            return None
+        if not stalled:
+            stalled.append(time.sleep(0.5))
+        return failure
+
+    stalled = []
+    for node in server.nodes.values():
+        node.rule = stall
+    result = run(server, WRITES, requests=None, concurrency=2, warmup=0.2, seconds=0.5, paces=((0.5, 100),))
+    assert len(result.all) == result.done + result.failed + result.unsent == 50
+    assert sum(result.errors.values()) == result.failed == (50 - result.unsent if failure else 0)
 
 
 def test_an_increment_that_is_lost_is_a_wrong_value(server):

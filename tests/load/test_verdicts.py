@@ -91,3 +91,11 @@ def test_the_page_of_a_total_failure_shows_texts_as_text():
     failed = Trial(SETTINGS, Result(offered=9, failed=9, errors={"<img>": 9}), [Point(1, 0, 9, 0, 0, 0)])
     html = page.render(Outcome(SETTINGS, "", [failed]), "<img>")
     assert (html.count("<img"), html.count("&lt;img"), html.count('class="failures"')) == (0, 2, 1)
+
+
+def test_an_interrupted_search_shows_its_best_load_but_does_not_pass():
+    result = Result(offered=1000, done=1000, latency={"read": Histogram([(MS, 1000)])})
+    trials = [Trial(SETTINGS, result), Trial(SETTINGS, result, is_interrupted=True)]
+    outcome = Outcome(SETTINGS, "bench/", trials, is_interrupted=True)
+    assert ([trial.met for trial in trials], outcome.main is trials[0], outcome.met) == ([True, False], True, False)
+    assert "interrupted. The highest rate that had met the SLA was 1,000/s" in list(outcome.verdicts())[-1].text
