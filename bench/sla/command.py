@@ -49,7 +49,7 @@ async def _load(cluster: Cluster, seconds: float, rate: int, rng: random.Random)
 
 def is_kept(result: LoadResult) -> bool:
     """Whether the promise was kept, and no request failed at all."""
-    return not result.failed and PROMISE.judge(result.latency, result.failed).met
+    return not result.failed and not result.problems and PROMISE.judge(result.latency, result.failed).met
 
 
 def run(arguments: list[str]) -> int:

@@ -1,6 +1,7 @@
 """Calls a test's own function at a fixed rate, and times each call from when it was due."""
 
 import inspect
+import sys
 import threading
 import time
 from collections import Counter
@@ -10,10 +11,9 @@ from functools import partial
 from math import inf
 
 from dynafast.testing.results import LoadResult
+from dynafast.testing.unfinished import undone_work
 
 Events = Mapping[float, Callable[[], object]]
-
-_USE_ASYNC = "the function is async: use await run_load_async(...)"
 
 
 def run_load(
@@ -31,18 +31,19 @@ def run_load(
     Each call is timed from when it was due, so a stall counts for every call that it delays.
 
     Args:
-        function: makes one request, and gets the number of the call, from 0. It has failed if it raises.
+        function: makes one request, and gets the number of the call, from 0. It has failed if it raises. If it
+            returns an unconsumed iterator or coroutine, the load ends with TypeError.
         rate: calls per second.
         seconds: the length of the load.
         events: seconds from the start -> a function to call then, such as ``node.kill``. Events run one after the
-            other. If one raises, the load ends with that exception.
+            other. If one raises, the load ends with that exception. If one comes after the last call, no SLA is met.
         warmup: seconds of calls before the start, which do not count.
         concurrency: the most calls at a time. Further ones wait, and their wait counts.
         timeout: seconds after the end of the load at which the remaining calls count as failed.
     """
     schedule = _Schedule(function, rate, seconds, events or {}, warmup, concurrency, timeout)
     if any(map(inspect.iscoroutinefunction, [function, *(events or {}).values()])):
-        raise TypeError(_USE_ASYNC)
+        raise TypeError("the function is async: use await run_load_async(...)")
     _Threads(function, schedule).run(concurrency)
     return schedule.result
 
@@ -65,28 +66,31 @@ async def run_load_async(
 
     schedule = _Schedule(function, rate, seconds, events or {}, warmup, concurrency, timeout)
     slots = anyio.Semaphore(concurrency)
+    own_thread = anyio.CapacityLimiter(1)  # the calls may occupy all of anyio's shared threads
 
     async def call(number: int) -> None:
         with schedule.timing(number):
             pending: object = function(number)
             if not inspect.isawaitable(pending):
                 raise _WrongFunctionError("the function is not async: use run_load")
-            await pending
+            _refuse_undone("the function", await pending)
         slots.release()
 
     async def run_events() -> None:
         for at_s, event in schedule.events:
             await anyio.sleep(schedule.until(at_s))
-            schedule.note_event(event)
-            pending = event() if inspect.iscoroutinefunction(event) else await anyio.to_thread.run_sync(event)
-            if inspect.isawaitable(pending):
-                await pending
+            schedule.note_event(at_s, event)
+            is_async = inspect.iscoroutinefunction(event)
+            pending = event() if is_async else await anyio.to_thread.run_sync(event, limiter=own_thread)
+            _refuse_undone("an event", await pending if inspect.isawaitable(pending) else pending)
+        events_ended.set()
 
+    events_ended = anyio.Event()
     schedule.start(anyio.current_time)
     try:
         async with anyio.create_task_group() as background:
             background.start_soon(run_events)
-            with anyio.move_on_after(schedule.until(schedule.deadline_s)):
+            with anyio.move_on_after(schedule.until(schedule.deadline_s)) as deadline:
                 async with anyio.create_task_group() as calls:
                     while (number := schedule.take()) is not None:
                         if wait_s := schedule.until(schedule.due_s(number)):
@@ -100,6 +104,11 @@ async def run_load_async(
         failure: BaseException = group
     else:
         schedule.close()
+        errors = schedule.result.errors
+        if not events_ended.is_set() or (not deadline.cancel_called and errors.keys() & {"unsent", "unfinished"}):
+            schedule.result.problems.append(
+                "The load ended early, because a call or an event raised CancelledError. Catch that in your function."
+            )
         return schedule.result
     while isinstance(failure, BaseExceptionGroup):
         failure = failure.exceptions[0]
@@ -140,7 +149,7 @@ class _Schedule:
         self._rate, self._warmup_calls = rate, round(rate * warmup)
         self._numbers = iter(range(self._warmup_calls + self.result.requests))
         self._lock = threading.Lock()
-        self._begun = 0
+        self._begun = self._ended = 0  # calls after the warm-up
         self._is_closed = False
 
     def start(self, clock: Callable[[], float]) -> None:
@@ -162,7 +171,7 @@ class _Schedule:
     @contextmanager
     def timing(self, number: int) -> Iterator[None]:
         """Count the call in a ``with`` statement, and catch its exception."""
-        index, failure = number - self._warmup_calls, None
+        index, failure, earlier = number - self._warmup_calls, None, sys.exception()
         if index >= 0:
             with self._lock:
                 self._begun += 1
@@ -174,18 +183,35 @@ class _Schedule:
             failure = error
         now_s = self._now_s()
         with self._lock:
+            self._ended += index >= 0
+            if failure is not None:
+                self.result._note_assertion(
+                    failure, f"call {number}" + (" of the warm-up" if index < 0 else ""), earlier
+                )
             if index >= 0 and now_s <= self.deadline_s and not self._is_closed:
                 self.result._add(index, now_s - self.due_s(number), failure)
 
-    def note_event(self, event: Callable[[], object]) -> None:
-        """Record that an event begins, under a name such as "n2.kill"."""
+    def note_event(self, at_s: float, event: Callable[[], object]) -> None:
+        """Record that the event for *at_s* begins, under a name such as "n2.kill".
+
+        It is in time if a call begins after it. One that was planned for the very end, such as the ``resume`` of a
+        frozen node, needs only a call in flight.
+        """
         function = event.func if isinstance(event, partial) else event
         name = getattr(function, "__name__", type(function).__name__)
         owner = getattr(getattr(function, "__self__", None), "name", None)
-        self.result.events.append((self._now_s(), f"{owner}.{name}" if owner else name))
+        name, now_s, requests = f"{owner}.{name}" if owner else name, self._now_s(), self.result.requests
+        with self._lock:
+            self.result.events.append((now_s, name))
+            passed = self._ended if at_s >= (requests - 1) / self._rate else self._begun
+            if passed == requests or now_s > self.deadline_s:
+                self.result.problems.append(
+                    f"The event {name} was due at {at_s:g} s and began at {now_s:.1f} s, after the last call, so no "
+                    "call has tested it. Make the load longer, or the event earlier."
+                )
 
     def close(self) -> None:
-        """Count the remaining calls as failed. The result no longer changes."""
+        """Count the remaining calls as failed. The counts no longer change."""
         with self._lock:
             self._is_closed = True
             result, unsent = self.result, self.result.requests - self._begun
@@ -213,8 +239,8 @@ class _Threads:
             self._started.set()
             for at_s, event in schedule.events:
                 if self._wait_for(at_s):
-                    schedule.note_event(event)
-                    _refuse_awaitable(event())
+                    schedule.note_event(at_s, event)
+                    _refuse_undone("an event", event())
             for thread in threads:
                 thread.join(schedule.until(schedule.deadline_s))
         finally:
@@ -230,7 +256,7 @@ class _Threads:
         try:
             while (number := schedule.take()) is not None and self._wait_for(schedule.due_s(number)):
                 with schedule.timing(number):
-                    _refuse_awaitable(self._function(number))
+                    _refuse_undone("the function", self._function(number))
         except BaseException as error:  # noqa: BLE001 - such as that of pytest.fail, which `run` raises again
             self._failure = error
             self._ended.set()
@@ -240,9 +266,6 @@ class _Threads:
         return not (self._ended.is_set() or self._ended.wait(self._schedule.until(at_s)))
 
 
-def _refuse_awaitable(returned: object) -> None:
-    """A lambda around an async call returns at once without doing anything, and so would meet every SLA."""
-    if inspect.iscoroutine(returned):
-        returned.close()
-    if inspect.isawaitable(returned):
-        raise _WrongFunctionError(_USE_ASYNC)
+def _refuse_undone(what: str, returned: object) -> None:
+    if (work := undone_work(returned)) is not None:
+        raise _WrongFunctionError(f"{what} has returned {work}")

@@ -22,6 +22,8 @@ class LoadResult:
             out are under "unfinished", and those that had not begun under "unsent".
         first_errors: name of an exception class -> the first such exception.
         events: (seconds from the start, name) of each event that was run.
+        problems: why the load can meet no SLA, one sentence each: an assertion failed, an event came after the load,
+            or the load ended early.
     """
 
     def __init__(self, rate: float, requests: int) -> None:
@@ -29,6 +31,8 @@ class LoadResult:
         self.errors: Counter[str] = Counter()
         self.first_errors: dict[str, Exception] = {}
         self.events: list[tuple[float, str]] = []
+        self.problems: list[str] = []
+        self._assertion: AssertionError | None = None  # the first
         self.latency = Histogram()  # of the calls that succeeded
         self._rate = rate
         self._period_calls = ceil(rate * ceil(requests / rate / PERIODS_MAX))
@@ -50,21 +54,21 @@ class LoadResult:
         """Raise AssertionError unless all targets were met. Write each as in ``"p99.9=300ms"``.
 
         Calls that did not succeed count as too slow. It also fails if there were too few calls for a percentile, or if
-        an ``assert`` failed in any call.
+        the load has any `problems`.
         """
         __tracebackhide__ = True  # pytest shows the test's line instead
         verdicts = [Sla.parse(text).judge(self.latency, self.failed) for text in (sla, *more)]
-        problems = [verdict.text for verdict in verdicts if not verdict.met]
-        assertion = next((error for error in self.first_errors.values() if isinstance(error, AssertionError)), None)
-        if assertion is not None:
-            problems.append("An assertion failed in the function, which no SLA allows.")
-        if problems:
-            raise AssertionError("\n".join([*problems, "", str(self)])) from assertion
+        reasons = [verdict.text for verdict in verdicts if not verdict.met] + self.problems
+        if reasons:
+            raise AssertionError("\n".join([*reasons, "", self._table()])) from self._assertion
 
     def __repr__(self) -> str:
         return f"<LoadResult of {count_text(self.requests, 'call')}, {self.failed:,} failed>"
 
     def __str__(self) -> str:
+        return "\n".join([self._table(), *self.problems])
+
+    def _table(self) -> str:
         lines = ["".join(f"{cell:>9}" for cell in cells) + f"  {events}".rstrip() for *cells, events in self._rows()]
         for name, count in self.errors.most_common():
             example = f", first: {self.first_errors[name]!s:.{MESSAGE_MAX}}" if name in self.first_errors else ""
@@ -98,6 +102,29 @@ class LoadResult:
         else:
             self.errors[type(error).__name__] += 1
             self.first_errors.setdefault(type(error).__name__, error)
+
+    def _note_assertion(self, error: Exception, call: str, earlier: BaseException | None) -> None:
+        """Make a problem of the first failed assertion, wherever it is in the exception of a *call*.
+
+        The *earlier* exception is none of the load's: its caller is handling it.
+        """
+        if self._assertion is None:
+            self._assertion = next((one for one in _related(error, earlier) if isinstance(one, AssertionError)), None)
+            if self._assertion is not None:
+                text = f"{self._assertion!s:.{MESSAGE_MAX}}" or "it has no message"
+                self.problems.append(f"An assertion failed in {call}, which no SLA allows: {text}")
+
+
+def _related(error: BaseException, without: BaseException | None) -> Iterator[BaseException]:
+    """Yield an exception, the members of groups, and the exceptions that have led to any of them."""
+    found, seen = [error], {id(error), id(without)}
+    for one in found:  # grows meanwhile
+        yield one
+        members = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
+        for other in (*members, one.__cause__, None if one.__suppress_context__ else one.__context__):
+            if other is not None and id(other) not in seen:
+                seen.add(id(other))
+                found.append(other)
 
 
 def _cells(calls: int, latency: Histogram) -> list[object]:

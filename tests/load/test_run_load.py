@@ -1,7 +1,12 @@
 """`run_load` and `run_load_async` give the percentiles that arithmetic predicts, and hide no failure."""
 
 import asyncio
+import sqlite3
 import threading
+from concurrent.futures import Future
+from contextlib import closing
+from functools import partial
+from io import BytesIO
 from math import inf
 
 import pytest
@@ -95,11 +100,37 @@ def on_trio(function, **load):
     return trio.run(lambda: run_load_async(function, **load))
 
 
+def numbers(number):
+    yield number
+
+
+async def async_numbers(number):
+    yield number
+
+
+def returning(function):
+    """Return an async function with the result of a blocking one."""
+
+    async def call(number):
+        return function(number)
+
+    return call
+
+
 @pytest.mark.parametrize(
     ("run", "function", "options", "error", "message"),
     [
         (run_load, trio.sleep, {}, TypeError, "run_load_async"),
         (run_load, lambda _: trio.sleep(0), {}, TypeError, "run_load_async"),
+        (run_load, numbers, {}, TypeError, "function has returned an iterator"),
+        (run_load, async_numbers, {}, TypeError, "iterator"),
+        (run_load, lambda _: map(abs, [1]), {}, TypeError, "iterator"),
+        (run_load, lambda _: Future(), {}, TypeError, "future"),
+        (run_load, lambda _: [1, trio.sleep(0), trio.sleep(0)], {}, TypeError, "coroutine"),
+        (run_load, abs, {"events": {0: partial(numbers, 1)}}, TypeError, "event has returned an iterator"),
+        (on_trio, returning(trio.sleep), {}, TypeError, "coroutine"),
+        (on_trio, returning(async_numbers), {}, TypeError, "iterator"),
+        (on_trio, trio.sleep, {"events": {0: partial(numbers, 1)}}, TypeError, "event has returned an iterator"),
         (on_trio, abs, {}, TypeError, "not async"),
         (run_load, lambda: None, {}, TypeError, "one argument"),
         (run_load, abs, {"rate": 0}, ValueError, "rate"),
@@ -113,3 +144,89 @@ def on_trio(function, **load):
 def test_a_mistake_in_the_test_ends_the_load(run, function, options, error, message):
     with pytest.raises(error, match=message):
         run(function, **{"rate": 10, "seconds": 60} | options)
+
+
+def test_a_call_may_return_finished_work_or_a_response():
+    def request(number):
+        generator, mapped, future = numbers(number), map(abs, [1]), Future()
+        future.set_result([*generator, *mapped])
+        with closing(sqlite3.connect(":memory:")) as database:
+            return generator, mapped, future, BytesIO(b"body"), database.execute("select 1"), range(3), {"a": [1]}
+
+    run_load(request, rate=1000, seconds=0.01, concurrency=2).assert_sla("p100=10s")
+
+
+async def in_nursery(error):
+    async with trio.open_nursery():
+        raise error
+
+
+async def as_cause(error):
+    raise OSError from error
+
+
+async def before_a_failed_cleanup(error):
+    try:
+        raise error
+    finally:
+        raise OSError
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("failing", [3, 30], ids=["warm-up", "load"])
+@pytest.mark.parametrize("raise_it", [in_nursery, as_cause, before_a_failed_cleanup])
+async def test_a_failed_assertion_counts_wherever_it_is_and_no_other_error_does(autojump_clock, raise_it, failing):
+    async def load(error):
+        async def request(number):
+            if number in (failing - 1, failing):  # the first error of that name is a harmless one
+                await raise_it(error if number == failing else KeyError())
+
+        return await run_load_async(request, rate=100, seconds=1, warmup=0.1)
+
+    (await load(KeyError())).assert_sla("p90=1ms")
+    with pytest.raises(AssertionError, match=f"failed in call {failing}.*: wrong cart"):
+        (await load(AssertionError("wrong cart"))).assert_sla("p90=1ms")
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(
+    ("first_takes_s", "second_at_s", "call_takes_s", "is_late"),
+    [(2.5, 1, 0, False), (5, 1, 0, True), (5, 1, 4, True), (0, 3, 0, True), (0, 3, 1, False)],
+)
+async def test_an_event_after_the_load_fails_it(autojump_clock, first_takes_s, second_at_s, call_takes_s, is_late):
+    async def kill():
+        pass
+
+    events = {0.2: partial(trio.sleep, first_takes_s), second_at_s: kill}
+    result = await run_load_async(lambda _: trio.sleep(call_takes_s), rate=10, seconds=3, events=events)
+    assert len(result.problems) == is_late
+    if is_late:
+        with pytest.raises(AssertionError, match=f"event kill was due at {second_at_s} s .* after the last call"):
+            result.assert_sla("p50=10s")
+
+
+def test_a_blocking_event_after_the_load_fails_it():
+    ended = threading.Event()
+    events = {0: ended.wait, 0.001: list}
+    result = run_load(lambda n: n == 9 and ended.set(), rate=1000, seconds=0.01, concurrency=1, events=events)
+    assert "event list was due" in result.problems[-1]
+
+
+@pytest.mark.parametrize("by_event", [False, True])
+def test_a_load_that_is_cancelled_from_within_has_ended_early(by_event):
+    async def cancel(number=99):
+        if number == 99:
+            raise asyncio.CancelledError
+
+    request, events = (returning(abs), {0.09: cancel}) if by_event else (cancel, {})
+    result = asyncio.run(run_load_async(request, rate=1000, seconds=0.1, events=events))
+    with pytest.raises(AssertionError, match="ended early"):
+        result.assert_sla("p50=10s")
+
+
+def test_a_load_that_repeats_a_failed_test_does_not_inherit_its_assertion():
+    try:
+        raise AssertionError("the first try")  # noqa: TRY301
+    except AssertionError:
+        result = on_trio(returning(lambda number: 1 / number), rate=1000, seconds=0.01)
+    assert (result.errors, result.problems) == ({"ZeroDivisionError": 1}, [])
