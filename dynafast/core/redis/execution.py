@@ -10,7 +10,7 @@ from dynafast._ext.data.values import CommandError, UnsupportedError, Value
 from dynafast._ext.wire.resp import ALTERNATIVE
 from dynafast.core.redis.operations import joined, operation_of, spread, still_missing
 from dynafast.core.redis.replies import Reply, is_error
-from dynafast.core.redis.scripting import Call, run_script, run_with_scripts
+from dynafast.core.redis.scripting import Call, announce, run_script, run_with_scripts
 from dynafast.core.redis.session import Job, Session, Watch
 from dynafast.core.redis.steps import PARTS_MAX, Part, Steps
 from dynafast.core.redis.table import OPERATIONS, READ, Command, Kind, Spread, Words
@@ -81,6 +81,8 @@ def run(session: Session, jobs: list[Job], watch: Watch | None) -> Steps:
     """
     by_key: dict[bytes, list[Any]] = {watch.key: []} if watch else {}
     for job in jobs:
+        if (call := _call_of(job)) is not None:
+            announce(session, call)
         for key, operation in job.work.operations if isinstance(job.work, Spread) else ():
             by_key.setdefault(key, []).append(operation)
     if watch and len(by_key) > 1:
@@ -102,6 +104,13 @@ def run(session: Session, jobs: list[Job], watch: Watch | None) -> Steps:
             reply = work if isinstance(work, str) else (yield from _run_keyless(session, row, words, work))
         told.append(shaped(session, row, words, reply))
     return told
+
+
+def _call_of(job: Job) -> Call | None:
+    if job.row.kind is not Kind.SCRIPT:
+        return None
+    work: object = job.work.operations[0][1] if isinstance(job.work, Spread) else job.work
+    return work if isinstance(work, Call) else None  # or an error reply
 
 
 def _has_script(work: list[Any]) -> bool:

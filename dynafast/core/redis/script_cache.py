@@ -83,6 +83,12 @@ class ScriptCache(BackgroundTask):
                 return source
         return None
 
+    def forget(self, digest: bytes) -> None:
+        """Forget a script that EVAL has brought, and that has turned out not to compile."""
+        for group, scripts in list(self._groups.items()):
+            if not group.is_loaded and scripts.pop(digest, None) is not None and not scripts:
+                del self._groups[group]
+
     def flush(self, prefix: bytes) -> None:
         """Forget the scripts that came from tokens whose key prefix begins with *prefix*."""
         self._groups = {group: it for group, it in self._groups.items() if not group.prefix.startswith(prefix)}

@@ -6,13 +6,14 @@ scripts of one node do not cause that for each other, they take turns (`dynafast
 
 import re
 from collections.abc import Generator
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import Any
 
 from dynafast._ext.data.values import CommandError, UnsupportedError, Value, integer, run_one
 from dynafast._ext.wire.resp import BEATEN, TRIES_MAX
 from dynafast.access import Level
 from dynafast.core.redis.replies import is_error
-from dynafast.core.redis.script_cache import DIGEST_SIZE, SCRIPT_SIZE_MAX, Group
+from dynafast.core.redis.script_cache import DIGEST_SIZE, SCRIPT_SIZE_MAX, Group, digest_of
 from dynafast.core.redis.session import Session
 from dynafast.core.redis.steps import Part, Run, Steps, Survey, Turn
 from dynafast.core.redis.surveys import are_words
@@ -25,13 +26,14 @@ CROWDED = "-OVERLOADED too many scripts are waiting for this key: nothing was do
 _NOT_COMPILED = re.compile(r"-ERR (Error compiling script|[\w ]+ shebang)")
 
 
-class Call(NamedTuple):
-    """A script to run. *script* is its source, or its digest if *by_digest*."""
+@dataclass(slots=True)
+class Call:
+    """A script to run. EVAL gives its *source*, and EVALSHA its *digest*, by which the source is found."""
 
-    script: bytes
+    source: bytes | None
+    digest: bytes | None
     keys: Words
     arguments: Words
-    by_digest: bool
     mode: str
 
 
@@ -52,7 +54,8 @@ def evaluate(args: Words, *, by_digest: bool, mode: str) -> Call:
     if len(set(rest[:count])) > 1:
         raise UnsupportedError("a script takes one key at most: several keys cannot be changed atomically")
     _check_size(script)
-    return Call(script, rest[:count], rest[count:], by_digest, mode)
+    source, digest = (None, script.lower()) if by_digest else (script, None)
+    return Call(source, digest, rest[:count], rest[count:], mode)
 
 
 @command("SCRIPT|LOAD script", 3, READ | NO_MULTI, kind=Kind.STEPS)
@@ -120,21 +123,37 @@ def _source_of(session: Session, digest: bytes) -> Generator[Survey, Any, bytes]
     raise _no_script()
 
 
+def announce(session: Session, call: Call) -> None:
+    """Remember the script of an EVAL, or look up that of an EVALSHA. This comes before the command's first step.
+
+    Commands begin in the client's order, but those on different keys run side by side. So this lets an EVALSHA find the
+    script of an earlier EVAL that has not run yet. ioredis relies on that.
+    """
+    if call.digest is not None:
+        call.source = session.node.scripts.source(call.digest)
+    elif call.source is not None:
+        session.node.scripts.add(_group_of(session), call.source)
+
+
 def run_script(session: Session, call: Call, value: Value) -> Steps:
     """Run a script on *value*, which it may change, and return its reply."""
     node = session.node
-    try:
-        source = (yield from _source_of(session, call.script.lower())) if call.by_digest else call.script
-    except CommandError as error:
-        return error.reply
+    if (source := call.source) is None:
+        assert call.digest is not None
+        try:
+            source = yield from _source_of(session, call.digest)
+        except CommandError as error:
+            return error.reply
     state = value.data, value.collection, value.end
     changed, reply = yield Run(
         source, call.keys, call.arguments, *state, call.mode, node.upgrade.enabled, node.runner.random64()
     )
-    if not call.by_digest and not (isinstance(reply, str) and _NOT_COMPILED.match(reply)):
-        node.scripts.add(_group_of(session), source)
     if changed is not None:
         value.replace(*changed)
+    elif isinstance(reply, str) and _NOT_COMPILED.match(reply):  # Redis never knows such a script
+        node.scripts.forget(digest_of(source))
+        if call.digest is not None and node.scripts.source(call.digest) is None:
+            return _no_script().reply
     return reply
 
 
