@@ -66,6 +66,22 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
         self._flushed = Session()  # the session that ``flush`` has ended, until a new one replaces it
         self._cleared = False
         self._ended_key: str | None = None  # the browser's key, if another request had ended its session
+        self._logged_in = False  # since the last save, and under the present key
+
+    @property
+    def session_key(self) -> str | None:
+        """The session's key. A site that reads it after a login may store it, so the save then leaves it unchanged."""
+        self._logged_in = False
+        return self._session_key
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        super().__setitem__(key, value)
+        self._logged_in |= key == _USER
+
+    async def aset(self, key: str, value: Any) -> None:
+        """Set a value, as ``alogin`` does."""
+        await super().aset(key, value)
+        self._logged_in |= key == _USER
 
     def load(self) -> dict[str, Any]:
         """Return the session's data. Drop the key, and so the cookie, only if the session is certainly gone."""
@@ -105,7 +121,7 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
 
     def save(self, must_create: bool = False) -> None:  # noqa: FBT001, FBT002 - Django's signature
         """Store the session. Raises `UpdateError` if another request has ended it, or changed its key."""
-        data = self._encoded(no_load=must_create)
+        logged_in, data = self._logged_in, self._encoded(no_load=must_create)
         if self.session_key is None:
             self.create()
             if _USER not in self and self._has_been_replaced():
@@ -116,17 +132,19 @@ class SessionStore(SessionBase):  # type: ignore[misc] # Django has no types
             self._stored = self._sessions().create(data, self.get_expiry_age(), id=self.session_key)
         else:
             try:
-                self._stored = self._update(self._loaded(self.session_key), data)
+                self._stored = self._update(self._loaded(self.session_key), data, logged_in=logged_in)
             except SessionEndedError as error:
                 raise UpdateError from error
             self._session_key, self._cleared = self._stored.id, False
 
-    def _update(self, stored: Session, data: bytes) -> Session:
+    def _update(self, stored: Session, data: bytes, *, logged_in: bool) -> Session:
         if stored.state in _GONE:
             raise UpdateError
         before, age, anonymous = self._values(stored), self.get_expiry_age(), _USER not in self
         if self._cleared and (stored.in_doubt or (_USER in before and anonymous)):
             return self._sessions().rotate(stored, data, age, logout=True, anonymous=anonymous)
+        if logged_in and _USER in before and before != self._session:  # Django keeps the key if the user is the same
+            return self._sessions().rotate(stored, data, age, repeated=before[_USER] == self.get(_USER))
         if stored.state is State.UNKNOWN and not self._session:
             return stored  # there is nothing to store, so the cookie can stay as it is
         # A signature has a timestamp, so the bytes differ even if the values are the same.

@@ -18,6 +18,10 @@ from dynafast.sessions.rules import SessionEndedError, State
 from dynafast.sessions.store import PREFIX, Seconds, Sessions, lifetime_for
 
 _REMEMBER = "_remember"  # Flask-Login looks for this key after every request, which is no use of the session
+# A new true value under any of these keys gives the session more rights. Flask-Login keeps the user and the freshness
+# there. Flask-Security adds the time of the last authentication, and the user whose second factor is still due.
+_RIGHTS = ("_user_id", "_fresh", "fs_paa", "tf_user_id")
+_REMOVED = object()  # the value of a key that a login in a Socket.IO event has removed
 _SOCKET_LOGIN = "dynafast.socket_login"  # in the WSGI environment, which all events of a Socket.IO connection share
 
 
@@ -36,12 +40,18 @@ class _Session(SessionDict, flask_sessions.SecureCookieSession):
         return bool(values.keys() - {"_permanent"})
 
     def on_logged_in(self) -> None:
-        """Change the id, unless the login gives it no new rights. Some sites call ``login_user`` in every request."""
+        """Change the id, unless the request changes nothing. Some sites call ``login_user`` in every request."""
         before = self._as_loaded()
         is_repeated = self._began_with_login() and before.get("_user_id") == self.get("_user_id")
         turns_fresh = self.get("_fresh") and not before.get("_fresh")
         if not is_repeated or turns_fresh or self._logged_out:
             self.regenerate()
+        else:
+            self._repeated_login = True
+
+    def _gains_rights(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+        is_raised = any(after.get(key) and after[key] != before.get(key) for key in _RIGHTS)
+        return is_raised or super()._gains_rights(before, after)
 
     def on_protected(self) -> None:
         """Flask-Login's strong protection takes a stand-in for a stolen session. Do not let that end the original."""
@@ -66,13 +76,14 @@ class _Session(SessionDict, flask_sessions.SecureCookieSession):
         """
         before = self._as_loaded()
         keys = set(earlier)
-        if self._regenerate:  # any change may be the login
-            keys |= {key for key in self if self[key] != before.get(key)}
+        if self._regenerate or self._repeated_login:  # any change may be the login
+            keys |= {key for key in {*self, *before} if self.get(key, _REMOVED) != before.get(key, _REMOVED)}
         elif self._is_login(before, self):
-            keys |= {path[0] for path in self._login_keys}
+            keys |= {path[0] for path in self._login_keys}.union(_RIGHTS)
         login = {key: self[key] for key in keys if key in self}
         if not self._is_logout(before, self):
-            self._regenerate = False
+            self._regenerate = self._repeated_login = False
+            login |= dict.fromkeys(keys & before.keys() - self.keys(), _REMOVED)
             for key in login:
                 if key in before:
                     self[key] = before[key]
@@ -101,6 +112,7 @@ def _follow_flask_login() -> None:
         signal.connect(receive, weak=False)
 
     connect(signals.user_logged_in, _Session.on_logged_in)
+    connect(signals.user_login_confirmed, _Session.on_logged_in)
     connect(signals.user_logged_out, _Session.mark_logged_out)
     connect(signals.user_loaded_from_cookie, _Session.on_remembered)
     connect(signals.session_protected, _Session.on_protected)
@@ -151,7 +163,11 @@ class SessionInterface(flask_sessions.SessionInterface):
         session.cookies, session.new = cookies, loaded.state is not State.LIVE
         if loaded.state in (State.ENDED, State.REPLACED):
             request.environ.pop(_SOCKET_LOGIN, None)
-        dict.update(session, request.environ.get(_SOCKET_LOGIN, {}))
+        for key, value in request.environ.get(_SOCKET_LOGIN, {}).items():
+            if value is _REMOVED:
+                dict.pop(session, key, None)
+            else:
+                dict.__setitem__(session, key, value)
         return session
 
     def save_session(self, app: Flask, session: flask_sessions.SessionMixin, response: Response) -> None:

@@ -63,7 +63,7 @@ class SessionDict(dict[str, Any]):
     ) -> None:
         self._cookie, self._loaded = cookie, loaded
         self._serializer, self._login_keys = serializer, login_keys
-        self._logged_out = self._regenerate = self._undecodable = False
+        self._repeated_login = self._logged_out = self._regenerate = self._undecodable = False
         self._popped: set[str] = set()
         super().__init__(self._as_loaded())
 
@@ -113,14 +113,15 @@ class SessionDict(dict[str, Any]):
         text = self._serializer.dumps(dict(self))
         data, after = text.encode(), self._serializer.loads(text)  # to compare like with like: JSON has no tuples
         user = logins(after, self._login_keys)
-        anonymous = not user and not (self._regenerate and after)  # `regenerate` may be a login under any key
+        anonymous = not user and not (after and self._gains_rights(before, after))
 
         if self._is_logout(before, after):
             if after:
                 return lambda sessions: sessions.rotate(loaded, data, ttl, logout=True, anonymous=anonymous)
             return (lambda sessions: sessions.end(loaded, successors=True)) if self._cookie else None
         if self._is_login(before, after):
-            return lambda sessions: sessions.rotate(loaded, data, ttl, anonymous=anonymous)
+            repeated = self._repeated_login and not self._regenerate
+            return lambda sessions: sessions.rotate(loaded, data, ttl, anonymous=anonymous, repeated=repeated)
         if data != loaded.data and text != self._serializer.dumps(before):
             return lambda sessions: sessions.save(loaded, data, ttl, anonymous=anonymous)
         cookie_is_outdated = loaded.id != self._cookie and not loaded.in_doubt
@@ -136,10 +137,19 @@ class SessionDict(dict[str, Any]):
         return not logins(before, self._login_keys).keys() <= logins(after, self._login_keys).keys()
 
     def _is_login(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-        if self._regenerate and (before or after):  # with nothing to move, a new id would only lose a hidden session
+        if self._gains_rights(before, after) and (
+            before or after
+        ):  # with nothing to move, a new id would only lose a hidden session
             return True
         keys = self._login_keys
         return logins(before, keys) != logins(after, keys) or gains_flag(before, after, keys)
+
+    def _gains_rights(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+        """Whether the request may have raised the session's rights, whatever the login keys show.
+
+        `regenerate` can be a login under any key. Any change beside a repeated login can be a second factor.
+        """
+        return self._regenerate or (self._repeated_login and after != before)
 
     def _began_with_login(self) -> bool:
         """Whether a login or `regenerate` has made this session. Neither makes a stand-in."""

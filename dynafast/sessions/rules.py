@@ -31,7 +31,7 @@ from dynafast.sessions.values import Marker, Save, same_change
 
 MARKER_MARGIN_MS = 3_600_000  # a marker outlives the saves by this much, which covers delays and clock errors
 REPLACED_MS = 10_000  # for so long after an id has changed, requests with the old one may still arrive
-STAND_INS_MAX_COUNT = 3  # in sessions that commit cb20809b has stored, a stand-in can have a stand-in
+STAND_INS_MAX_COUNT = 3  # a stored stand-in that names its `Save.original` can itself have a stand-in
 SUCCESSORS_MAX_COUNT = 32  # that one logout ends
 LOGOUT = Marker(logout=True, replaced_ms=0)
 NOT_SAVED = "the session was not saved: another request has ended it, or changed its id"
@@ -219,11 +219,25 @@ class Rules:
         return Session(session.id, State.ENDED)
 
     def rotate(
-        self, session: Session, data: bytes, ttl_ms: int, *, logout: bool = False, anonymous: bool = False
+        self,
+        session: Session,
+        data: bytes,
+        ttl_ms: int,
+        *,
+        logout: bool = False,
+        anonymous: bool = False,
+        repeated: bool = False,
     ) -> Steps[Session]:
-        """Start a session, and then end the old one. In that order, a refused write leaves the visitor the old one."""
+        """Start a session, and then end the old one. In that order, a refused write leaves the visitor the old one.
+
+        Some sites log their user in with every request. After a *repeated* login, requests that still have the old id
+        would do so in an empty session, whose cookie would replace the new one. So they start no session.
+        """
+        ended = session._record.value
+        if session.state is State.REPLACED and isinstance(ended, Marker) and ended.repeated and not logout:
+            raise SessionEndedError(NOT_SAVED)
         successor = yield from self.create(data, ttl_ms, anonymous=anonymous)
-        marker = Marker(logout, to_ms(self._core.time))
+        marker = Marker(logout, to_ms(self._core.time), repeated=repeated)
         if session._save is not None and not session._save.anonymous and not logout:
             marker = marker._replace(successors=(self.key(successor.id),))
         yield from self._mark(session, marker)

@@ -71,17 +71,28 @@ class BaseSessions(Generic[_Client, _Result]):
         return self._run(lambda rules: rules.save(session, data, ttl_ms, renewal=renewal, anonymous=anonymous))
 
     def rotate(
-        self, session: Session, data: bytes, ttl: Seconds, *, logout: bool = False, anonymous: bool = False
+        self,
+        session: Session,
+        data: bytes,
+        ttl: Seconds,
+        *,
+        logout: bool = False,
+        anonymous: bool = False,
+        repeated: bool = False,
     ) -> _Result:
         """Store *data* under a new id, and end the old session. Do this at every login.
 
-        Pass *logout* if the data does not continue the old session's login.
+        Pass *logout* if the data does not continue the old session's login. Pass *repeated* if its user has only
+        logged in again: requests that still have the old id then start no session of their own for ten seconds.
 
         Raises:
-            SessionEndedError: without *logout*, another request has logged the session out.
+            SessionEndedError: without *logout*, another request has logged the session out, or has just repeated its
+                login.
         """
         ttl_ms = self._ttl_ms(ttl)
-        return self._run(lambda rules: rules.rotate(session, data, ttl_ms, logout=logout, anonymous=anonymous))
+        return self._run(
+            lambda rules: rules.rotate(session, data, ttl_ms, logout=logout, anonymous=anonymous, repeated=repeated)
+        )
 
     def end(self, session: Session, *, successors: bool = False) -> _Result:
         """Log out. No concurrent or later save brings the session back.

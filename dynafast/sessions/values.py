@@ -44,11 +44,13 @@ class Marker(NamedTuple):
         logout: the visitor has logged out, so the session's data must not move to another id.
         replaced_ms: when the visitor was given another id; 0: never.
         successors: the keys, not the ids, of the sessions to which a login has moved from here.
+        repeated: the id was changed at a login of the user who was logged in already.
     """
 
     logout: bool
     replaced_ms: int
     successors: tuple[bytes, ...] = ()
+    repeated: bool = False
 
 
 def encode(value: Save | Marker) -> bytes:
@@ -63,7 +65,7 @@ def decode(stored: bytes) -> Save | Marker:
             case [kind, _, int(), int(), int(), str() | None, *_] as fields if kind == SAVE:
                 return Save(*fields[1 : 1 + len(Save._fields)])
             case [kind, logout, int(replaced_ms), *more] if kind == MARKER:
-                return Marker(logout, replaced_ms, tuple(more[0]) if more else ())
+                return Marker(logout, replaced_ms, tuple(more[0]) if more else (), more[1:2] == [True])
             case _:
                 log_undecodable("it is neither a save nor a marker")
     except (DynafastError, TypeError, ValueError) as error:
@@ -89,7 +91,8 @@ def winner(siblings: list[Save | Marker]) -> Save | Marker:
     markers = [one for one in siblings if isinstance(one, Marker)]
     if markers:
         successors = tuple(sorted({key for one in markers for key in one.successors}))
-        return Marker(any(one.logout for one in markers), max(one.replaced_ms for one in markers), successors)
+        logout, replaced_ms = any(one.logout for one in markers), max(one.replaced_ms for one in markers)
+        return Marker(logout, replaced_ms, successors, all(one.repeated for one in markers))
     return max((one for one in siblings if isinstance(one, Save)), key=_recency)
 
 

@@ -339,6 +339,97 @@ def test_a_repeated_login_changes_the_id_only_for_new_rights(client):
     assert list(map(cookies.index, cookies)) == [0, 1, 1, 3, 3, 5]
 
 
+@pytest.fixture
+def login_site(client):
+    """A site with Flask-Login, whose keys are none of the login keys."""
+    app = sites.flask_app(client, login_keys=["account"])
+    app.secret_key = "for tests"
+    flask_login.LoginManager(app).user_loader(User)
+    return sites.wsgi_site(app)
+
+
+def log_in(_session, **options):
+    flask_login.login_user(User("ada"), **options)
+
+
+def confirm(_session):
+    flask_login.confirm_login()
+
+
+def add_factor(session):
+    session["factor"] = "code"
+
+
+def drop_doubt(session):
+    del session["doubt"]
+
+
+@pytest.mark.parametrize(
+    ("fresh", "steps", "changes_id"),
+    [
+        (True, [add_factor, log_in], True),
+        (True, [log_in, add_factor], True),
+        (True, [log_in, drop_doubt], True),
+        (True, [log_in, lambda session: session["doubt"].clear()], True),
+        (True, [confirm, add_factor], True),
+        (False, [confirm], True),
+        (True, [lambda session: session.update(fs_paa=2.0)], True),  # as Flask-Security's reauthentication does
+        (True, [add_factor], False),
+        (True, [confirm], False),
+        (True, [partial(log_in, remember=True), lambda session: session.update(doubt=["code"])], False),
+        (True, [lambda session: session.update(_fresh=False)], False),
+    ],
+)
+def test_a_login_keeps_the_id_only_if_nothing_else_changes(login_site, fresh, steps, changes_id):
+    first = login_site.visit(None, lambda session: [log_in(session, fresh=fresh), session.update(doubt=["code"])])
+    second = login_site.visit(first.cookie, lambda session: [step(session) for step in steps])
+    assert (second.status, second.cookie not in (None, first.cookie)) == (200, changes_id)
+    assert (login_site.visit(first.cookie, everything).shown == {}) == changes_id
+
+
+def test_a_login_from_the_remember_cookie_changes_the_id(login_site):
+    browser = sites.Browser(login_site)
+    browser.visit(partial(log_in, remember=True))
+    browser.restart()
+    planted = browser.visit(add_factor).cookie
+    page = browser.visit(lambda _: flask_login.current_user.get_id())
+    assert (page.shown, page.cookie in (None, planted)) == ("ada", False)
+
+
+def test_a_site_that_logs_in_with_every_request_keeps_the_cart_over_a_change_of_id(login_site):
+    old = login_site.visit(None, log_in).cookie
+    new = login_site.visit(old, lambda session: [log_in(session), session.update(cart="milk")]).cookie
+    assert login_site.visit(old, log_in)[:3] == (200, None, None), "a parallel request must not replace the cookie"
+    assert login_site.visit(new, everything).shown["cart"] == "milk"
+
+
+def test_a_login_form_that_is_sent_twice_logs_in_twice(login_site):
+    stale = login_site.visit(None, partial(log_in, fresh=False)).cookie
+    assert len({None, stale, *(login_site.visit(stale, log_in).cookie for _ in range(2))}) == 4
+
+
+@pytest.mark.parametrize("in_async_view", [False, True])
+@pytest.mark.parametrize(
+    ("steps", "changes_id"),
+    [([add_factor], True), ([], False), ([add_factor, lambda session: session.session_key], False)],
+)
+def test_a_second_login_in_django_changes_the_key_if_it_changes_the_session(cluster, in_async_view, steps, changes_id):
+    def log_in(session):  # as `django.contrib.auth` does
+        if "_auth_user_id" not in session:
+            session.cycle_key()
+        if in_async_view:
+            asyncio.run(session.aset("_auth_user_id", "7"))
+        else:
+            session["_auth_user_id"] = "7"
+
+    with sites.django_site(addresses=cluster.addresses) as site:
+        first = site.visit(None, log_in).cookie
+        second = site.visit(first, lambda session: [step(session) for step in (log_in, *steps)]).cookie
+        assert (second != first, site.visit(first, everything).shown == {}) == (changes_id, changes_id)
+        assert site.store(second, cart="milk").cookie == second
+        assert site.visit(second, everything).shown["_auth_user_id"] == "7"
+
+
 def test_only_a_login_leaves_a_lasting_marker(site, client):
     known = set(dict(client.items("web-session/")))
 
@@ -462,6 +553,20 @@ def test_a_login_in_a_socket_event_holds_for_that_connection_only(client):
     assert site.visit(cookie, everything).shown == {"cart": "tea", "room": "hall"}
     socket.emit("logout")
     assert socket.emit("store", {}, callback=True) == site.visit(cookie, everything).shown == {}
+
+
+def test_a_repeated_login_in_a_socket_event_keeps_its_changes_from_the_old_id(client):
+    app = sites.flask_app(client)
+    flask_login.LoginManager(app).user_loader(User)
+    server = flask_socketio.SocketIO(app, manage_session=False, async_mode="threading")
+    server.on_event("code", lambda: [step(flask.session) for step in (log_in, add_factor, drop_doubt)])
+    server.on_event("keys", lambda: sorted(flask.session.keys() & {"factor", "doubt"}))
+    site = sites.wsgi_site(app)
+    cookie = site.visit(None, lambda session: [log_in(session), session.update(doubt=1)]).cookie
+    socket = server.test_client(app, headers={"Cookie": f"session={cookie}"})
+    socket.emit("code")
+    assert [socket.emit("keys", callback=True) for _ in range(2)] == [["factor"]] * 2
+    assert site.visit(cookie, everything).shown.keys() & {"factor", "doubt"} == {"doubt"}
 
 
 def test_the_manual_works_as_typed(cluster, tmp_path):
