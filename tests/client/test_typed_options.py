@@ -1,4 +1,4 @@
-"""Whatever a model's options are, a view refuses exactly the values that the library would read back as others.
+"""Whatever a model's options are, a view refuses only the values that the library would read back as others.
 
 ``DYNAFAST_TYPED_SEEDS=5000`` draws more models.
 """
@@ -18,6 +18,7 @@ from uuid import UUID
 
 import msgspec
 import pydantic
+import pydantic_core
 import pytest
 
 from dynafast.client.typed import conversion
@@ -105,9 +106,39 @@ def round_trip(kind, value):
     return codec.decode(codec.encode(value))
 
 
+def is_stored(kind, value, *, strict):
+    try:
+        as_codec(kind, strict=strict).encode(value)
+    except TypeError:
+        return False
+    return True
+
+
+def leaves(value):
+    """Return the values of `LEAVES` in a drawn value."""
+    if isinstance(value, dict):
+        value = [*value, *value.values()]
+    elif hasattr(value, "part"):
+        value = [value.part]
+    return [leaf for part in value for leaf in leaves(part)] if isinstance(value, list | set) else [value]
+
+
+def spellings(leaf):
+    if isinstance(leaf, bytes):
+        return {leaf.decode(errors="replace")}
+    forms = {str(leaf), str(pydantic_core.to_jsonable_python(leaf)), str(msgspec.to_builtins(leaf))}
+    return forms | {str(leaf).removesuffix(".0")}
+
+
+def are_spellings(one, other):
+    """Whether two leaves are equal, or one is the other as text."""
+    one, other = (leaf.value if isinstance(leaf, Size) else leaf for leaf in (one, other))
+    return one == other or any(type(a) is str and a in spellings(b) for a, b in ((one, other), (other, one)))
+
+
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("library", OPTIONS)
-def test_exactly_the_values_that_would_change_are_refused(library):
+def test_exactly_the_values_that_would_change_their_meaning_are_refused(library):
     outcomes, wrong = Counter(), []
     for seed in SEEDS:
         kind, value = draw_model(Random(seed), library, 2)
@@ -115,13 +146,12 @@ def test_exactly_the_values_that_would_change_are_refused(library):
             unchecked = conversion.reader(kind)(conversion.dump(value))
         except (TypeError, *conversion.MISFITS):
             continue
-        try:
-            as_codec(kind).encode(value)
-            outcome = "stored"
-        except TypeError:
-            outcome = "refused"
+        outcome = "stored" if is_stored(kind, value, strict=False) else "refused"
         outcomes[outcome] += 1
-        if (outcome == "stored") != (unchecked == value):
+        if is_stored(kind, value, strict=True) != (unchecked == value):
+            wrong.append(f"seed {seed}: strict is wrong about {value!r}, which is read as {unchecked!r}")
+        means_the_same = unchecked == value or all(map(are_spellings, leaves(value), leaves(unchecked)))
+        if (outcome == "stored") != means_the_same:
             wrong.append(f"seed {seed}: {outcome} {value!r}, which is read as {unchecked!r}")
     assert not wrong, "\n".join(wrong)
     assert outcomes["stored"] > outcomes["refused"] > 2
@@ -165,10 +195,11 @@ def test_a_change_that_the_program_asks_for_is_accepted(value, expected):
         holding(Any, b"\xfb\xff", ser_json_bytes="hex"),
         holding(re.Pattern, re.compile("a", re.IGNORECASE)),
         holding(Annotated[int | str, pydantic.Field(union_mode="left_to_right")], "007"),
-        holding(str | bytes, b""),
+        holding(str | bytes, b"\x01", ser_json_bytes="hex"),
         holding(set[datetime], {NOON, NOON.replace(tzinfo=None)}, **IN_MS),
         holding(dict[datetime, int], {NOON: 1, NOON.replace(tzinfo=None): 2}, strict=True, **IN_MS),
-        holding(list[int] | set[int], {1}),
+        holding(Annotated[set[int] | list[int], pydantic.Field(union_mode="left_to_right")], [2, 1]),
+        holding(set[bytes], {b"%d" % number for number in range(50)}, ser_json_bytes="hex"),
         holding(list[Charge] | list[Refund], [Refund(5)]),
     ],
 )

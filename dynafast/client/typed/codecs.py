@@ -17,8 +17,10 @@ _T = TypeVar("_T")
 Codec = tuple[Callable[[_T], bytes | str], Callable[[bytes], _T]]
 
 
-def as_codec(codec: Any) -> Format[Any]:
-    """Return the format that the argument of `Client.typed` stands for."""
+def as_codec(codec: Any, *, strict: bool = False) -> Format[Any]:
+    """Return the format that the arguments of `Client.typed` stand for."""
+    if strict and (codec is None or isinstance(codec, tuple | list)):
+        raise TypeError("strict=True needs a type as the codec: pass the class of the values, or leave strict out")
     if codec is None:
         import json
 
@@ -31,7 +33,7 @@ def as_codec(codec: Any) -> Format[Any]:
     from dynafast.client.typed.typed_json import TypedJson
 
     try:
-        return TypedJson(codec)
+        return TypedJson(codec, strict=strict)
     except TypeError as error:
         raise _no_codec(str(error)) from error
 

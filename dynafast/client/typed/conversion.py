@@ -29,7 +29,7 @@ def dump(value: Any, *, by_alias: bool = False) -> bytes:
 
 
 def stored_reader(kind: Any, read: Reader) -> Reader:
-    """Extend the `reader` of a type to all stored values. Commit cb20809b checked no field with ``init=False``."""
+    """Extend the `reader` of a type to stored values in which a field with ``init=False`` does not fit its type."""
 
     def read_stored(data: bytes) -> Any:
         try:

@@ -14,11 +14,11 @@ from base64 import b64encode
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
-from dynafast._ext.client.comparison import Comparison, Rule
+from dynafast._ext.client import comparison as compiled
 from dynafast.client.typed.models import (
     COLLECTIONS,
     TYPES_MAX_COUNT,
@@ -29,14 +29,32 @@ from dynafast.client.typed.models import (
 )
 from dynafast.client.typed.unions import unions_in
 
-_Check = Callable[[Any, Any], str | None]
+Check = Callable[[Any, Any], str | None]
 _Parts = Iterator[tuple[Any, Any, Any]]
+Finding = tuple[str, Any, str]  # a path, the part there, and the result of its check
+Finder = Callable[[Any, Any], Finding | None]
 BYTES = (bytes, bytearray, memoryview)
 
 
-def comparison(kind: Any) -> Comparison:
-    """Return what finds the losses in the values of a view with the type *kind*."""
-    return Comparison(partial(rule, kind), TYPES_MAX_COUNT)
+class Rule(NamedTuple):
+    """The arguments of the compiled ``Rule``, which says how to compare a value with its copy."""
+
+    check: Check | None = None
+    fields: Iterable[tuple[str | int, str | int]] = ()
+    parts: Callable[[Any, Any], Iterable[tuple[Any, Any, Any]]] | None = None
+    by_vars: tuple[bool, bool] = (False, False)
+
+    def adding(self, further: Check | None) -> "Rule":
+        """Return the rule with a further check."""
+        first = self.check
+        if first is None or further is None:
+            return self._replace(check=first or further)
+        return self._replace(check=lambda put, read: first(put, read) or further(put, read))
+
+
+def finder(rule_for: Callable[[Any, Any], Rule]) -> Finder:
+    """Return a function that compares a value with its copy, by the rule for each pair of classes in them."""
+    return compiled.Comparison(lambda put, read: compiled.Rule(*rule_for(put, read)), TYPES_MAX_COUNT).find_loss
 
 
 def rule(kind: Any, put: Any, read: Any) -> Rule:
@@ -44,11 +62,12 @@ def rule(kind: Any, put: Any, read: Any) -> Rule:
     are_two_models = put is not read and stored_fields(put) is not None and stored_fields(read) is not None
     if are_two_models and any(put in members and read in members for members in unions_in(kind)):
         return Rule(check=_mistaken_class)
-    return _class_rule(put, read)
+    return class_rule(put, read)
 
 
 @lru_cache(TYPES_MAX_COUNT)
-def _class_rule(put: Any, read: Any) -> Rule:
+def class_rule(put: Any, read: Any) -> Rule:
+    """Return the `rule` that holds in a view of any type."""
     if hasattr(put, "get_secret_value"):
         return Rule(check=_masked_secret)
     if hasattr(read, "get_secret_value"):
@@ -111,7 +130,7 @@ def _text_as_base64(put: str, read: bytes) -> str | None:
 
 
 def _key_text(key: Any) -> str:
-    plain = msgspec.to_builtins(key, enc_hook=str)
+    plain = key if type(key) is str else msgspec.to_builtins(key, enc_hook=str)
     return plain if isinstance(plain, str) else msgspec.json.encode(plain).decode()
 
 
@@ -158,7 +177,7 @@ def _model_rule(put: Any, read: Any) -> Rule:
     readers = {key: name for name, keys in theirs.items() for key in keys}
     readers |= {keys[0]: name for name, keys in theirs.items()}  # a name counts for more than an alias
     fields: list[tuple[str | int, str | int]]
-    check: _Check | None = None
+    check: Check | None = None
     if issubclass(put, dict):  # it is the model's input, so the model decides which keys count
         fields = list(readers.items())
     elif issubclass(read, dict):

@@ -5,23 +5,27 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from dynafast.client.typed import alterations, conversion, losses, unknown_fields
+from dynafast.client.typed import alterations, class_changes, conversion, losses, unknown_fields
 from dynafast.client.typed.formats import Format
 from dynafast.client.typed.unknown_fields import Part
 
 
 class TypedJson(Format[Any]):
-    """Converts between the values of one type and JSON. Raises `TypeError` if the type has no JSON form."""
+    """Converts between the values of one type and JSON. Raises `TypeError` if the type has no JSON form.
 
-    def __init__(self, kind: Any) -> None:
+    With *strict*, it refuses a value of which any part would come back as another class. Otherwise it warns once.
+    """
+
+    def __init__(self, kind: Any, *, strict: bool = False) -> None:
         self._read = conversion.reader(kind)
         super().__init__(self.encode, conversion.stored_reader(kind, self._read))
-        self._kind = kind
-        self._find_suspect = alterations.screening(kind).find_loss
-        self._find_loss = losses.comparison(kind).find_loss
+        self._kind, self._strict = kind, strict
+        self._screening = alterations.Screening(kind)
+        self._find_loss = losses.finder(partial(losses.rule, kind))
+        self._warner = class_changes.Warner(kind)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self._kind,)
+        return partial(type(self), strict=self._strict), (self._kind,)
 
     def encode(self, value: Any) -> bytes:
         """See `Format`. Fields are stored by name, because an alias may hold in one direction only.
@@ -40,17 +44,24 @@ class TypedJson(Format[Any]):
     def _fault(self, value: Any, data: bytes) -> str | None:
         """Say why *data* does not decode, or what it loses of *value*; None: it can be stored."""
         try:
-            decoded = self._read(data)
-            if self._find_suspect(value, decoded) is None:
-                return None
-            decoded = self._read(data)  # the comparison may have consumed an iterator
-            loss = self._find_loss(value, decoded) or alterations.find(self._kind, value, decoded, self._find_suspect)
+            decoded, screening = self._read(data), self._screening
+            if screening.find(value, decoded) is not None:
+                decoded = self._read(data)  # the comparison may have consumed an iterator
+                if loss := self._find_loss(value, decoded) or alterations.find(
+                    self._kind, value, decoded, screening.find
+                ):
+                    return _describe(loss)
         except conversion.MISFITS as error:
             return str(error)
-        if loss is None:
-            return None
-        path, part, outcome = loss
-        return f"the {type(part).__name__} at `${path}` would be read back {outcome}"
+        is_wanted = screening.has_seen_class_change and (self._strict or self._warner.is_due)
+        if is_wanted and (change := class_changes.find(value, decoded)):
+            if self._strict:
+                return f"{_describe(change)}, which strict=True forbids. Convert it, or declare only its class"
+            self._warner.warn(
+                f"in a view of {self._kind}, {_describe(change)}. It was accepted, since it means the same. "
+                "Convert it first, or pass strict=True to typed() to refuse such values"
+            )
+        return None
 
     def rewrite(self, stored: list[bytes], values: list[Any], change: Callable[[list[Any]], Any], /) -> bytes:
         """See `Format`. The result keeps the stored fields that the type lacks."""
@@ -74,6 +85,11 @@ class TypedJson(Format[Any]):
         except conversion.MISFITS:
             return False
         return readings[0] == readings[1] or _agrees(*(json.loads(data, parse_constant=str) for data in readings))
+
+
+def _describe(finding: losses.Finding) -> str:
+    path, part, outcome = finding
+    return f"the {type(part).__name__} at `${path}` would be read back {outcome}"
 
 
 def _dump(value: Any, *, by_alias: bool = False) -> bytes:
