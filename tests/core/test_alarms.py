@@ -42,6 +42,16 @@ def test_a_full_disk_is_logged_at_its_beginning_and_its_end_and_seen_from_everyw
     assert [name for name, _ in member.events if name.startswith("store.")] == ["store.full", "store.has-room"]
 
 
+def test_a_warning_of_the_store_is_logged_once_and_shown_while_it_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(3)
+    member = cluster.members[1]
+    for warnings in (["few inodes"], []):
+        monkeypatch.setattr(member.store, "warnings", warnings.copy)
+        run_ms(cluster, 2_000)
+        assert [rows(cluster, number)["n1"]["warnings"] for number in range(3)] == [warnings] * 3
+    assert [name for name, _ in member.events if name.startswith("store.")] == ["store.at-risk"]
+
+
 def test_an_old_copy_of_a_folder_is_told_of_by_those_who_refused_it() -> None:
     cluster = Cluster(3)
     first, second, third = cluster.members

@@ -6,6 +6,7 @@ Answers to heartbeats carry these alarms, so that ``status`` shows them at any n
   ends, not for each write. The store notices free space only when it writes, so this task tries a small write each
   second.
 * The store refuses writes for another reason, which is handled likewise, or has stalled for several seconds.
+* The store has a warning of its own, such as for a deleted WAL or for few inodes. Each new one is logged.
 * A file is corrupt (`dynafast.core.repair.files`).
 * This node has refused another node that was started on an old copy of its folder. The process of that node has ended,
   and only its own log and the nodes that refused it know why.
@@ -51,6 +52,7 @@ class Alarms(BackgroundTask):
         self.neighbours: list[str] = []
         self._full = False
         self._refusal: str | None = None  # why writes are refused, if not for a full disk
+        self._of_store: list[str] = []  # `Store.warnings` at the last tick
         self._flowed_ns: int | None = None  # when writes were last seen not to be stalled
         self._stalled = False
         self._try_ns = 0
@@ -72,7 +74,7 @@ class Alarms(BackgroundTask):
         )
         told = [FULL] if self._full else []
         told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
-        told += [STALLED] * self._stalled + self.disk
+        told += [STALLED] * self._stalled + self._of_store + self.disk
         told += [unreached_text(self.cluster)] if self._unreached else []
         told += self.runner.task(Timekeeper).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
@@ -114,6 +116,10 @@ class Alarms(BackgroundTask):
         if refusal and not self._refusal:
             self.runner.trace("store.unwritable", error=refusal)
         self._refusal = refusal
+        known, self._of_store = self._of_store, store.warnings()
+        for warning in self._of_store:
+            if warning not in known:
+                self.runner.trace("store.at-risk", problem=warning)
         if self._flowed_ns is None or store.full or refusal or not store.pauses:
             self._flowed_ns = now_ns
         self._stalled = now_ns - self._flowed_ns > STALL_NS
