@@ -80,7 +80,7 @@ class Excuse(Enum):
         " instead."
     )
     # Errors and retries
-    STALLED_RESPONSE = "A node responds to every request within its timeout."
+    STALLED_RESPONSE = "A node responds to every request within its timeout, unless the node or its link is stalled."
     # Deletes and expiry
     COLLECTED = "There is no deadline for repairs, because a deletion is forgotten only when every member agrees."
     STRANDED_RETRY = (
