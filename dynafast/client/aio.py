@@ -540,6 +540,7 @@ class AsyncClient(AsyncLifecycle):
         *,
         resolver: Callable[[list[_T]], _T] | None = None,
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[_T]: ...
     @overload
@@ -550,6 +551,7 @@ class AsyncClient(AsyncLifecycle):
         *,
         resolver: Callable[[Iterable[Any]], Any],
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[_T]: ...
     @overload
@@ -560,6 +562,7 @@ class AsyncClient(AsyncLifecycle):
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[Any]: ...
     def typed(
@@ -569,6 +572,7 @@ class AsyncClient(AsyncLifecycle):
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> AsyncTypedView[Any]:
         """Return a view of the keys that begin with *prefix*, with text keys and decoded values. This sends no request.
@@ -581,10 +585,12 @@ class AsyncClient(AsyncLifecycle):
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.
             overwrite: the default for the view's puts that have no context, and for its sorted maps.
+            strict: refuse a value if any part of it would come back as another class, such as text in ``Path | str``.
+                By default, such a value is stored if it keeps its meaning, with one warning for each type.
             defaults: *r*, *w*, *pr*, *pw*, *dw*, *sloppy* and *degrade* for the view's calls, instead of the client's.
         """
         check_names("typed()", defaults, Quorums)
-        coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec), resolver, self._resolver)
+        coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec, strict=strict), resolver, self._resolver)
         view = AsyncOverwritingView if overwrite else AsyncTypedView
         return view(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
 

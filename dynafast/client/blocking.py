@@ -536,6 +536,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[list[_T]], _T] | None = None,
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
     @overload
@@ -546,6 +547,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[Iterable[Any]], Any],
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[_T]: ...
     @overload
@@ -556,6 +558,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[Any]: ...
     def typed(
@@ -565,6 +568,7 @@ class Client(Lifecycle):
         *,
         resolver: Callable[[list[Any]], Any] | None = None,
         overwrite: bool = False,
+        strict: bool = False,
         **defaults: Unpack[Quorums],
     ) -> TypedView[Any]:
         """Return a view of the keys that begin with *prefix*, with text keys and decoded values. This sends no request.
@@ -577,10 +581,12 @@ class Client(Lifecycle):
             resolver: merges decoded siblings, which it gets as a list, the oldest first. None: the client's resolver
                 merges the stored bytes.
             overwrite: the default for the view's puts that have no context, and for its sorted maps.
+            strict: refuse a value if any part of it would come back as another class, such as text in ``Path | str``.
+                By default, such a value is stored if it keeps its meaning, with one warning for each type.
             defaults: *r*, *w*, *pr*, *pw*, *dw*, *sloppy* and *degrade* for the view's calls, instead of the client's.
         """
         check_names("typed()", defaults, Quorums)
-        coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec), resolver, self._resolver)
+        coder = Coder(as_bytes(prefix, "a prefix"), as_codec(codec, strict=strict), resolver, self._resolver)
         view = OverwritingView if overwrite else TypedView
         return view(partial(self._tuned, self._defaults.replaced(**defaults)), coder)
 

@@ -94,6 +94,17 @@ def test_json_is_the_default_and_null_is_a_value(client: Client) -> None:
     assert not client.get("json/bad")
 
 
+def test_a_strict_view_refuses_another_class_in_every_write(client: Client) -> None:
+    view, fields = client.typed("strict/", User, strict=True), {"name": "Ada", "age": 36}
+    for write in (view.put, view.atomic.put, view.sorted_map("team").put):
+        with pytest.raises(TypeError, match="strict=True forbids"):
+            write("ada", fields)
+    view.put("ada", ADA)
+    with pytest.raises(TypeError, match="strict=True forbids"):
+        view.update("ada", lambda _: fields)
+    assert view.get("ada").value == ADA
+
+
 def test_the_calls_on_keys(client: Client) -> None:
     users = client.typed("user/", USER)
     client.put("users", "outside the prefix")
