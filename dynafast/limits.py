@@ -12,6 +12,9 @@ RECORD_MAX = 64 * 1024 * 1024  # all live values of one key together; checked fo
 VERSIONS_MAX_COUNT = 128  # live versions of one key; checked for client writes only
 APPLY_MAX_COUNT = 128  # states in one APPLY
 APPLY_NUMBER_MAX = 2**62 - 1  # of its counters and timestamps, which leaves room to count on
+STAMP_AGE_MAX_MS = (
+    5_000  # of a new write; a record outlasts its rank by this long, so no node has forgotten a later one
+)
 APPLY_AGE_MAX_MS = 60_000  # an older one is refused: what would override it may have expired and been swept
 PAGE_MAX_COUNT = 1024  # states in one APPLY_PAGE
 PAGE_VERSIONS_MAX_COUNT = 16  # of one of these; a state with more is left to APPLY

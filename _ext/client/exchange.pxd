@@ -84,6 +84,7 @@ cdef class Exchange(Steps):
     cdef double patience_s
     cdef double look_at
     cdef double asked_at
+    cdef double first_asked_at
     cdef bint hedgeable             # the present try is the first one of an ordinary read
     cdef double hedge_at            # when to send it to a second replica
     cdef Race race                  # once that has been done

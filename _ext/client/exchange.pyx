@@ -22,6 +22,7 @@ from dynafast.errors import (
     RequestTimeoutError,
     WriteUncertainError,
 )
+from dynafast.limits import STAMP_AGE_MAX_MS
 from dynafast.protocol import Next, Op, is_uint, meaning
 
 from cpython.object cimport PyObject
@@ -31,7 +32,8 @@ cimport cython
 
 from dynafast._ext.bugs cimport injected, wrong
 from dynafast._ext.client.link cimport Ticket
-from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted
+from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted, Written
+from dynafast._ext.clock cimport time_to_ms
 
 cdef extern from "Python.h":
     int PyIter_Send(object, object, PyObject **) except -1
@@ -231,6 +233,8 @@ cdef class Exchange(Steps):
         self.patience_s = core.patience_s(self.deadline - now)
         self.look_at = now + self.patience_s
         self.asked_at = now
+        if self.failure is None:
+            self.first_asked_at = now
         self.hedge_at = now + core.hedging.delay_s() if self.hedgeable else _FOREVER
         if is_first:
             core.hedging.count(now)
@@ -274,6 +278,8 @@ cdef class Exchange(Steps):
         ticket.link.recall(ticket)
         if ticket.answer is not None:
             if isinstance(ticket.answer, self.request.result):
+                if self.unknown is not None and self.request.op == PUT:
+                    _check_stamp(self, ticket.answer)
                 if self.hedgeable:
                     self.core.hedging.responded(self.address, took_s)
                 if took_s > LATE_S and self.key is not None:
@@ -435,6 +441,25 @@ def advance(steps):
     result = <object>next
     Py_DECREF(result)                   # it was handed over, and `result` has a reference of its own
     return result
+
+
+cdef int _check_stamp(Exchange exchange, Written written) except -1:
+    """Raise WriteUncertainError if a retry has stored its write under a stamp that was stale from the start.
+
+    An earlier overwrite, even an expired one, may drop it. Nodes refuse such a stamp on a first attempt. But a retry
+    must keep its stamp, and only its client knows whether the retry is late or the client's time was behind.
+    """
+    cdef Request request = exchange.request
+    cdef double took_ms = 1000 * (exchange.core.now() - exchange.first_asked_at)
+    if injected("stale-retry-succeeds"): return 0
+    if written.dot_and_time[2] != request.first_sent:   # the version is that of the first attempt, or was only touched
+        return 0
+    if time_to_ms(written.told) > time_to_ms(request.first_sent) + took_ms + STAMP_AGE_MAX_MS:
+        raise WriteUncertainError(
+            "outcome unknown: the write was retried with a timestamp from before a step of the cluster's time, so an"
+            " earlier overwrite may replace it: read the key, and write it again"
+        )
+    return 0
 
 
 cdef bint _are_replicas_dead(Exchange exchange) except -1:

@@ -20,7 +20,6 @@ cdef class GarbageCollector:
     cdef readonly dict reaped       # object key -> (digest, actors or None)
     cdef readonly uint64_t over     # records that are to go by this timestamp are deleted, and not merged again
     cdef readonly uint64_t expired  # records deleted for that reason
-    cdef uint64_t swept_floor       # none of them had a higher floor
     cdef int track(self, bytes object_key, Record held, Record record) except -1
     cdef int _examine(self, bytes page, list items, uint64_t now, object offer, bint timed, int budget) except -1
     cdef int _write(self, object batch, list expired, list later, list hints) except -1

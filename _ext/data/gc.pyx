@@ -17,11 +17,9 @@ from dynafast._ext.data.atomic cimport accepted
 from dynafast._ext.data.hints cimport node_id
 from dynafast._ext.data.reaping cimport HINT, NOTHING, OTHER, SAME, has_atomic_value, look_up
 from dynafast._ext.data.record cimport (
-    RETRY_EXPIRING_MS,
     RETRY_MS,
     SOON_MS,
     Local,
-    floor_of,
     gc_due,
     gone_at,
     load_stored,
@@ -128,8 +126,6 @@ cdef class GarbageCollector:
 
     def _due_page(self, uint64_t now):
         """Bring the index up to the timestamp *now*. Return key and items of its first due page, or None."""
-        if self.over == 0 and self.disk.boot > 1 and now > ms_to_time(RETRY_EXPIRING_MS):   # for earlier starts
-            self.swept_floor = now - ms_to_time(RETRY_EXPIRING_MS)
         self.over = max(self.over, now)
         self.index.store(now, is_needless=self._is_needless)
         return self.index.next_due(now)
@@ -206,7 +202,6 @@ cdef class GarbageCollector:
             if injected("end-of-newest"): last = time = gone_at(record.expiry())
             if last <= now:                 # its hints go too, since their targets no longer need it
                 expired.append((key, record))
-                self.swept_floor = max(self.swept_floor, floor_of(record).stamp)
                 batch.delete(_OBJECTS, key)
                 if local.hint_count:
                     targets = [node_id(local.hints[i]) for i in range(local.hint_count)]

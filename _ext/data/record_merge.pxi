@@ -17,7 +17,7 @@ cdef Record with_put(Record record, const Version *version, Record seen):
         _join_entries(joined, record, seen)
     for i in range(record.dot_count):
         left += not _replaces(version, seen, &record.dots[i])
-    if version.ranked_once:
+    if version.ranked_once and seen.dot_count == 0:     # a client's context has names in the place of versions
         _name_seen(&added, seen)
     else:
         _name_replaced(&added, record, seen)

@@ -52,7 +52,12 @@ cdef inline bint _adds_marks(const Version *other, const Version *version) noexc
 
 
 cdef inline void _join_marks(Version *version, const Version *other) noexcept:
-    """Merge another replica's copy of the same dot. Ranks differ only for a retry from before format 5."""
+    """Merge another replica's copy of the same dot. Ranks differ for a retry from before format 5.
+
+    They also differ if two nodes have led one APPLY, and have read different replicas.
+    """
+    if other.floor > version.floor or (other.floor == version.floor and other.floor_name > version.floor_name):
+        version.floor_name = other.floor_name
     if version.ranked_once != other.ranked_once:    # the format was switched between two retries
         version.ranked_once, version.floor_name = False, 0
     version.rank, version.floor = max(version.rank, other.rank), max(version.floor, other.floor)

@@ -22,6 +22,7 @@ cdef class Replica(Records):
     cdef uint64_t round_written     # the number in the store, at least `round`, which follows once this is on disk
     cdef readonly dict unsynced     # object key of an atomic key -> `sequence` of the store that a flush must reach
     cdef readonly uint64_t outdated     # how often a record with an expiring value has been replaced
+    cdef readonly uint64_t lowered      # how often a write has lowered the highest rank or floor of its key
     cdef int keep(
         self, bytes object_key, Record held, Record record, Local *local, uint64_t target, bint stage
     ) except -1

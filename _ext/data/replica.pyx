@@ -14,10 +14,11 @@ from libc.string cimport memset
 
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.checksum cimport SEAL_BYTES
+from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport accepted, is_atomic, promised
 from dynafast._ext.data.cache cimport HotRecords
 from dynafast._ext.data.hints cimport find_hint
-from dynafast._ext.data.record cimport HINTS_MAX, covers_context, gone_at, stored_bytes
+from dynafast._ext.data.record cimport HINTS_MAX, Version, covers_context, gone_at, rank_of, stored_bytes, write_name
 from dynafast._ext.invariants cimport violated
 
 cdef enum:
@@ -47,6 +48,37 @@ cdef inline int _check_successor(Record held, Record record, bint atomic) except
     return 0
 
 
+cdef inline bint _lowers_rank(Record held, Record record) noexcept:
+    """Whether *record* lacks the highest rank or floor of *held*, so that a later write could rank below it.
+
+    That cannot stop the node: the restores of earlier releases do it, and their records may arrive at any time.
+    """
+    cdef uint64_t top = 0, floor = 0
+    cdef const Version *dot
+    cdef Py_ssize_t i
+    for i in range(record.dot_count):
+        dot = &record.dots[i]
+        if not dot.ranked_once and (dot.rank or dot.floor):     # format 4 ranks a write only above the floor
+            return False
+        top, floor = max(top, rank_of(dot)), max(floor, dot.floor)
+    for i in range(held.dot_count):
+        dot = &held.dots[i]
+        if dot.ranked_once and (dot.rank > top or dot.floor > floor) and not _may_go_unseen(dot, record):
+            return True
+    return False
+
+
+cdef bint _may_go_unseen(const Version *version, Record record) noexcept:
+    """Whether a writer can have replaced a version without reading it, and so without knowing its rank.
+
+    A retry goes with the first copy of its write. A version of an APPLY, whose write id begins with its actor, goes
+    with any later request of the same writer. In both cases a quorum would have shown an acknowledged version.
+    """
+    if version.actor == write_name(version.id):
+        return True
+    return version.actor == load_be(version.id, 8) and record.counter_of(version.actor) > version.counter
+
+
 cdef inline bint _is_resized(Record held, Record record) noexcept:
     """Whether a record's hints must be counted again. That costs a batch of its own, so small changes may not do it."""
     return held.value_bytes() // HINT_SIZE_STEP != record.value_bytes() // HINT_SIZE_STEP
@@ -64,6 +96,7 @@ cdef class Replica(Records):
 
     Attributes:
         round: the number of the last agreed round that this node took part in; frames that carry versions carry it.
+        lowered: how often a write has lowered the highest rank or floor of its key. No writer of this release may.
         unsynced: the atomic keys whose record a flush does not cover yet. Nobody may be told what is in it.
 
     Every method that reads or writes the store can raise StoreError, and CorruptRecordError for what cannot be read.
@@ -127,6 +160,7 @@ cdef class Replica(Records):
         cdef bint atomic = is_atomic(object_key)
         cdef int i
         _check_successor(held, record, atomic)
+        self.lowered += _lowers_rank(held, record)
         for i in range(held.dot_count if held is not record else 0):
             self.outdated += held.dots[i].expiry != 0
         try:

@@ -16,6 +16,7 @@ from dynafast.limits import APPLY_AGE_MAX_MS, APPLY_NUMBER_MAX, PAGE_VERSIONS_MA
 from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, RESERVED_PREFIX
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.ref cimport Py_XDECREF
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memset
 
@@ -34,12 +35,24 @@ from dynafast._ext.data.atomic cimport (
     with_promise,
     with_register,
 )
-from dynafast._ext.data.record cimport Local, Record, Version, decode_record, load_stored, put_record, with_put
+from dynafast._ext.data.record cimport (
+    Local,
+    Record,
+    Version,
+    decode_record,
+    floor_of,
+    has_format_5,
+    load_stored,
+    put_record,
+    top_of,
+    with_put,
+)
 from dynafast._ext.data.records cimport POSITION_SIZE
 from dynafast._ext.data.replica cimport Replica
 from dynafast._ext.keys cimport item_start
 from dynafast._ext.request.acceptor cimport is_proposal, vote
 from dynafast._ext.request.coordinator cimport Coordinator
+from dynafast._ext.request.rules cimport rank_once
 from dynafast._ext.request.view cimport Peer
 from dynafast._ext.states cimport IS_COLLECTION, KEEPS_VALUE, State, StatePage, Value, is_live, read_value
 
@@ -66,7 +79,7 @@ cdef tuple _RESERVED = (RESERVED_PREFIX, ATOMIC_PREFIX + RESERVED_PREFIX)
 cdef bytes _DATABASE = ATOMIC_PREFIX + DATABASE_PREFIX
 cdef Record _NOTHING = Record()
 
-__all__ = ["PageBatch", "accept", "next_register", "prepare"]
+__all__ = ["PageBatch", "accept", "next_marks", "next_register", "prepare", "without_values"]
 
 
 # ---- the records that states become
@@ -121,7 +134,47 @@ def next_register(writer, row, Register held not None, uint64_t stamp):
     return _next_register(&fields, &state, value, expiry, held, stamp)
 
 
-cdef Record _next_record(const Writer *writer, State *state, Record held):
+cdef int _rank(Version *version, uint64_t stamp, Record held, bint ranks_once) except -1:
+    """Give a zeroed version the rank and the floor of a put by a client that has read *held*.
+
+    A context of *held* may still be in use. Its floor would drop any later write that did not have to rank above it.
+    """
+    cdef Record seen = _NOTHING
+    if injected("state-without-rank"): return 0
+    if held.dot_count:
+        seen = Record.__new__(Record)
+        seen.seen_floor, seen.seen_top = floor_of(held), min(top_of(held).stamp, _NUMBER_MAX)
+        seen.seen_floor.stamp = min(seen.seen_floor.stamp, _NUMBER_MAX)
+    if injected("state-without-floor"): seen.seen_floor.stamp = seen.seen_floor.name = 0
+    if ranks_once or has_format_5(held):
+        rank_once(version, stamp, seen, overwrite=False)
+    elif seen.seen_floor.stamp:             # as `Format4Put.rank` does; formats before that have no floors
+        version.floor = seen.seen_floor.stamp
+        version.rank = version.floor + 2 if version.floor + 2 > stamp else 0
+    return 0
+
+
+def next_marks(uint64_t stamp, Record held not None, *, bint ranks_once):
+    """Return the `Record.marks` of the versions that replace *held*. *ranks_once*: the cluster has format 5."""
+    cdef Version version
+    memset(&version, 0, sizeof(Version))
+    _rank(&version, stamp, held, ranks_once)
+    return (version.rank, version.floor, 0, version.floor_name)[:3 + version.ranked_once]
+
+
+def without_values(Record record not None):
+    """Return a record with tombstones for its values. It is small, and has all that its replacement must know."""
+    cdef Record result = record.merged(_NOTHING)
+    cdef Version *dot
+    cdef Py_ssize_t i
+    for i in range(result.dot_count):
+        dot = &result.dots[i]
+        Py_XDECREF(dot.owner)
+        dot.value, dot.size, dot.owner, dot.expiry = NULL, -1, NULL, 0
+    return result
+
+
+cdef Record _next_record(const Writer *writer, State *state, Record held, bint ranks_once):
     """Return the record that replaces *held*, as `loaded.new_record` does. Its values point into the page."""
     cdef Record record = held
     cdef Version version
@@ -132,6 +185,7 @@ cdef Record _next_record(const Writer *writer, State *state, Record held):
         version.actor, version.counter, version.time = writer.actor, writer.counter + i, writer.time + i
         store_be(version.id, version.actor, 8)
         store_be(version.id + 8, version.counter, 8)
+        _rank(&version, writer.time, held, ranks_once)
         version.size = -1
         if count and read_value(&state.values, &value):
             version.value, version.size, version.expiry = value.data, value.size, value.expiry
@@ -263,7 +317,7 @@ cdef class PageBatch:
             if injected("page-keeps-old-versions"): held = _NOTHING
             if injected("page-applied-twice"): self.writer.counter = held.counter_of(self.writer.actor) + 2
             has_arrived = held.covers(self.writer.actor, self.writer.counter)
-            return None if has_arrived else _next_record(&self.writer, &state, held)
+            return None if has_arrived else _next_record(&self.writer, &state, held, self.coordinator.ranks_once)
         has_arrived = _is_listed(&self.writer, register)
         has_arrived |= not self.is_mirror and self.writer.time < register.forgotten     # it may have, at least
         if injected("page-unordered"): has_arrived = False

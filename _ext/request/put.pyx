@@ -166,7 +166,7 @@ cdef class Put(Replication):
             if writer.router.sends_home(write):
                 return SENT_HOME
         found = _describe(&attempt, self, known)
-        stamp = writer.stamps.stamp_of(write, known, self.table.replica.gc.swept_floor, &attempt)
+        stamp = writer.stamps.stamp_of(write, known, &attempt)
         rank_once(&self.version, stamp, seen, write.options.overwrite)
         record = writer.dots.settled(&self.version, known, &write.options)
         if record is None and write.options.only:

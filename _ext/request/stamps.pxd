@@ -24,7 +24,7 @@ cdef class Stamps:
     cdef Clock clock
     cdef Refusal[REFUSALS_MAX] refusals     # at ``tag % REFUSALS_MAX``
     cdef bint has_refused
-    cdef uint64_t stamp_of(self, Write write, Record known, uint64_t swept_floor, Attempt *attempt) except? 0
+    cdef uint64_t stamp_of(self, Write write, Record known, Attempt *attempt) except? 0
     cdef int refuse(self, Write write, const Version *version, Record known, const Attempt *attempt) except -1
     cdef bint is_reserved(self, Write write, Record known) except -1
 

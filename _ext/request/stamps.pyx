@@ -4,6 +4,8 @@ The stamp is usually the option ``time``, which also starts the TTL. A wrong clo
 and the next write must exceed it without expiring later. So a refusal names a ``time`` and a ``rank``.
 """
 
+from dynafast.limits import STAMP_AGE_MAX_MS
+
 from libc.stdint cimport uint64_t
 
 from dynafast._ext.bugs cimport injected
@@ -17,6 +19,8 @@ cdef enum:
     DRIFT_MS = 100                  # an unverified clock that lags by less is not worth a refusal
     RESERVED_NS = 500_000_000       # how long updates are held back for an overwrite that does not return
 
+cdef uint64_t _AGE_MAX = ms_to_time(STAMP_AGE_MAX_MS)
+
 
 cdef uint64_t lag_of(Clock clock) noexcept:
     """Return how far a node's time is behind its system clock, unless the cluster has verified that time.
@@ -28,10 +32,14 @@ cdef uint64_t lag_of(Clock clock) noexcept:
     return 0 if clock.verified else max(ms_to_time(clock.system_ms), clock.now()) - clock.now()
 
 
-cdef inline bint _is_stale(uint64_t stamp, uint64_t swept_floor) noexcept:
-    """Whether a stamp may lie below a floor that the sweep has forgotten here. Another replica may still have it."""
+cdef inline bint _is_stale(uint64_t stamp, uint64_t now) noexcept:
+    """Whether a stamp may lie below a floor that some replicas have swept, while another one still has it.
+
+    No quorum would report that floor. But a node sweeps a record only after its rank is this old for every connected
+    peer. So any coordinator can tell from its clock alone, even if it has never seen the key.
+    """
     if injected("stale-stamp-accepted"): return False
-    return stamp <= swept_floor
+    return stamp + _AGE_MAX <= now
 
 
 cdef class Stamps:
@@ -40,7 +48,7 @@ cdef class Stamps:
     def __init__(self, Clock clock not None):
         self.clock = clock
 
-    cdef uint64_t stamp_of(self, Write write, Record known, uint64_t swept_floor, Attempt *attempt) except? 0:
+    cdef uint64_t stamp_of(self, Write write, Record known, Attempt *attempt) except? 0:
         """Return the stamp of a write, and add to *attempt* what follows from earlier refusals."""
         cdef uint64_t stamp = max(write.options.sent, write.options.rank), lag = lag_of(self.clock)
         cdef const Refusal *refusal
@@ -57,11 +65,12 @@ cdef class Stamps:
             if refusal.bound.source >= attempt.bound.source:
                 attempt.bound = refusal.bound
             attempt.has_reserved = refusal.reserved_until_ns != 0
+        if refusal != NULL and refusal.stamp:       # the refusal of a retry has no new stamp
             # Earlier clients send no `rank`. A retry with the old `time` comes from one that has missed the refusal.
             return stamp if attempt.is_retry and write.options.sent < refusal.time else max(stamp, refusal.stamp)
-        if write.options.rank:
+        if write.options.rank:              # a node has chosen it since the write began, however long ago that is
             return stamp
-        if lag > ms_to_time(DRIFT_MS) or _is_stale(stamp, swept_floor):
+        if lag > ms_to_time(DRIFT_MS) or _is_stale(stamp, self.clock.now()):
             attempt.least_stamp = self.clock.now() + lag
         # Earlier clients give a whole pipeline one timestamp. Its later writes must not overtake a refused one.
         refusal = _find(self, _tag_of_time(write)) if self.has_refused else NULL

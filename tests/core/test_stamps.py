@@ -4,6 +4,7 @@ import pytest
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of
+from dynafast.limits import STAMP_AGE_MAX_MS
 from dynafast.protocol import Op
 from dynafast.sim.machines.disk import stored_as
 from tests.core.harness import Cluster
@@ -72,3 +73,37 @@ def test_the_context_of_a_beaten_overwrite_spares_the_winner(cluster):
     context = overwrite(cluster, b"beaten", time=time, repeat=True)[4]
     assert cluster.client(0).ask(Op.PUT, b"k", None, context, b"d" * 16, None)[0] == Op.WRITTEN
     assert [row[4] for row in versions(cluster)] == [b"winner"]
+
+
+@pytest.mark.parametrize(("age_ms", "is_late"), [(STAMP_AGE_MAX_MS - 100, False), (STAMP_AGE_MAX_MS, True)])
+def test_a_node_that_has_swept_nothing_refuses_an_old_stamp(cluster, age_ms, is_late):
+    response = overwrite(cluster, b"new", time=now(cluster) - from_ms(age_ms))
+    assert (response[2] == "late") == is_late
+    assert len(versions(cluster)) == (not is_late)
+
+
+@pytest.mark.parametrize("taken", [("time", "rank"), ("time",)], ids=["this client", "an earlier client"])
+def test_a_write_that_is_always_slow_to_arrive_is_refused_only_once(cluster, taken):
+    details = overwrite(cluster, b"new", time=now(cluster) - from_ms(8000))[4]
+    cluster.step(8 * 10**9)
+    assert overwrite(cluster, b"new", **{name: details[name] for name in taken})[0] == Op.WRITTEN
+
+
+def test_a_retry_keeps_an_old_stamp(cluster):
+    assert overwrite(cluster, b"new", time=now(cluster) - from_ms(30_000), repeat=True)[0] == Op.WRITTEN
+
+
+def test_a_refused_retry_does_not_let_its_delayed_original_keep_an_old_stamp(cluster):
+    plant_far_future(cluster)
+    time = now(cluster) - from_ms(30_000)
+    assert overwrite(cluster, b"new", time=time, repeat=True)[2] == "uncertain"
+    cluster.members[0].node.cluster.replica.forget(stored_as(b"k"))
+    assert overwrite(cluster, b"new", time=time)[2] == "late"
+
+
+@pytest.mark.parametrize("ahead_ms", [0, 3000])
+def test_a_record_outlasts_every_stamp_below_its_rank_that_is_accepted(cluster, ahead_ms):
+    time = now(cluster)
+    overwrite(cluster, b"brief", time=time, rank=time + from_ms(ahead_ms), ttl=1)
+    record = cluster.members[0].node.cluster.replica.read(stored_as(b"k"))
+    assert record.last >= record.top_stamp() + from_ms(STAMP_AGE_MAX_MS)

@@ -30,6 +30,7 @@ MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
 REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
 CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
 REVIEW_MAX_NS = 600_000_000_000  # but no more than this
+WARNING_NS = 10_000_000_000  # between two warnings of lowered ranks
 
 
 class Sweep(BackgroundTask):
@@ -56,6 +57,7 @@ class Sweep(BackgroundTask):
         self._again = False  # whether seats have moved since it began
         self._reviewed_ns = 0  # when the last pass ended
         self._was_blocked = False  # whether GC has had to wait for a member since it began
+        self._lowered = self._warned_ns = 0  # `Replica.lowered` at the last warning, and when that was
 
     def changed(self, partitions: set[int]) -> None:
         """Review the candidates soon, since this node may lead their collection now."""
@@ -65,8 +67,11 @@ class Sweep(BackgroundTask):
         """See `BackgroundTask`."""
         return {"expired": self.cluster.replica.gc.expired}
 
-    def tick(self, _now_ns: int) -> None:
-        """Read some more pages."""
+    def tick(self, now_ns: int) -> None:
+        """Read some more pages. Only GC may forget a rank, so warn if a write has done that."""
+        if (lowered := self.cluster.replica.lowered) > self._lowered and now_ns >= self._warned_ns + WARNING_NS:
+            self.runner.trace("rank.lowered", writes=lowered - self._lowered)
+            self._lowered, self._warned_ns = lowered, now_ns
         if self._waiting:
             return
         if self._admission.waiting:

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 from dynafast._ext.data.atomic import Register, register_of
 from dynafast._ext.keys import split_item
 from dynafast._ext.request.counting import has_seats, majority, overlapping
-from dynafast._ext.request.loading import PageBatch, accept, next_register, prepare
+from dynafast._ext.request.loading import PageBatch, accept, next_register, prepare, without_values
 from dynafast._ext.request.settle import merge_records, settle
 from dynafast._ext.request.view import Peer
 from dynafast._ext.states import StatePage
@@ -212,7 +212,7 @@ class Applying(BackgroundTask):
         return self.cluster.view.own[self.cluster.partition_of(key)]
 
     def _read(self, writer: Writer, key: bytes, *, whole: bool) -> list[Any]:
-        """Return the seats, and an atomic key's version, or another key's record or only its context."""
+        """Return the seats, and an atomic key's version, or another key's record, usually without its values."""
         try:
             record = self.cluster.replica.read(key)
             if record is None:
@@ -223,7 +223,7 @@ class Applying(BackgroundTask):
             return [0, None]
         if whole or loaded.has_arrived(writer, record):
             return [self._seats(key), record.encode()]
-        return [self._seats(key), [record.last, *map(list, record.context)]]
+        return [self._seats(key), without_values(record).encode()]
 
     def _agree(self, writer: Writer, rows: list[tuple[Any, ...]], done: Callable[[list[Any]], None]) -> None:
         """Run an agreement about each key. Its result says whether the key has this state or a later one."""

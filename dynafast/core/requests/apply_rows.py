@@ -6,6 +6,7 @@ from typing import Any
 
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.coordinator import Coordinator
+from dynafast._ext.request.loading import next_marks
 from dynafast._ext.request.view import Peer
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.standby import Votes
@@ -27,7 +28,8 @@ class _Key:
     Attributes:
         key: the object key.
         holders: the nodes that serve it.
-        seen: of an ordinary key, the contexts that were read; with versions where the new record needs them.
+        seen: of an ordinary key, the records that were read; with values where the new record needs them.
+        covered: the contexts from seats of earlier releases, which report no ranks.
         arrived: of an ordinary key, the records that have seen this request or a later one.
         version: of an atomic key, the highest version that was read.
         votes: who has responded in this step.
@@ -38,6 +40,7 @@ class _Key:
     key: bytes
     holders: tuple[Peer, ...]
     seen: Record = ABSENT
+    covered: Record = ABSENT
     arrived: Record | None = None
     version: int = 0
     votes: Votes = ()
@@ -55,7 +58,7 @@ class RowBatch:
         rows: list[Row],
         is_enough: Callable[[Votes, tuple[Peer, ...]], bool],
     ) -> None:
-        self._writer, self._is_enough = writer, is_enough
+        self._requests, self._writer, self._is_enough = requests, writer, is_enough
         self._keys: list[_Key] = []
         for row in rows:
             key = object_key(requests.position(row.key), row.key)
@@ -91,9 +94,13 @@ class RowBatch:
                 leaders = [peer for peer in one.holders if peer.me or peer.usable][:1]
                 asks += [("agree", peer, one, [one.version, list(one.row)]) for peer in leaders]
             else:  # what has arrived must not cover later writes, but may still lack replicas
-                record = (one.arrived or loaded.new_record(self._writer, one.row, one.seen)).encode()
+                record = (one.arrived or self._new_record(one)).encode()
                 asks += [("write", peer, one, record) for peer in one.holders]
         return _loads(asks)
+
+    def _new_record(self, one: _Key) -> Record:
+        marks = next_marks(self._writer.time, one.seen, ranks_once=self._requests.ranks_once)
+        return loaded.new_record(self._writer, one.row, one.seen.merge(one.covered), marks)
 
     def heard(self, peer: Peer, keys: list[_Key], results: Any, /) -> bool:  # noqa: D102
         has_record = False
@@ -118,7 +125,7 @@ class RowBatch:
                 one.arrived = record.merge(one.arrived or ABSENT)
             one.seen = one.seen.merge(record)
         else:
-            one.seen = one.seen.merge(Record(result[1:], (), result[0]))
+            one.covered = one.covered.merge(Record(result[1:], (), result[0]))
 
 
 def _loads(asks: Iterable[tuple[str, Peer, _Key, object]]) -> list[Load]:

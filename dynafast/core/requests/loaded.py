@@ -122,17 +122,17 @@ def has_arrived(writer: Writer, record: Record) -> bool:
     return any(actor == writer.actor and counter >= writer.counter for actor, counter, _ in record.context)
 
 
-def new_record(writer: Writer, row: Row, seen: Record) -> Record:
-    """Return the record that replaces all that *seen* covers. Its versions follow from the request alone."""
+def new_record(writer: Writer, row: Row, seen: Record, marks: tuple[int, ...]) -> Record:
+    """Return the record that replaces all that *seen* covers. Its new versions have the rank and floor in *marks*."""
     versions: list[Any] = []
     if row.flags & APPENDS:
-        pairs = zip(seen.versions, seen.expiries, strict=True)
-        versions = [(*version, (), expiry) for version, expiry in pairs if version[0] == writer.actor]
+        kept = zip(seen.versions, seen.expiries, seen.marks, strict=True)
+        versions = [(*version, (), *rest) for version, *rest in kept if version[0] == writer.actor]
     last = max(seen.last, writer.time + AGE_MAX)
     for number, (value, expiry) in enumerate(row.values or [[None, 0]]):
         counter, time = writer.counter + number, writer.time + number
         write_id = (writer.actor << 64 | counter).to_bytes(16, "big")
-        versions.append((writer.actor, counter, time, write_id, value, (), expiry))
+        versions.append((writer.actor, counter, time, write_id, value, (), expiry, marks))
         last = max(last, expiry or (0 if value is None else NEVER))
     context = [entry for entry in seen.context if entry[0] != writer.actor]
     return Record([*context, versions[-1][:3]], versions, last)

@@ -1,11 +1,14 @@
 """Bugs in the rules by which a write is ranked once, and in the handover of a key's home."""
 
+from dynafast._ext.data.record import Record
 from dynafast.core.members.handover import Handover
+from dynafast.core.requests import apply
 from dynafast.sim.bugs.nodes import HIDDEN, WRONG
 from dynafast.sim.bugs.patches import Bug, instead
 
 REFUSED = ("story: the write ends as",)  # nothing is lost, but a write fails that need not
 INEXACT = ("story: exactly one update", "story: the outcome")
+DROPPED = ("story: the outcome",)
 
 BUGS = {
     "floor-without-name": Bug("overwrites-with-one-stamp", HIDDEN),
@@ -25,7 +28,15 @@ BUGS = {
     "gc-forgets-rank": Bug("future-rank-in-a-context", HIDDEN),
     "marker-keeps-value": Bug("future-rank-outlasts-its-value", ("story: keeps only the rank",)),
     "marker-hides-touch": Bug("future-rank-touched-beyond-a-partition", ("story: the touch brings",)),
-    "stale-stamp-accepted": Bug("stamp-below-a-forgotten-rank", ("story: the write ends as late",)),
+    "stale-stamp-accepted": Bug("stamp-below-a-rank-that-the-home-missed", DROPPED),
+    "stale-retry-succeeds": Bug("retry-below-a-forgotten-rank", DROPPED),
+    "state-without-rank": Bug("restore-over-a-future-rank", DROPPED),
+    "state-without-floor": Bug("restore-over-a-future-rank", DROPPED),
+    "seat-reports-no-rank": Bug(
+        "restore-over-a-future-rank-without-pages",
+        DROPPED,
+        instead(apply, "without_values", lambda record: Record(record.context, (), record.last)),
+    ),
     "home-without-handover": Bug(
         "updates-while-views-differ", INEXACT, instead(Handover, "_objections", lambda _: set())
     ),

@@ -77,7 +77,7 @@ bug = showing("standby-equals-source", "failover-loses-nothing", "story")
 page = showing("standby-equals-source", "story")
 BUGS = {
     "keep-old-versions": bug(
-        "failback-without-pages", around(loaded, "new_record", lambda new, *given: new(*given[:2], ABSENT))
+        "failback-without-pages", around(loaded, "new_record", lambda new, *given: new(*given[:2], ABSENT, given[3]))
     ),
     "copy-before-convergence": bug("failback", instead(mirror, "_converge", skipped())),
     "caught-up-at-w": bug("failover-beside-a-stale-replica", REPORT_W),

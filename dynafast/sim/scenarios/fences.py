@@ -306,10 +306,10 @@ def fence_older_than_the_tombstone(stage: Stage) -> None:
 
 @shaped(nodes=3, gc_wait_ms=TIMEOUT_MAX_MS)
 def slow_put_across_a_fence(stage: Stage) -> None:
-    """A put takes half a minute to arrive, during which another key is collected. It must not be late."""
+    """A retry takes half a minute to arrive, during which another key is collected. It must not be late."""
     deletion = _Deletion(stage, b"other", age_s=70)
     stage.until(deletion.is_gone, "the tombstone is collected")
-    options = {"time": deletion.leader.node.coordinator.time - from_ms(30_000)}
+    options = {"time": deletion.leader.node.coordinator.time - from_ms(30_000), "repeat": True}
     response = stage.ask(deletion.leader, Op.PUT, KEY, b"value", None, b"the delayed put.", options)
     stage.expect(told(response) == "ok", f"the put is on time: {response}")
 

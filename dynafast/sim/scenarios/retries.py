@@ -62,8 +62,9 @@ def put_that_arrives_after_a_minute(stage: Stage) -> None:
     stage.put(host, KEY, b"before")
     time = host.node.coordinator.time
     stage.wait(65)
-    answer = stage.ask(host, Op.PUT, KEY, b"after", None, b"the delayed put.", {"time": time})
-    stage.expect(answer[2] == "late", f"the delayed put was answered {answer}")
+    for repeat in (False, True):
+        answer = stage.ask(host, Op.PUT, KEY, b"after", None, b"the delayed put.", {"time": time, "repeat": repeat})
+        stage.expect(answer[2] == "late", f"the delayed put was answered {answer}")
 
 
 def repeated_after_its_end(stage: Stage) -> None:
