@@ -114,7 +114,7 @@ def feed_of_a_value_with_a_ttl(stage: FeedStage) -> None:
     _delete_while_the_consumer_is_away(stage, ttl=600_000)
 
 
-def _delete_while_the_consumer_is_away(stage: FeedStage, **options: int) -> None:
+def _delete_while_the_consumer_is_away(stage: FeedStage, **options: Any) -> None:
     seen = stage.put(stage.hosts[0], KEY, b"value", **options)
     stage.follow(1)
     stage.put(stage.hosts[0], KEY, None, seen)
