@@ -1,7 +1,7 @@
 """Searches for an order of concurrent requests that explains their outcomes: the check of linearizability."""
 
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -57,13 +57,8 @@ def explain(events: list[Event], start: State, searched_max: int) -> bool | None
         if any(earlier & done == earlier for earlier in visits):
             continue
         visits.append(done)
-        left = [(1 << at, event) for at, event in enumerate(events) if not done >> at & 1]
-        end = min(event.ended for _, event in left)
-        first: dict[Hashable, tuple[int, Event]] = {}
-        for bit, event in left:
-            if event.began <= end:
-                first.setdefault(event.alike or event, (bit, event))
-        moves = [(bit, event, event.effect(values)) for bit, event in first.values()]
+        first, end = _candidates(events, done)
+        moves = [(bit, event, event.effect(values)) for bit, event in first]
         if reads := sum(bit for bit, event, after in moves if event.reads and after is not None):
             queue.append((done | reads, values))
             continue
@@ -73,3 +68,20 @@ def explain(events: list[Event], start: State, searched_max: int) -> bool | None
             if event.optional and event.ended == end != FOREVER:
                 queue.append((done | bit, values))
     return None
+
+
+def _candidates(events: list[Event], done: int) -> tuple[Iterable[tuple[int, Event]], int]:
+    """Return the events that can follow the set *done*, each with its bit, and the earliest end of those not done.
+
+    The *events* are sorted by when they began, so the cost does not depend on the length of the history.
+    """
+    first: dict[Hashable, tuple[int, Event]] = {}
+    left, end = ~done & (1 << len(events)) - 1, FOREVER
+    while left:
+        bit = left & -left
+        event = events[bit.bit_length() - 1]
+        if event.began > end:
+            break
+        first.setdefault(event.alike or event, (bit, event))
+        left, end = left ^ bit, min(end, event.ended)
+    return first.values(), end

@@ -10,14 +10,18 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import count, permutations
 from random import Random
 from string import ascii_uppercase
-from typing import TypeVar
+from typing import Any, TypeVar
 
+from dynafast._ext.codec import FrameReader
 from dynafast.errors import ConfigError
+from dynafast.protocol import Op
 from dynafast.sim.explore.schedule import BLIND_KINDS, READING_KINDS, REPLICAS, Begin, Setup, Step, kinds_for
 from dynafast.sim.explore.trial import Trial
 
 # The share of schedules that draw each fault. One with GC costs as much as fifty others.
 FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004, "ahead": 0.004}
+FAULTS |= {"stall": 0.25}
+RELAYED = (Op.PUT, Op.CHANGE)
 CALL_COUNTS = (3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 8)
 PACES = (1, 30, 1000)
 CLIENT_PACES = (1, 1000, 9000, 9000)  # most requests reach their node at once
@@ -48,13 +52,15 @@ class Adversary:
         random = self._random = self._rng.random
         self.faults = [name for name, share in FAULTS.items() if random() < share] if faults is None else faults
         skew_ms = self._pick((4, 40, 200)) if "skew" in self.faults else 0
-        atomic = random() < 0.08
+        atomic = random() < (0.25 if "stall" in self.faults else 0.08)
         self.setup = Setup(
             ids=seed,
             fallback="fallback" in self.faults,
             item=random() < 0.2,
             atomic=atomic,
             past=not atomic and random() < 0.08,
+            busy=atomic and random() < (0.9 if "stall" in self.faults else 0.3),
+            leader=self._pick((0, 1, 1, 2)) if atomic else 0,
             twins=not atomic and random() < 0.15,
             skew=tuple(self._rng.choices((0, 0, skew_ms // 2, skew_ms), k=REPLICAS + 1)),
             step_us=self._pick((10, 200, 1000)),
@@ -63,6 +69,8 @@ class Adversary:
         self._kinds = self._rng.choices(kinds_for(self.setup), k=4)
         if not atomic and random() < 0.6:
             self._kinds.append("overwrite")
+        if self.setup.busy and random() < 0.5:  # they race for one value, and all but one find nothing to do
+            self._kinds = ["atomic-delete"]
         if "gc" in self.faults:
             self._kinds += ["atomic-delete"] * 3 if atomic else ["delete", "delete", "remove"]
         self._expiring_share = 0.5 if not atomic and random() < 0.15 else 0.0
@@ -75,6 +83,10 @@ class Adversary:
         self._drops: list[str] = []  # a client for each connection that it is yet to lose
         self._pauses_left = PAUSES_MAX
         self._wants_gc = "gc" in self.faults
+        self._wants_stall = "stall" in self.faults
+        self._stalled: str | None = None  # the wire that stands still
+        self._stalls_first_attempts = not atomic or random() < 0.3
+        self._overtaking = list(ascii_uppercase[len(self._clients) :][: self._pick((0, 1, 2, 2))])
 
     def _pick(self, choices: Sequence[_T]) -> _T:
         return choices[int(self._random() * len(choices))]
@@ -86,7 +98,11 @@ class Adversary:
         for number in count():
             if number in events:
                 yield from events[number]
+            yield from self._stall(trial)
             moves = self._moves(trial)
+            if not moves and self._stalled:
+                yield from self._continue_stall()
+                continue
             if not moves:
                 if not trial.is_waiting:
                     return
@@ -107,13 +123,32 @@ class Adversary:
                 del paces[chosen]
                 yield self._make(chosen, trial)
 
+    def _stall(self, trial: Trial) -> Iterator[Step]:
+        """Hold a write that a node has relayed, until nothing else can happen. That node suspects the receiver."""
+        for name, wire in trial.cluster.busy.items() if self._wants_stall else ():
+            if name[0].isdigit() and name[1] == ">" and any(map(self._is_to_stall, FrameReader().feed(wire.queue[0]))):
+                self._wants_stall, self._stalled = False, name
+                yield f"suspect:{name[0]}{name[2]}"
+                return
+
+    def _is_to_stall(self, message: list[Any]) -> bool:
+        return message[0] in RELAYED and (self._stalls_first_attempts or "repeat" in message[-1])
+
+    def _continue_stall(self) -> Iterator[Step]:
+        """Begin a further call, which overtakes the relayed write. After the last one, let that write arrive."""
+        if self._overtaking:
+            self._clients.append(self._overtaking.pop())
+            yield self._draw_call(kinds_for(self.setup), is_written=True)
+        else:
+            self._stalled = None
+
     def _draw_pace(self, move: str) -> int:
         is_of_client = move[:3].isupper() and "." not in move
         return self._pick(CLIENT_PACES if is_of_client or move in ("gc", "sweep") else PACES)
 
     def _moves(self, trial: Trial) -> list[str]:
         """Return what can happen next."""
-        moves = list(trial.cluster.busy)
+        moves = [name for name in trial.cluster.busy if name != self._stalled]
         if self._clients:
             moves.append("begin")
         for name in self._drops:
@@ -132,7 +167,7 @@ class Adversary:
         """Return the step for a move that delivers nothing, and count it against its budget."""
         verb, _, argument = move.partition(":")
         if verb == "begin":
-            return self._draw_call(is_written=bool(trial.cluster.stored))
+            return self._draw_call(self._kinds, is_written=bool(trial.cluster.stored))
         if verb == "sweep":
             self._wants_sweep = False
             return "sweep:{}{}".format(*self._pick(PAIRS[REPLICAS]))
@@ -144,12 +179,12 @@ class Adversary:
             self._wants_gc = False
         return move
 
-    def _draw_call(self, *, is_written: bool) -> Begin:
-        random, client, kind = self._random, self._clients.pop(0), self._pick(self._kinds)
+    def _draw_call(self, kinds: Sequence[str], *, is_written: bool) -> Begin:
+        random, client, kind = self._random, self._clients.pop(0), self._pick(kinds)
         if self._wants_sweep and client == "A":
             return Begin(client, "overwrite", ttl_ms=TTL_MS, ahead=True)
         if kind in READING_KINDS and not is_written:
-            kind = self._pick([one for one in self._kinds if one in BLIND_KINDS] or ("put", "overwrite"))
+            kind = self._pick([one for one in kinds if one in BLIND_KINDS] or ("put", "overwrite"))
         if "drop" in self.faults or "gc" in self.faults:
             self._drops += [client] * self._pick((0, 0, 0, 1, 1, 2))
         return Begin(

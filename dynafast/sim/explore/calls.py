@@ -175,6 +175,8 @@ class AtomicCall(LibraryCall):
                 yield from self._noted(
                     "set", changes.put(call, key, value, if_version=found.version), value, found.value
                 )
+            case "atomic-lock":
+                yield from self._noted("set", changes.put(call, key, value, if_version=0), value, None)
             case "atomic-delete":
                 yield from self._noted("delete", changes.delete(call, key))
             case "atomic-add":

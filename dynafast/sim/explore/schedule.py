@@ -14,7 +14,7 @@ AHEAD_MS = 7_200_000
 BLIND_KINDS = ("put", "overwrite", "put-twice")
 READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
 REDIS_KINDS = ("redis-set", "redis-del")
-ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add")
+ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add", "atomic-lock")
 
 _EVENT = re.compile(
     r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]|wait:\d{1,5}|gc",
@@ -30,6 +30,8 @@ class Setup(NamedTuple):
     item: bool = False
     atomic: bool = False
     past: bool = False  # the key was already deleted more often than it can remember
+    busy: bool = False  # the atomic key has just changed so often that it is busy; it has a value
+    leader: int = 0  # the node that has coordinated those earlier writes
     twins: bool = False  # all values of the Python client are equal
     skew: tuple[int, ...] = (0, 0, 0, 0)  # how many milliseconds each node's clock is ahead
     step_us: int = 1000  # the time that a step takes
@@ -118,6 +120,8 @@ def _parse_setup(word: str) -> Setup:
     setup = Setup(**_parse_options(options, Setup._field_defaults))
     if len(setup.skew) < setup.nodes:
         raise ValueError("skew needs a number for each node")
+    if setup.leader >= REPLICAS:
+        raise ValueError(f"the leader is one of the replicas 0 to {REPLICAS - 1}")
     return setup
 
 

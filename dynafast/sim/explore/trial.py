@@ -9,6 +9,7 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import frame
 from dynafast._ext.keys import item_key
 from dynafast.protocol import ATOMIC_PREFIX, Op
+from dynafast.sim.checks.atomic import Operation
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.explore.calls import AtomicCall, LibraryCall, OrdinaryCall, RedisCall, Scene
 from dynafast.sim.explore.clients import Client
@@ -29,6 +30,7 @@ GC_NS = 15 * SECOND  # enough to collect a tombstone, or to sweep an expired val
 SWEEP_NS = 16 * SECOND  # after which a value with a short TTL is due for the sweep
 IDLE_MS = 20  # how long to wait at a time for the timers of nodes
 ROUNDING_MS = 2  # nodes and clients each round their time down to milliseconds
+BUSY_COUNT = 60  # changes that make a key busy, and nearly fill the list of its outcomes
 STALE_READS = 30  # more than a schedule has otherwise
 LAST_READER = "Z"
 
@@ -39,9 +41,10 @@ class Rig:
     def __init__(self, nodes: int) -> None:
         self.cluster = Cluster(nodes)
         self.keys = (b"key-%d" % number for number in count())
-        self.past_writer = self.cluster.connect("Y", 0, discard)
-        self.past_writer.requests.send(frame(hello(None, None)))
-        self.past_writer.flush()
+        self.past_writers = [self.cluster.connect("Y", node, discard) for node in range(REPLICAS)]
+        for writer in self.past_writers:
+            writer.requests.send(frame(hello(None, None)))
+            writer.flush()
         self._clients: dict[str, Client] = {}
 
     def client(self, name: str) -> Client:
@@ -90,6 +93,8 @@ class Trial:
         try:
             if self.setup.past and not self.setup.atomic:
                 self._write_past()
+            if self.setup.busy and self.setup.atomic:
+                self._make_busy()
             for step in steps:
                 if self._is_possible(step):
                     self._steps.append(step)
@@ -204,11 +209,22 @@ class Trial:
     def _write_past(self) -> None:
         for _ in range(REMEMBERED_WRITES + 1):
             id = self.cluster.random.randbytes(16)
-            self._rig.past_writer.requests.send(
-                frame([Op.PUT, 1, self._scene.key, None, None, id, {"overwrite": True}])
-            )
-            while self.cluster.busy:
-                next(iter(self.cluster.busy.values())).deliver()
+            self._send_past([Op.PUT, 1, self._scene.key, None, None, id, {"overwrite": True}])
+        self._end_past()
+
+    def _make_busy(self) -> None:
+        key, random = self._scene.key, self.cluster.random
+        self._send_past(*([Op.CHANGE, n + 1, key, "set", b"0", random.randbytes(16), {}] for n in range(BUSY_COUNT)))
+        now_ns = self.cluster.now_ns
+        self.history.atomic.append(Operation("set", now_ns, b"0", ended_ns=now_ns, outcome="ok"))
+        self._end_past()
+
+    def _send_past(self, *requests: list[object]) -> None:
+        self._rig.past_writers[self.setup.leader].requests.send(b"".join(map(frame, requests)))
+        while self.cluster.busy:
+            next(iter(self.cluster.busy.values())).deliver()
+
+    def _end_past(self) -> None:
         del self.cluster.stored[:-1]
         self.cluster.now_ns += self.history.clock_error_ns
 
