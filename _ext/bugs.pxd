@@ -1,9 +1,9 @@
 """See ``_ext/bugs.pyx``."""
 
-cdef bint any_active
-cdef frozenset active
+cdef bint is_simulated
 cdef object wrong
+cdef bint passes(str name) noexcept
 
 
 cdef inline bint injected(str name) noexcept:
-    return any_active and name in active
+    return is_simulated and passes(name)

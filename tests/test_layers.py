@@ -44,7 +44,7 @@ REPLICA = [
 ]
 # Compiled modules below ``_ext/``, in rooms of which each may import from those before it.
 NATIVE_ROOMS = {
-    "": ["bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states"],
+    "": ["probes", "bugs", "invariants", "xxh3", "codec", "checksum", "clock", "keys", "states"],
     "client": [
         "arguments",
         "messages",

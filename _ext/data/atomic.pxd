@@ -41,7 +41,7 @@ cdef class Register:
     cdef Register ended(self, uint64_t now, uint64_t stamp)
     cdef uint64_t newest(self) noexcept
     cdef Register noted(self, Change change, uint64_t time, int64_t result)
-    cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor, bint tried)
+    cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor)
     cdef Outcome _done(self, Register held, Change change, uint64_t now, uint64_t stamp)
     cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp)
     cpdef bytes encode(self)

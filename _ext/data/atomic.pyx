@@ -25,8 +25,9 @@ cimport cython
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport ms_to_time, time_to_ms
 from dynafast._ext.codec cimport load_be, store_be
-from dynafast._ext.data.change cimport ADD, DELETE, RUN, SET, Change
+from dynafast._ext.data.change cimport ADD, CALLER, DELETE, RUN, SET, Change
 from dynafast._ext.data.record cimport Version
+from dynafast._ext.probes cimport reached
 from dynafast._ext.xxh3 cimport hash_bytes
 
 from cpython.object cimport PyObject
@@ -177,18 +178,17 @@ cdef class Register:
         self.fence = max(self.fence, change.fence)
         return self
 
-    def after(self, Change change not None, uint64_t now, uint64_t floor, *, bint tried=False):
+    def after(self, Change change not None, uint64_t now, uint64_t floor):
         """See `apply`."""
-        return self.apply(change, now, floor, tried)
+        return self.apply(change, now, floor)
 
-    cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor, bint tried):
+    cdef Outcome apply(self, Change change, uint64_t now, uint64_t floor):
         """Return the `Outcome` of a change.
 
         Args:
             change: the change.
             now: a new timestamp. Only this decides what has expired, and when a new value expires.
             floor: at least the GC epoch under which the nodes have promised. What was sent before it may be forgotten.
-            tried: whether an earlier copy of the change may have been done.
 
         Error codes: ``conflict`` (another version), ``fenced``, ``not-a-number``; ``late``: nothing was done, but the
         change must be sent anew; ``uncertain``: nobody can tell any more whether it was done; ``future-time``;
@@ -212,23 +212,25 @@ cdef class Register:
             return _outcome(held, None, code)
         while at < end:
             if load_be(at, 8) == change.name:
+                reached("retry-finds-outcome")
                 return listed_outcome(held, change, load_be(at + 8, 8), <int64_t>load_be(at + 16, 8))
             at += CHANGE_SIZE
-        tried = tried or change.repeat
         if change.sent > max(now, floor, held.newest()):
-            return _outcome(held, None, "uncertain" if tried else "future-time")
+            return _outcome(held, None, "uncertain" if change.unanswered else "future-time")
         stamp = max(stamp, change.sent + 1)
         fits = not change.bound or (held.version == change.version if change.version else held.value is None)
         if not fits or (change.bound and change.version and held.value is None):
             code = "conflict"
         elif change.fence < held.fence and change.fence:
             code = "fenced"
-        if code is not None and tried and not known:
+        if code is not None and change.unanswered and not known:
+            reached("refusal-is-uncertain")
             return _outcome(held, None, "uncertain")
         if code is not None:
             return _unchanged(held, change, stamp, None, code)
         if not known and (change.ttl_ms or not (change.bound and change.version)):     # a version comes only once
-            return _outcome(held, None, "uncertain" if tried else "late")
+            reached("retry-is-uncertain" if change.unanswered else "change-is-late")
+            return _outcome(held, None, "uncertain" if change.unanswered else "late")
         return self._done(held, change, now, stamp)
 
     cdef Outcome _run(self, Register held, Change change, uint64_t now, uint64_t stamp):
@@ -238,11 +240,12 @@ cdef class Register:
         changed, replies = change.function(held, time_to_ms(now), change.argument)
         if change.name == 0:
             return _outcome(held, replies, None)
-        if changed is None and not change.repeat:
+        if changed is None and not _lists_any_outcome(change):
             return _outcome(held, replies, None)
         # Tries on different states can get the same version. The listed result tells which one was agreed on.
         mark = <int64_t>hash_bytes(held.listed, now)
         if changed is None:
+            reached("commands-without-effect-listed")
             after = _unchanged(held, change, stamp, mark, None).register
         else:
             value, collection, end = changed
@@ -298,6 +301,7 @@ cdef class Register:
 cdef Outcome listed_outcome(Register held, Change change, uint64_t time, int64_t result):
     """Return the outcome of a change that `Register.changes` lists with *time* and *result*."""
     if time & REFUSED:
+        reached("retry-finds-refusal")
         return _outcome(held, None, _REFUSALS[result])
     if change.action == RUN:                # only the node that ran the commands knows the replies
         replies = (change.replies or {}).get((time, result))
@@ -310,14 +314,19 @@ cdef Register _noted(Register after, Change change, int64_t result):
     return after.noted(change, after.version, result)
 
 
-cdef Outcome _unchanged(Register held, Change change, uint64_t now, object result, str code):
-    """Return the outcome of a change that does nothing. *code*: why it was refused.
+cdef inline bint _lists_any_outcome(Change change) noexcept:
+    """Whether the state lists a change even if it does nothing. Another copy may still come, and must do nothing either."""
+    if injected("forget-refusal"): return False
+    if injected("forget-refusal-after-own-copy"): return change.unanswered & CALLER != 0
+    return change.unanswered != 0
 
-    An earlier copy of a repeated change may still come, and must do nothing either. So the state lists the change.
-    """
+
+cdef Outcome _unchanged(Register held, Change change, uint64_t now, object result, str code):
+    """Return the outcome of a change that does nothing. *code*: why it was refused."""
     cdef Register after
-    if not change.repeat:
+    if not _lists_any_outcome(change):
         return _outcome(held, result, code)
+    reached("no-listed-for-caller" if change.unanswered & CALLER else "no-listed-for-own-copy")
     after = held.with_value(held.value, held.end, now)
     after.collection = held.collection
     after.version = held.version

@@ -14,6 +14,11 @@ cdef enum Action:
     RUN = 5                         # commands of redis clients
 
 
+cdef enum Sender:                   # of a copy of a change
+    CALLER = 1                      # the client, or the node that has relayed it
+    THIS_NODE = 2                   # the caller does not know of that copy, so any error must be `uncertain`
+
+
 cdef class Change:
     cdef readonly int action
     cdef readonly object argument   # the value of SET, the number of ADD, the commands of RUN; else None
@@ -27,13 +32,14 @@ cdef class Change:
     cdef readonly uint64_t version  # which the key must have; 0: none
     cdef readonly bint bound        # whether the change depends on `version`
     cdef readonly uint64_t fence    # 0: none
-    cdef readonly bint repeat       # an earlier copy has an unknown outcome
+    cdef uint8_t unanswered         # each `Sender` of a copy that has had no response; see `note_copy`
     cdef bint for_update            # of READ: a change will follow, so the coordinator obtains the promise for it
     cdef uint64_t timeout_ms        # how long the client waits; 0: as long as usual
     # The next fields do not travel. They are what a change keeps when it starts again at `RequestTable.begin_change`.
     cdef int64_t deadline_ns
-    cdef bint tried                 # this node has proposed a state with it, which may have been chosen
     cdef bint stays                 # no other node has taken it, so this one leads the agreement
+    cdef void note_copy(self, Sender sender) noexcept
+    cdef void retract_copy(self) noexcept
     cdef Py_ssize_t size(self) except -1
     cdef void _take_id(self, const uint8_t *id) noexcept
     cdef bint read(self, Cursor *c, const char **problem) except -1
@@ -44,3 +50,8 @@ cdef class Change:
     cdef bint _read_option(self, Cursor *c) noexcept
     cdef int write(self, Buffer out, uint64_t timeout_ms) except -1
     cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1
+
+
+cdef inline bint is_tried(Change change) noexcept:
+    """Whether this node has proposed a state with the change, which may have been chosen."""
+    return change.unanswered & THIS_NODE != 0

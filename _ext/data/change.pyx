@@ -77,7 +77,20 @@ cdef class Change:
         self.bound = version is not None
         self.version = version or 0
         self.fence = fence
-        self.repeat = repeat
+        if repeat:
+            self.note_copy(CALLER)
+
+    cdef void note_copy(self, Sender sender) noexcept:
+        """Note that a copy has left *sender*, and has had no response. It may have taken effect, or may do so later.
+
+        From then on every outcome is recorded, also one that changes nothing, and the change travels as a retry.
+        Otherwise an LPOP could reply nil, and its other copy could then remove what was pushed afterwards.
+        """
+        self.unanswered |= sender
+
+    cdef void retract_copy(self) noexcept:
+        """Note that this node's only copy has not left it after all."""
+        self.unanswered &= ~THIS_NODE
 
     cdef void _take_id(self, const uint8_t *id) noexcept:
         memcpy(self.id, id, sizeof(self.id))
@@ -161,7 +174,7 @@ cdef class Change:
         return isinstance(self.argument, int) and not isinstance(self.argument, bool)
 
     cdef bint _read_option(self, Cursor *c) noexcept:
-        cdef bint collection = False
+        cdef bint collection = False, repeat = False
         cdef const uint8_t *name
         cdef Py_ssize_t size
         if not _read_text(c, &name, &size):
@@ -177,7 +190,11 @@ cdef class Change:
         if _is(name, size, b"fence"):
             return read_uint(c, &self.fence)
         if _is(name, size, b"repeat"):
-            return read_bool(c, &self.repeat)
+            if not read_bool(c, &repeat):
+                return False
+            if repeat:
+                self.note_copy(CALLER)
+            return True
         if _is(name, size, b"collection"):
             if self.action != READ or not read_bool(c, &collection):
                 return False
@@ -199,7 +216,7 @@ cdef class Change:
         return self.write_options(out, timeout_ms)
 
     cdef int write_options(self, Buffer out, uint64_t timeout_ms) except -1:
-        cdef bint collection = self.argument is True, repeat = self.repeat or self.tried
+        cdef bint collection = self.argument is True, repeat = self.unanswered != 0
         cdef int flags = repeat + collection + self.keep_ttl
         put_head(out, MAP, 2 + (self.ttl_ms != 0) + (self.fence != 0) + self.bound + flags)
         if self.keep_ttl:

@@ -16,6 +16,7 @@ from dynafast._ext.clock cimport ms_to_time
 from dynafast._ext.codec cimport load_be
 from dynafast._ext.data.atomic cimport CHANGE_SIZE, KEPT_MS, Outcome, Register, listed_outcome
 from dynafast._ext.data.change cimport Change
+from dynafast._ext.probes cimport reached
 
 cdef enum:
     LOGGED_MAX = 65536              # 2 MB
@@ -97,6 +98,8 @@ cdef class OutcomeLog:
         cdef uint64_t latest = _entries(self)[count - 1].latest if count else 0
         cdef Logged entry
         if _has_gap(chosen, unlogged):
+            if count:
+                reached("outcome-log-has-gap")
             self.since = max(self.since, chosen.forgotten)
         PyByteArray_Resize(self.entries, (count + unlogged) * sizeof(Logged))
         for i in range(unlogged):
@@ -116,8 +119,10 @@ cdef class OutcomeLog:
         cdef Py_ssize_t i = _count(self) - 1
         while i >= 0 and entries[i].latest > change.sent:   # a change is listed with a time after it was sent
             if entries[i].name == change.name:
+                reached("outcome-log-has-retry")
                 return listed_outcome(register, change, entries[i].time, entries[i].result)
             i -= 1
         if self.since <= change.sent < self.until:
+            reached("outcome-log-proves-new")
             change.sent = self.until - 1
         return None

@@ -37,10 +37,11 @@ from dynafast._ext.data.atomic cimport (
     register_of,
     with_register,
 )
-from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.change cimport THIS_NODE, Change, is_tried
 from dynafast._ext.data.full_disk cimport is_garbage
 from dynafast._ext.data.outcomes cimport OutcomeLog, count_recent
 from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.probes cimport reached
 from dynafast._ext.request.activity cimport CONTENTION, NOTABLE_NS, waited
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest
 from dynafast._ext.request.homes cimport Homes
@@ -87,17 +88,16 @@ cdef Register apply_change(ChangeRequest request, Register register, uint64_t no
     cdef uint64_t floor = _floor(change, now, epoch)
     if injected("nameless-change"): change.name = request.table.random64()
     if injected("old-change"): change.sent = now
-    if injected("forget-refusal") and change.repeat: change.tried, change.repeat = True, False
     if injected("outcome-log-unread"): log = None
     request.outcome = None
-    if request.only_copy and not change.tried:
+    if request.only_copy and not is_tried(change):
         change.sent = max(now, epoch, register.newest())
     elif log is not None and change.name and change.sent >= floor:
         request.outcome = log.recall(change, register)
     if request.outcome is None:
-        request.outcome = register.apply(change, now, floor, change.tried)
+        request.outcome = register.apply(change, now, floor)
     if change.name and request.outcome.register is not register:    # else the proposal has no trace of it
-        change.tried = True
+        change.note_copy(THIS_NODE)
     return request.outcome.register
 
 
@@ -262,6 +262,7 @@ cdef class Agreement(Request):
         if self.hand_over():
             return self.advance()
         if self.contention.yields(own, rival_ns, table.now_ns):
+            reached("leader-yields")
             return self.pause(BUCKET_NS)
         return self.ask_for_promise(ballot, own)
 
@@ -294,7 +295,7 @@ cdef class Agreement(Request):
         self.promise.hold(shown, 0 if newest is None else accepted(newest))
         now = self.table.clock.now()
         for request in self.queue.take_all():
-            request.outcome = shown.apply(request.change, now, floor=0, tried=False)
+            request.outcome = shown.apply(request.change, now, floor=0)
             request.answer(shown)
         return self.advance()
 
@@ -327,11 +328,12 @@ cdef class Agreement(Request):
         unsure = register.is_over(now) and not table.clock.verified
         if injected("expire-unverified"): unsure = False
         if unsure:
+            reached("expiry-needs-verified-clock")
             return self.abandon("unavailable", f"{table.me.name} cannot tell whether the value has expired")
         register = register.ended(now, max(now, epoch + 1))
         ballot.first_tries = []
         for request in self.queue.next_batch(_batch_limit(register, log, now)):
-            if not request.change.tried:
+            if not is_tried(request.change):
                 ballot.first_tries.append(request.change)
             register = apply_change(request, register, now, epoch, log)
         self.promise.ballot += 1
@@ -346,6 +348,7 @@ cdef class Agreement(Request):
         cdef ChangeRequest request
         self.contention.tries = 0           # not after a promise: duelling leaders win every one, and must back off
         if log is None and _deserves_log(self.promise.register, self.table.clock.now()):
+            reached("key-is-busy")
             log = self.proposer.logs[self.object_key] = OutcomeLog.__new__(OutcomeLog)
         if log is not None:
             log.extend(self.promise.register, self.table.now_ns)
@@ -474,6 +477,7 @@ cdef class Agreement(Request):
         if self.contention.follows_until_ns <= now_ns < self.contention.shared_until_ns:
             recent = count_recent(register, self.table.clock.now())
             if self.contention.needs_home(recent, len(self.queue.waiting), now_ns):
+                reached("busy-key-gets-one-leader")
                 self.contention.follow(now_ns)
         return 0
 
@@ -491,6 +495,7 @@ cdef class Agreement(Request):
         cdef ChangeRequest request
         if not requests:
             return False
+        reached("follower-hands-over")
         self.end_step()
         self.promise.drop()
         for request in requests:

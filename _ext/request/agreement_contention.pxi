@@ -75,6 +75,7 @@ cdef class Contention:
         if epoch > table.replica.round:     # this node may yet be asked to agree to that epoch
             self.stale_ns = self.stale_ns or table.now_ns
             if table.now_ns - self.stale_ns >= STALE_WAIT_NS:
+                reached("leader-follows-epoch")
                 table.node.follow_round(epoch)
             else:
                 pause_ns = max(pause_ns, BUCKET_NS)

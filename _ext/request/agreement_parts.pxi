@@ -79,6 +79,7 @@ cdef class Queue:
             if not request.over:
                 changes -= request.change.name != 0
                 if changes < 0 or len(self.batch) == BATCH_MAX:
+                    reached("batch-is-limited")
                     break
                 self.batch.append(request)
             taken += 1

@@ -138,6 +138,7 @@ cdef class Prepare(LeaderBallot):
         cdef int i
         if injected("drop-own-epoch"): outdated = False
         if outdated:                        # GC has begun since the promise: the seats would refuse the state
+            reached("promise-outdated-by-gc")
             return self.agreement.back_off(self)
         for i in range(self.count):
             record = self.records[i]
@@ -181,7 +182,7 @@ cdef class Accept(LeaderBallot):
         cdef Change change
         if injected("unsent-change-is-tried"): return 0
         for change in self.first_tries:
-            change.tried = False
+            change.retract_copy()
         return 0
 
     cdef int arrived(self, object error) except -1:
@@ -193,6 +194,7 @@ cdef class Accept(LeaderBallot):
 
     cdef int ask_without_own_vote(self) except -1:
         if self.told_ballot and self.count > 1:     # the other seats would refuse too, a round trip later
+            reached("outbid-proposal-not-sent")
             self.retract()
             return self.agreement.back_off(self)
         return LeaderBallot.ask_without_own_vote(self)

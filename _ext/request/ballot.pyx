@@ -19,7 +19,7 @@ from dynafast._ext.codec cimport (
     read_uint,
 )
 from dynafast._ext.data.atomic cimport Register
-from dynafast._ext.data.change cimport READ, RUN, Change
+from dynafast._ext.data.change cimport READ, RUN, Change, is_tried
 from dynafast._ext.data.record cimport Record, decode_record
 from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.activity cimport BACKPRESSURE, DISK, FSYNC, Cause, waited
@@ -221,7 +221,7 @@ cdef class ChangeRequest(Request):
         """End this request without a response, and start its change again, so that it can go to another node."""
         cdef Deferred later = later_change(self.table, self.client, self.client_id, self.object_key, self.change)
         later.memory, later.arrived_ns = self.memory, self.started_ns
-        if self.only_copy and not self.change.tried:
+        if self.only_copy and not is_tried(self.change):
             self.change.sent = 0
         self.end()
         return later.start()
@@ -249,7 +249,7 @@ cdef class ChangeRequest(Request):
 
     cdef int give_up(self, str code, str message) except -1:
         """Answer with an error after which nothing was done, or say that nobody knows."""
-        if self.change.tried:
+        if is_tried(self.change):
             return self.refuse("uncertain", f"the change may or may not have been applied: {message}")
         return self.refuse(code, message)
 

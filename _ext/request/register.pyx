@@ -10,8 +10,9 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
 from dynafast._ext.data.atomic cimport Register
-from dynafast._ext.data.change cimport Change
+from dynafast._ext.data.change cimport Change, is_tried
 from dynafast._ext.data.record cimport Local, Record
+from dynafast._ext.probes cimport reached
 from dynafast._ext.request.activity cimport NOTABLE_NS
 from dynafast._ext.request.agreement cimport Proposer, readable
 from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote, later_change
@@ -69,7 +70,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     partition = table.view.locate(position)
     if table.view.mine(partition) == 0:
         return _relay_change(proposer, conn, id, object_key, change, partition, memory)
-    alone = _is_alone(table, partition) and not change.tried
+    alone = _is_alone(table, partition) and not is_tried(change)
     if not alone and may_follow and proposer.follows(object_key):
         return _relay_change(proposer, conn, id, object_key, change, partition, memory)
     if table.me.full and may_follow and relays_writes(table, conn, partition):  # reads too: they may need an agreement
@@ -80,7 +81,7 @@ cdef int coordinate_change(Proposer proposer, Connection conn, uint64_t id, byte
     request.change = change
     request.object_key = object_key
     request.may_follow = may_follow
-    request.only_copy = change.sent == 0 and not change.repeat
+    request.only_copy = change.sent == 0 and not change.unanswered
     change.sent = change.sent or table.clock.now()
     request.started_ns = table.arrival()
     request.memory = memory
@@ -235,7 +236,7 @@ cdef class AtomicRead(Ballot):
         if register is None:
             return self.join()
         self.finish()
-        self.request.outcome = register.apply(self.request.change, now, floor=0, tried=False)
+        self.request.outcome = register.apply(self.request.change, now, floor=0)
         self.request.awaited = self
         return self.request.answer(register)
 
@@ -272,6 +273,7 @@ cdef class ChangeRelay(Forward):
     """Passes a CHANGE on to the first node of the key's preference list that can be reached, and the answer back.
 
     If this node has proposed the change before, it goes as a retry. That node then tells whether it was applied.
+    Only such a change continues after a node has failed to respond, since all its outcomes are recorded.
     """
 
     cdef Proposer proposer
@@ -315,7 +317,7 @@ cdef class ChangeRelay(Forward):
         code = message and message[2]
         if asks_another(code):
             return self.next()
-        if op == ERROR and self.change.tried and code not in _LISTED_REFUSALS:
+        if op == ERROR and is_tried(self.change) and code not in _LISTED_REFUSALS:
             return self.resolve(message[4])
         if op != ERROR and self.change.name:
             self.proposer.count_relayed(self.object_key)
@@ -341,6 +343,7 @@ cdef class ChangeRelay(Forward):
         replies = (self.change.replies or {}).get((time, mark))
         if replies is None:
             return self.take_back()
+        reached("follower-finds-replies")
         self.table.pending.remove(self)
         log_if_slow(self, self.client, self.arrived_ns, None)
         if not self.client.lost:
@@ -352,6 +355,7 @@ cdef class ChangeRelay(Forward):
         """Lead the agreement at this node after all."""
         if self.change.stays:               # it was taken back before, and then this node lost its seat
             return self.fail("unavailable", no_majority(self.holders), None)
+        reached("relay-takes-change-back")
         self.change.stays = True
         return self.end().start()
 
@@ -363,17 +367,19 @@ cdef class ChangeRelay(Forward):
         return later
 
     cdef int fail(self, str code, str message, object details) except -1:
-        if self.change.tried and code != "uncertain":
+        if is_tried(self.change) and code != "uncertain":
             code, message = "uncertain", f"the change may or may not have been applied: {message}"
         return Forward.fail(self, code, message, details)
 
     cdef int gone(self, Peer who) except -1:
         if who is not self.asked:
             return 0
-        if self.change.name and not self.change.tried:
+        if self.change.name and not is_tried(self.change):
             return self.fail(
                 "uncertain", "the coordinating replica was lost: the change may or may not have been applied", None
             )
+        if self.change.name:
+            reached("relay-leaves-copy-behind")
         return self.next()
 
     cdef int suspected(self, Peer who) except -1:

@@ -38,7 +38,7 @@ cdef bint _read_alone(RequestTable table, ChangeRequest request, bytes object_ke
     register = readable(own, now)
     if register is None:
         return False
-    request.outcome = register.apply(request.change, now, floor=0, tried=False)
+    request.outcome = register.apply(request.change, now, floor=0)
     request.answer(register)
     return True
 

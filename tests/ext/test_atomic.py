@@ -55,9 +55,9 @@ def test_a_copy_that_nobody_could_recognise_is_not_done() -> None:
             change(ADD, 1, id=number, sent=NOW + number * 1000 * MS), NOW + number * 1000 * MS + 1, 0
         ).register
     assert len(held.changes) == 8
-    late = change(ADD, 1, id=3, sent=NOW + 3000 * MS)
+    late, retry = (change(ADD, 1, id=3, sent=NOW + 3000 * MS, repeat=repeat) for repeat in (False, True))
     assert held.after(late, NOW + 30_000 * MS, 0).code == "late"
-    assert held.after(late, NOW + 30_000 * MS, 0, tried=True).code == "uncertain"
+    assert held.after(retry, NOW + 30_000 * MS, 0).code == "uncertain"
     assert Register().after(change(ADD, 1), NOW + 1, NOW + 1).code == "late", "a round may have forgotten it"
 
 

@@ -16,7 +16,7 @@ from dynafast.testing import Cluster
 
 ROOT = Path(__file__).resolve().parents[2]
 SWITCH_IMPORT = re.compile(r"_ext\.(bugs|invariants) import|_ext import .*\b(bugs|invariants)\b|import .*_ext\.bugs")
-SWITCH_ASSIGNMENT = re.compile(r"\b(any_active|_enforced)\b[\w ,]*=[^=]")
+SWITCH_ASSIGNMENT = re.compile(r"\b(is_simulated|_enforced)\b[\w ,]*=[^=]")
 
 # Runs the command line, and notes each module that it loads.
 WATCHED = """

@@ -11,6 +11,7 @@ BUGS = {
     "near-leaders-race": Bug("quiet-key-with-colliding-changes", ("story: one leader",)),
     "pause-outlasts-rival": Bug("contest-on-a-fast-network", ("story: waits for a timer",)),
     "follow-for-five-seconds": Bug("contended-key-calms-down", ("story: one leader",)),
+    "forget-refusal-after-own-copy": Bug("home-stalls-with-a-relayed-change", ("story: stays",)),
     "outcome-log-unread": Bug("retry-on-a-busy-key", ("story: gets its sum",)),
     "outcome-log-ignores-gaps": Bug("retry-that-another-leader-has-applied", ("story: applied once",)),
 }

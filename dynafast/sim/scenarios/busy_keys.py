@@ -146,6 +146,34 @@ def home_of_a_busy_key_falls_silent(stage: Stage) -> None:
     stage.expect(told(response) == "ok" and response[2][0] == b"200", f"the other two serve the read: {response}")
 
 
+@shaped(nodes=3)
+def home_stalls_with_a_relayed_change(stage: Stage) -> None:
+    """An outbid node relays a delete to the home, which stalls. It then finds nothing to delete itself, and says so."""
+    network, (home, second, third) = stage.sim.network, stage.holders(KEY)
+    _add_many(stage, second)
+    responses: list[Any] = []
+    for host in (home, third):
+        network.block(second.name, host.name)
+    OperatorRequest(stage.sim, second, Op.CHANGE, [NAME, "delete", None, b"outbid".ljust(16), {}], responses.append)
+    stage.wait(0.01)
+    stage.expect(stage.change(home, NAME, "delete")[2][0] == 1, "the home's own delete wins")
+
+    def pause_home(end: End, data: bytes) -> None:
+        if end.far.owner is home.running and b"outbid" in data:
+            network.watch = None
+            home.running.pause()
+
+    network.watch = pause_home
+    for host in (home, third):
+        network.unblock(second.name, host.name)
+    stage.as_soon_as(lambda: bool(responses), "the second node gives up on the home")
+    stage.expect(told(responses[0]) == "ok" and responses[0][2][0] == 0, f"its delete finds nothing: {responses}")
+    stage.change(second, NAME, "set", b"new")
+    home.running.resume()
+    stage.wait(3)
+    stage.expect(stage.change(second, NAME, "get")[2][0] == b"new", "a value that was written afterwards stays")
+
+
 def _add(stage: Stage, host: Host, id: bytes, **options: object) -> list[Any]:
     return stage.ask(host, Op.CHANGE, NAME, "add", 1, id.ljust(16), options)
 
