@@ -3,10 +3,12 @@
 import time
 from collections.abc import Collection
 from functools import partial
+from pathlib import Path
 
 import click
 
 from dynafast.cli.output import print_json
+from dynafast.sim import coverage
 from dynafast.sim.explore import report
 from dynafast.sim.explore.adversary import named_faults
 from dynafast.sim.explore.schedule import Schedule
@@ -19,7 +21,15 @@ PROGRESS_S = 60.0
 
 
 def explore_seeds(
-    seed: int, *, count: int | None, minutes: float | None, faults: str, bugs: Collection[str], jobs: int, as_json: bool
+    seed: int,
+    *,
+    count: int | None,
+    minutes: float | None,
+    faults: str,
+    bugs: Collection[str],
+    jobs: int,
+    as_json: bool,
+    rules: Path | None = None,
 ) -> bool:
     """Explore the schedules from *seed* on. Return whether all have passed."""
     if count is None and minutes is None:
@@ -34,6 +44,8 @@ def explore_seeds(
             printed_s = time.monotonic()
             click.echo(f"explore: schedules={total.schedules} failed={total.failed}", err=True)
     result = report.summary(total, seed=seed, faults=faults, bugs=bugs)
+    if rules is not None:
+        coverage.save(rules, total.reached)
     if as_json:
         print_json(result)
     else:

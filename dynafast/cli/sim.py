@@ -18,6 +18,7 @@ from dynafast.cli.main import Exit
 from dynafast.cli.options import json_option
 from dynafast.cli.output import print_json
 from dynafast.errors import ConfigError
+from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_workloads, named_faults
 from dynafast.sim.film import Film
@@ -32,7 +33,7 @@ SEED_MAX = 2**32
 AHEAD_COUNT = 8  # seeds that each process may run ahead of the slowest
 RULE_ALIASES = {"repeat-put": "unmarked-repeat"}
 REPLAY_OPTIONS = {"explore", "schedule", "broken_rules", "plants", "as_json"}
-EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs"}
+EXPLORE_OPTIONS = {*REPLAY_OPTIONS, "seed", "count", "minutes", "faults", "jobs", "rules"}
 TELL_S = 60.0  # between two lines that say how far a long run is
 
 
@@ -63,6 +64,16 @@ class _ScenarioName(click.Choice[str]):
 @click.option("--count", type=click.IntRange(1), help="Run this many seeds, from --seed on, and print those that fail.")
 @click.option("--minutes", type=click.FloatRange(0), help="Run random seeds for this long, and print those that fail.")
 @click.option("--failures", type=click.Path(path_type=Path, dir_okay=False), help="Append failing seeds to this file.")
+@click.option(
+    "--rules",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Append to this file the rules that the seeds or schedules have reached.",
+)
+@click.option(
+    "--check-rules",
+    type=click.Path(path_type=Path, dir_okay=False, exists=True),
+    help="Run nothing, and fail if this file of --rules lacks a rule.",
+)
 @click.option(
     "--injected-bugs",
     "--broken-rules",
@@ -102,6 +113,8 @@ def sim(
     count: int | None,
     minutes: float | None,
     failures: Path | None,
+    rules: Path | None,
+    check_rules: Path | None,
     hunts: bool,
     plants: tuple[str, ...],
     canaries: bool,
@@ -127,7 +140,7 @@ def sim(
     hunts = hunts or canaries
     if "dynamodb" in workloads and not HAS_GATEWAY:
         raise ConfigError("--dynamodb needs the extra dynamodb: pip install '.[dynamodb]' in a checkout")
-    for path in (trace, html):
+    for path in (trace, html, rules):
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{str(path)!r} cannot be written: there is no directory {str(path.parent)!r}")
     for name in broken:
@@ -135,13 +148,18 @@ def sim(
             raise ConfigError(f"--break must be one of {', '.join(bugs())}, got {name!r}")
     seed = secrets.randbelow(SEED_MAX) if seed is None else seed
     jobs = jobs or os.cpu_count() or 1
+    if check_rules is not None:
+        _allow_only(ctx, {"check_rules"}, "--check-rules")
+        ctx.exit(_check_rules(check_rules))
+    if rules is not None and (hunts or scenario is not None):
+        raise click.UsageError("--rules counts only what seeds and schedules reach: leave it out for scenarios")
     if schedule is not None:
         _allow_only(ctx, REPLAY_OPTIONS, "--replay")
         ctx.exit(Exit.DONE if replay_schedule(schedule, bugs=broken, as_json=as_json) else FAILED)
     if explore:
         _allow_only(ctx, EXPLORE_OPTIONS, "--explore")
         passed = explore_seeds(
-            seed, count=count, minutes=minutes, faults=faults, bugs=broken, jobs=jobs, as_json=as_json
+            seed, count=count, minutes=minutes, faults=faults, bugs=broken, jobs=jobs, as_json=as_json, rules=rules
         )
         ctx.exit(Exit.DONE if passed else FAILED)
     if html is not None and (hunts or count is not None or minutes is not None or scenario == "all"):
@@ -156,11 +174,13 @@ def sim(
     run = partial(_run, workloads, combine=combine, nodes=nodes, ops=ops, faults=named_faults(faults), bugs=broken)
     if count is not None or minutes is not None:
         seeds = _fresh(minutes) if minutes is not None else iter(range(seed, seed + (count or 1)))
-        ctx.exit(_many(run, seeds, faults, broken, failures, jobs=jobs))
+        ctx.exit(_many(run, seeds, faults, broken, failures, rules=rules, jobs=jobs))
     with contextlib.ExitStack() as stack:
         file = None if trace is None else stack.enter_context(trace.open("w", encoding="utf-8"))
         film = None if html is None else Film(file)
         result = run(seed, file=file, film=film)
+    if rules is not None:
+        coverage.save(rules, Counter(result.reached))
     command = replay(result, faults=faults, bugs=broken)
     _show(film, html, f"Seed {seed}", broken, result.violation, command)
     _tell(result, command, json=as_json)
@@ -201,7 +221,7 @@ def _tell(result: Result, command: str, *, json: bool) -> None:
     if json:
         print_json(as_json(result, command))
         return
-    notes = [*result.options.lines(), excused(result.excused), *unchecked(result)]
+    notes = [*result.options.lines(), excused(result.excused), coverage.summary(result.reached), *unchecked(result)]
     for line in [*notes, *failure(result, command), last_line(result)]:
         click.echo(line)
 
@@ -220,16 +240,19 @@ def _many(
     broken: frozenset[str],
     failures: Path | None,
     *,
+    rules: Path | None,
     jobs: int,
 ) -> int:
     """Run many seeds, in *jobs* processes, and print those that fail. Return the exit status."""
     ran = failed = ops = given_up = 0
     used: Counter[str] = Counter()
+    reached: Counter[str] = Counter()
     begun = told = time.monotonic()
     for result in in_parallel(run, seeds, jobs, ahead=AHEAD_COUNT):
         ran += 1
         ops += result.ops
         used.update(result.excused)
+        reached.update(result.reached)
         given_up += len(result.unchecked)
         for line in unchecked(result):
             click.echo(line)
@@ -241,11 +264,24 @@ def _many(
         if time.monotonic() - told > TELL_S:
             told = time.monotonic()
             click.echo(f"sim: seeds={ran} failed={failed} seconds={told - begun:.0f}", err=True)
+    if rules is not None:
+        coverage.save(rules, reached)
     click.echo(excused(used))
+    click.echo(coverage.summary(reached))
     state = "ok" if not failed else "failed"
     seconds = time.monotonic() - begun
     click.echo(f"sim: {state} seeds={ran} failed={failed} ops={ops} seconds={seconds:.0f} unchecked={given_up}")
     return FAILED if failed else Exit.DONE
+
+
+def _check_rules(path: Path) -> int:
+    """Print the rules that a file of ``--rules`` lacks. Return the exit status."""
+    runs = coverage.load(path)
+    missing = coverage.unreached(runs)
+    for name in missing:
+        click.echo(f"no seed or schedule has reached the rule {name}")
+    click.echo(coverage.summary(runs))
+    return FAILED if missing else Exit.DONE
 
 
 def _play(names: Sequence[str], broken: frozenset[str], html: Path | None) -> int:

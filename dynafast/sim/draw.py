@@ -20,7 +20,7 @@ from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.flushing import INTERVAL_BYTES
-from dynafast.sim.faults import clock_faults, domains, failures, operators, sickness
+from dynafast.sim.faults import clock_faults, domains, failures, files, operators, sickness
 from dynafast.sim.faults.registry import FAULTS, GROUPS
 from dynafast.sim.machines.world import World
 from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
@@ -31,7 +31,7 @@ TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with thei
 SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
 # Faults that strike only in rare kinds of runs, or when they are named.
 ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many", *GROUPS["sickness"]})
-ALONE |= frozenset(GROUPS["domains"])
+ALONE |= {*GROUPS["domains"], *GROUPS["files"]}
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
@@ -120,7 +120,7 @@ APART: dict[str, Kind] = {
     "healthy": ({}, {"keys": 120}, {"think_ms": 60, "timeout_ms": 5000}),  # no faults, so no request may fail
     "sessions": (  # logins, logouts and touches during and just after outages of several machines
         {"kill": 4, "partition": 3, "pause": 1, "one_way": 1, "mute": 1, "starve": 1, "narrow": 1},
-        BUSY | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3},
+        BUSY | {"keys": 40, "sessions": True, "visitors": 6, "fault_ms": 500, "most_faults": 4, "most_down": 3},
         {"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "sick": ({"sick": 1}, BUSY | {"keys": 40}, {"think_ms": 300, "timeout_ms": 5000}),  # one machine, all the time
@@ -140,6 +140,16 @@ APART: dict[str, Kind] = {
         OUTAGES,
         {"think_ms": 100, "timeout_ms": 2000},
     ),
+    "hot": (  # an atomic key is busy at several nodes, which stall
+        STALLS | {"pause": 5, "reset": 2, "stop_reading": 1, "drop_answers": 1, "slow_flush": 1},
+        BUSY | {"clients": 2, "keys": 12, "hot_users": 16, "most_faults": 3},
+        {"think_ms": 200},
+    ),
+    "files": (  # nodes heal corrupt files
+        {"corrupt_file": 4, "kill": 1, "clog": 1, "one_way": 1},
+        BUSY | {"partitions": 8, "keys": 40, "fault_ms": 1000, "most_faults": 3},
+        {"think_ms": 100, "timeout_ms": 2000},
+    ),
 }
 # One run in ten is of each of these kinds, or else one in so many.
 ONE_IN = {
@@ -153,6 +163,8 @@ ONE_IN = {
     "healthy": 20,
     "hosts": 6,
     "zones": 5,
+    "hot": 3,
+    "files": 8,
 }
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
@@ -160,7 +172,14 @@ AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
 FULL_COPY_TRIPS = 250  # between regions, which a mirror may need for a full copy and its sweep
 IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
-SOURCES = (failures, operators, clock_faults, sickness, domains)  # importing these modules registers their faults
+SOURCES = (
+    failures,
+    operators,
+    clock_faults,
+    sickness,
+    domains,
+    files,
+)  # importing them registers their faults
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -281,6 +300,7 @@ def draw(
         options.zones = 3
     if workloads:
         options.workloads = tuple(name for name in WORKLOADS if name in workloads)
+        options.visitors = 0  # workloads account for every ordinary key
         options = replace(options, **draw_quorums(world.random("quorums"), nodes))
         rng = world.random("feed")
         if "feed" in workloads or "standby" in workloads or rng.random() < 0.7:  # for streams and increments
@@ -302,8 +322,8 @@ def _draw_format(rng: Random, options: Options) -> int:
     """Return the format with which the cluster is created."""
     if rng.randrange(SWITCH_ONE_IN):
         return NEW_FORMAT
-    # Gateways, probes and batch jobs use items or Redis databases from the start, which format 2 refuses.
-    needs_items = "dynamodb" in options.workloads or options.weights.keys() & {"sick", "overload"}
+    # Gateways, probes, batch jobs and hot keys use items or Redis databases from the start, which format 2 refuses.
+    needs_items = "dynamodb" in options.workloads or options.hot_users or options.weights.keys() & {"sick", "overload"}
     return max(rng.choice(EARLIER_FORMATS), ITEMS_FORMAT if needs_items else 0)
 
 

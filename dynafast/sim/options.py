@@ -55,6 +55,8 @@ class Options:
     build_count: int  # records that a node reads in a tick to build its trees after a start
     blind: bool = False  # whether every key is of a kind with writes that have no context
     sessions: bool = False  # whether every key is a session
+    hot_users: int = 0  # who all work on one atomic key at a time, beside the clients
+    visitors: int = 0  # of a web site, beside the clients
     only_busy: bool = False  # whether overload is the only fault, and the clients' timeouts and quorums allow for it
     cold_copies: bool = False  # whether a machine that is stopped leaves a copy of its disk
     cache_bytes: int  # of the records that a node keeps in memory

@@ -68,6 +68,7 @@ def as_json(result: Result, command: str) -> dict[str, object]:
         "outcomes": dict(sorted(result.outcomes.items())),
         "faults": dict(sorted(result.faults.items())),
         "excused": dict(sorted(result.excused.items())),
+        "reached": sorted(result.reached),
         "unchecked": list(result.unchecked),
         "invariant": None if violation is None else violation.invariant,
         "detail": None if violation is None else violation.detail,

@@ -24,6 +24,7 @@ from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks import derived, excuses, invariants
 from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.coverage import rules, watching
 from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
 from dynafast.sim.faults.operators import OperatorRequest, start_over, tidy
@@ -37,8 +38,10 @@ from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.options import Options
 from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
+from dynafast.sim.workloads.hot_keys import HotKeys
 from dynafast.sim.workloads.programs import Task
 from dynafast.sim.workloads.upgrade import FormatSwitch
+from dynafast.sim.workloads.visitors import Visitors
 from dynafast.storage.interface import NEW_FORMAT
 
 SETUP_NS = 60 * SECOND  # how long each join may take at the beginning, and then all nodes to come to rest
@@ -67,6 +70,7 @@ class Result:
     virtual_s: float = 0.0
     unchecked: tuple[str, ...] = ()  # histories that have neither passed nor failed
     excused: dict[str, int] = field(default_factory=dict)  # how often the checkers have used each excuse
+    reached: frozenset[str] = frozenset()  # the names of rules; see `dynafast.sim.coverage`
 
 
 class Simulation(SimulatedCluster):
@@ -77,6 +81,8 @@ class Simulation(SimulatedCluster):
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
         self._switch: FormatSwitch | None = None
+        self._crowds: list[HotKeys | Visitors] = []  # users with keys and checks of their own
+        self.reached: set[str] = set()
 
     def host_ended(self, host: Host) -> None:
         """Handle a node that has ended itself."""
@@ -119,6 +125,8 @@ class Simulation(SimulatedCluster):
         for host in self.hosts:
             if self.world.now < host.slow_until_ns:
                 return f"the disk of {host.name} is still slow"
+            if host.disk.corrupt_files:
+                return f"{host.name} has a corrupt file"
             node = host.node
             listed = sorted(entry.name for entry in node.cluster.membership.members())
             if listed != sorted(other.name for other in self.hosts):
@@ -139,6 +147,8 @@ class Simulation(SimulatedCluster):
         """Let clients work while faults strike."""
         for number in range(self.options.clients):
             self._clients.append(Client(self, f"c{number}", self.histories, self.options.habits).start())
+        self._crowds = [HotKeys(self, self.options.hot_users), Visitors(self, self.options.visitors)]
+        self._clients += [task for crowd in self._crowds for task in crowd.tasks]
         self.begin_faults()
         if not self.options.workloads:  # those account for every key
             AvailabilityWatch(self).watch()
@@ -262,6 +272,8 @@ class Simulation(SimulatedCluster):
         self.check_derived()
         invariants.check_histories(self)
         invariants.check_atomic(self)
+        for crowd in self._crowds:
+            crowd.check()
         if self.faults.keys() & set(GROUPS["clocks"]):
             clock_faults.check_recovered(self)
 
@@ -288,6 +300,7 @@ class Simulation(SimulatedCluster):
             virtual_s=self.world.now / SECOND,
             unchecked=tuple(self.unchecked),
             excused=dict(self.excused),
+            reached=rules().intersection(self.reached),
         )
 
 
@@ -335,7 +348,7 @@ def simulate(
     if film is not None:
         film.watch(sim)
     try:
-        with injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
+        with watching(sim.reached), injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
             runs = [stack.enter_context(closing(_workload(name)(sim))) for name in options.workloads]
             for phase in (sim.set_up, sim.safety, sim.liveness, nothing):
                 for run in runs:

@@ -1,10 +1,11 @@
 """The history of an atomic key: what its users asked and were told, and the check that this is linearizable.
 
 A history is linearizable if there is an order of its operations that explains every answer, and in which an operation
-that had ended comes before those that began later (Herlihy and Wing, 1990). The check searches for such an order. So
-users soon go on from one key to the next, which keeps each history short.
+that had ended comes before those that began later (Herlihy and Wing, 1990). The check searches for such an order. Its
+cost grows with the operations that overlap or have no outcome, and hardly with the length of the history.
 """
 
+from bisect import bisect_left
 from dataclasses import dataclass, field, replace
 
 from dynafast.sim.checks.clocks import ClockWatch
@@ -12,7 +13,8 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.orders import FOREVER, Event, State, explain
 from dynafast.sim.machines.world import MS
 
-OPERATIONS_MAX = 50  # on one key
+OPERATIONS_MAX = 50  # on one key, unless it is hot
+SHOWN_MAX = 50  # operations in the message of a failure
 SEARCHED_MAX = 2_000_000  # states of a search; longer ones are given up
 
 
@@ -88,10 +90,14 @@ class AtomicHistory:
             for one in self.operations
             if one.ttl_ns
         ]
-        explained = linearizable([*self.operations, *ends])
+        operations = [*self.operations, *ends]
+        explained = linearizable(operations)
         if explained is False:
-            shown = "; ".join(describe(operation) for operation in self.operations)
-            raise ViolationError("linearizable", f"no order explains what {self.key!r} has shown by {now_ns}: {shown}")
+            times = [*sorted(one.ended_ns for one in operations if one.ended_ns < now_ns), now_ns]
+            first = bisect_left(times[:-1], True, key=lambda ns: linearizable(known_at(operations, ns)) is False)
+            shown = "; ".join(map(describe, known_at(self.operations, times[first])[-SHOWN_MAX:]))
+            detail = f"no order explains what {self.key!r} has shown by {times[first] / MS:.3f}: {shown}"
+            raise ViolationError("linearizable", detail)
         return explained is not None
 
     def _check_end(self, read: Operation) -> None:
@@ -103,6 +109,15 @@ class AtomicHistory:
             expiry_ns = write.ended_ns + self.clocks.highest(write.ended_ns) + write.ttl_ns
             if read.started_ns + self.clocks.lowest(read.started_ns, read.ended_ns) > expiry_ns:
                 raise ViolationError("ended-is-gone", f"{read.value!r} of {self.key!r} is returned after its expiry")
+
+
+def known_at(operations: list[Operation], time_ns: int) -> list[Operation]:
+    """Return a history as it was at some time, when the *operations* in flight had no outcome yet."""
+    return [
+        one if one.ended_ns <= time_ns else replace(one, ended_ns=FOREVER, outcome="unknown", result=None)
+        for one in operations
+        if one.started_ns <= time_ns
+    ]
 
 
 def linearizable(operations: list[Operation]) -> bool | None:
@@ -124,8 +139,9 @@ def _without_unread_values(operations: list[Operation]) -> list[Operation]:
         return operations
     read = {one.value for one in operations if one.kind in ("get", "end")}
     read.update(value for one in operations for value in one.expected)
-    unread = [one for one in operations if one.kind == "set" and one.value not in read]
-    return [replace(one, value=unread[0].value) if one in unread else one for one in operations]
+    unread = {one: one.value for one in operations if one.kind == "set" and one.value not in read}
+    common = next(iter(unread.values()), None)
+    return [replace(one, value=common) if one in unread else one for one in operations]
 
 
 def describe(one: Operation) -> str:

@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from dynafast.sim import coverage
 from dynafast.sim.explore.oracle import EXCEPTIONS
 from dynafast.sim.explore.search import Example, Tally, shrunk
 
@@ -25,6 +26,7 @@ def summary(tally: Tally, *, seed: int, faults: str, bugs: Collection[str]) -> d
         "uncertain": sum(one["uncertain"] for one in totals) / max(1, sum(sum(one.values()) for one in totals)),
         "writes": writes,
         "exceptions": {name: tally.findings[name] for name in EXCEPTIONS},
+        "reached": {name: tally.reached[name] for name in sorted(coverage.rules() & tally.reached.keys())},
         "failures": {
             name: {"schedules": tally.findings[name], **_failure(example, faults, bugs)}
             for name, example in sorted(tally.examples.items())
@@ -58,6 +60,7 @@ def lines(result: dict[str, Any]) -> Iterator[str]:
     for kind, columns in result["writes"].items():
         yield f"{kind:14}" + "".join(map(_cells, columns.values()))
     yield "documented exceptions: " + " ".join(f"{name}={count}" for name, count in result["exceptions"].items())
+    yield coverage.summary(result["reached"])
     for name, failure in result["failures"].items():
         yield f"{name}: schedules={failure['schedules']} seed={failure['seed']}: {failure['detail']}"
         yield f"replay: {failure['replay']}"

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from dynafast.sim.coverage import watching
 from dynafast.sim.explore.adversary import Adversary
 from dynafast.sim.explore.oracle import EXCEPTIONS, Finding
 from dynafast.sim.explore.schedule import Schedule
@@ -34,6 +35,7 @@ class Tally:
         collected: the schedules in which GC removed the key.
         findings: how many schedules had each finding. *examples* has the shortest of them.
         outcomes: the number of calls by their kind, whether their schedule drew a fault, and their outcome.
+        reached: how many schedules have reached each rule.
     """
 
     schedules: int = 0
@@ -43,6 +45,7 @@ class Tally:
     findings: Counter[str] = field(default_factory=Counter)
     examples: dict[str, Example] = field(default_factory=dict)
     outcomes: Counter[tuple[str, bool, str]] = field(default_factory=Counter)
+    reached: Counter[str] = field(default_factory=Counter)
 
     def add(self, other: "Tally") -> None:
         """Add the tally of further schedules."""
@@ -52,6 +55,7 @@ class Tally:
         self.cpu_s += other.cpu_s
         self.findings += other.findings
         self.outcomes += other.outcomes
+        self.reached += other.reached
         for example in other.examples.values():
             self.offer(example)
 
@@ -66,7 +70,8 @@ def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collectio
     """Run one batch of seeds."""
     tally, began_s = Tally(schedules=len(seeds)), time.process_time()
     rigs: dict[int, Rig] = {}
-    with injected(bugs):
+    reached: set[str] = set()
+    with watching(reached), injected(bugs):
         for seed in seeds:
             adversary = Adversary(seed, faults)
             nodes = adversary.setup.nodes
@@ -81,6 +86,8 @@ def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collectio
                 raise
             if shares_rig and trial.is_sound:
                 rigs[nodes] = rig
+            tally.reached.update(reached)
+            reached.clear()
             tally.collected += trial.collected
             tally.failed += has_failure(findings)
             for kind, outcome in trial.history.outcomes:

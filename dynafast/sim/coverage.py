@@ -1,0 +1,99 @@
+"""Tells which rules of the product a run has reached, as FoundationDB's code probes do.
+
+A checker cannot find the fault in a rule that no run reaches. Three kinds of place count as rules:
+
+- A *probe* is a call of `reached` in the branch in which a rule takes effect. `PROBES` lists them.
+- A fault point in compiled code is reached when its line runs. It has the name of its injected bug.
+- So has a function that an injected bug replaces. It is reached when it is called.
+
+The last two come with each injected bug. Add a probe where such a place is passed often, but the rule seldom applies.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
+from inspect import getattr_static, isbuiltin, isfunction
+from pathlib import Path
+from types import ModuleType
+
+from dynafast._ext.probes import watch
+from dynafast.errors import ConfigError
+from dynafast.sim.bugs.patches import Function, Patch, applied
+from dynafast.sim.probes import PROBES
+from dynafast.sim.registry import bugs, injected
+
+# The simulated clients inject these themselves, so they mark no place in the product.
+OF_CLIENTS = frozenset({"client-follows-far", "forget-origin", "overlap-segments", "unmarked-repeat"})
+
+
+@cache
+def rules() -> frozenset[str]:
+    """Return the names of all rules."""
+    fault_points = {name for name, bug in bugs().items() if not bug.patches} - OF_CLIENTS
+    return frozenset({*PROBES, *fault_points, *(name for names in _functions().values() for name in names)})
+
+
+@cache
+def _functions() -> dict[tuple[object, str], list[str]]:
+    """Return the product's functions that injected bugs replace, each with the names of those bugs."""
+    found: dict[tuple[object, str], list[str]] = {}
+    for name, bug in bugs().items():
+        for patch in filter(_replaces_product_function, bug.patches):
+            found.setdefault((patch.owner, patch.name), []).append(name)
+    return found
+
+
+def _replaces_product_function(patch: Patch) -> bool:
+    module = patch.owner.__name__ if isinstance(patch.owner, ModuleType) else patch.owner.__module__
+    replaced = getattr_static(patch.owner, patch.name)
+    return not module.startswith("dynafast.sim.") and (isfunction(replaced) or isbuiltin(replaced))
+
+
+def _observed(seen: set[str], names: list[str], function: Function) -> Function:
+    def call(*given: object, **named: object) -> object:
+        seen.update(names)
+        return function(*given, **named)
+
+    return call
+
+
+@contextmanager
+def watching(seen: set[str]) -> Iterator[None]:
+    """Add to *seen* the rules that are reached during a ``with`` block. Create the nodes inside it."""
+    with ExitStack() as stack:
+        for (owner, name), names in _functions().items():
+            stack.enter_context(applied(Patch(owner, name, partial(_observed, seen, names))))
+        stack.enter_context(injected(()))  # fault points report only to a simulator
+        watch(seen)
+        stack.callback(watch, None)
+        yield
+
+
+def unreached(runs: Iterable[str]) -> list[str]:
+    """Return the rules that are not among those that some *runs* have reached."""
+    return sorted(rules().difference(runs))
+
+
+def summary(runs: Iterable[str]) -> str:
+    """Return the line that says how many rules were reached."""
+    return f"reached: {len(rules()) - len(unreached(runs))} of {len(rules())} rules"
+
+
+def save(path: Path, runs: Counter[str]) -> None:
+    """Append to a file how many *runs* have reached each rule."""
+    with path.open("a", encoding="utf-8") as file:
+        file.writelines(f"{name} {count}\n" for name, count in sorted(runs.items()))
+
+
+def load(path: Path) -> Counter[str]:
+    """Return the sums of what `save` has appended to a file. Raises ConfigError."""
+    runs: Counter[str] = Counter()
+    for number, line in enumerate(path.read_text("utf-8", "replace").splitlines(), 1):
+        name, _, count = line.partition(" ")
+        if not count.isdecimal():
+            raise ConfigError(
+                f"{path}, line {number}, is not a rule with a count: pass a file of --rules"
+            )
+        runs[name] += int(count)
+    return runs

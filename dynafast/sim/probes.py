@@ -1,0 +1,29 @@
+"""The code probes: for each call of `reached` in the product, what has happened when a run gets there."""
+
+PROBES = {
+    # The outcome of an atomic change
+    "retry-finds-outcome": "A state lists the change that is sent again.",
+    "retry-finds-refusal": "It lists that change as refused.",
+    "no-listed-for-caller": "A retry changes nothing, and is listed all the same.",
+    "no-listed-for-own-copy": "So is a change that its node has proposed before.",
+    "commands-without-effect-listed": "So are Redis commands.",
+    "change-is-late": "A first attempt is older than the state's list.",
+    "retry-is-uncertain": "So is a retry.",
+    "refusal-is-uncertain": "So is a retry whose condition fails.",
+    "expiry-needs-verified-clock": "A leader with an unverified clock refuses to expire a value.",
+    "promise-outdated-by-gc": "A GC epoch begins between PREPARE and ACCEPT.",
+    "leader-follows-epoch": "A leader adopts the GC epoch that other nodes have.",
+    # Busy atomic keys
+    "key-is-busy": "A leader begins to log the outcomes of a key.",
+    "batch-is-limited": "A proposal leaves changes waiting, so that the list drops no recent outcome.",
+    "outcome-log-has-retry": "The leader finds a retry in that log.",
+    "outcome-log-proves-new": "The log shows that an old change was not applied.",
+    "outcome-log-has-gap": "Another leader has made more changes than a state lists.",
+    "leader-yields": "A node waits for the ACCEPT of a rival.",
+    "outbid-proposal-not-sent": "A leader's own node refuses its proposal.",
+    "busy-key-gets-one-leader": "A node begins to follow the home of a busy key.",
+    "follower-hands-over": "A follower relays the requests that wait at it.",
+    "follower-finds-replies": "The home tells a follower which of its attempts at Redis commands was chosen.",
+    "relay-leaves-copy-behind": "A follower gives up on the node to which it has relayed a change.",
+    "relay-takes-change-back": "A follower leads the agreement itself after all.",
+}

@@ -1,0 +1,126 @@
+"""Visitors of a web site, whose pages run the rules of `dynafast.sessions`: a logout is final, and no session is lost.
+
+Each visitor has a few tabs, which request pages at the same time and share one cookie.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from random import Random
+
+from dynafast.client.calls import Call, Defaults
+from dynafast.errors import DynafastError
+from dynafast.sessions.ids import original_id
+from dynafast.sessions.records import Steps
+from dynafast.sessions.rules import Rules, Session
+from dynafast.sim.checks.history import ViolationError
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.world import MS
+from dynafast.sim.workloads.programs import Begin, Program, Script, Sleep, Task
+from dynafast.storage.interface import NEW_FORMAT
+
+TABS = 2
+LIFETIME_MS = 86_400_000
+TTLS_MS = (LIFETIME_MS // 4, LIFETIME_MS // 2)  # no session expires during a run
+PAUSE_NS = 2000 * MS  # between two pages of a tab, at most
+PAGES = ("change", "change", "renew", "renew", "log in", "log out")
+
+
+@dataclass(slots=True)
+class Visitor:
+    """What the pages of one visitor have done.
+
+    Attributes:
+        data: all that they have tried to save.
+        saved: the ids under which a save was acknowledged.
+        ending: the ids for which a logout or a change of id has begun.
+        ended: those for which it was acknowledged.
+        logouts: the ids for which a logout has begun.
+        predecessors: for each id that a login has made, the id that it has replaced.
+    """
+
+    name: str
+    cookie: str | None = None
+    data: set[bytes] = field(default_factory=set)
+    saved: set[str | None] = field(default_factory=set)
+    ending: set[str | None] = field(default_factory=set)
+    ended: set[str | None] = field(default_factory=set)
+    logouts: set[str | None] = field(default_factory=set)
+    predecessors: dict[str | None, str | None] = field(default_factory=dict)
+
+    def must_keep(self, id: str) -> bool:
+        """Whether an id must still name a session. That of a stand-in need not, since it yields to its original."""
+        if id not in self.saved or id in self.ending or original_id(id):
+            return False
+        earlier = self.predecessors.get(id)
+        while earlier is not None and earlier not in self.logouts:  # a logout ends the ids that follow, too
+            earlier = self.predecessors.get(earlier)
+        return earlier is None
+
+
+class Visitors:
+    """So many visitors. Each has a web server of its own, which uses ``degrade=True``."""
+
+    def __init__(self, sim: SimulatedCluster, count: int) -> None:
+        self._sim = sim
+        self._visitors = [Visitor(f"visitor{number}") for number in range(count)]
+        self.tasks: list[Task] = []
+        for visitor in self._visitors:
+            server = Program(sim, visitor.name, timeout_ms=sim.options.habits.timeout_ms)
+            rng = sim.world.random(visitor.name)
+            self.tasks += [server.spawn(self._browse(server, visitor, rng)) for _ in range(TABS)]
+
+    def check(self) -> None:
+        """Load every session from the converged cluster."""
+        for visitor in self._visitors:
+            server = Program(self._sim, f"last {visitor.name}")
+            for id in sorted(filter(None, visitor.saved | visitor.ended)):
+                session = server.call(_running(lambda rules, id=id: rules.load(id)))  # type: ignore[misc]
+                if id in visitor.ended and session.data is not None:
+                    raise ViolationError(
+                        "logout-holds", f"the ended session {id} of {visitor.name} has {session.data!r}"
+                    )
+                if visitor.must_keep(id) and session.data not in visitor.data:
+                    raise ViolationError("session-kept", f"the session {id} of {visitor.name} has {session.data!r}")
+            server.stop()
+
+    def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
+        while self._sim.may_go_on():
+            yield Sleep(rng.randrange(1, PAUSE_NS))
+            if self._sim.format == NEW_FORMAT and not self._sim.is_lull:
+                with suppress(DynafastError):
+                    yield from self._page(server, visitor, rng)
+
+    def _page(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
+        page, ttl_ms, data = (
+            rng.choice(PAGES),
+            rng.choice(TTLS_MS),
+            b"%s-%d" % (visitor.name.encode(), len(visitor.data)),
+        )
+        visitor.data.add(data)
+        loaded: Session = yield from server.calling(_running(lambda rules: rules.load(visitor.cookie)))
+        yield Sleep(rng.randrange(1, PAUSE_NS // 2))
+        if page in ("log in", "log out"):
+            visitor.ending |= {loaded.id, loaded.id and original_id(loaded.id)}
+        if page == "log out":
+            visitor.logouts.add(loaded.id)
+            yield from server.calling(_running(lambda rules: rules.end(loaded, successors=True)))
+            visitor.ended.add(loaded.id)
+            visitor.cookie = None
+            return
+        if page == "log in":
+            saved = yield from server.calling(_running(lambda rules: rules.rotate(loaded, data, ttl_ms)))
+            visitor.ended.add(loaded.id)
+            visitor.predecessors[saved.id] = loaded.id
+        else:
+            data = data if page == "change" else loaded.data or data
+            saved = yield from server.calling(_running(lambda rules: rules.save(loaded, data, ttl_ms, anonymous=True)))
+        visitor.saved.add(saved.id)
+        visitor.cookie = saved.id
+
+
+def _running(operation: Callable[[Rules], Steps[Session]]) -> Begin:
+    def begin(call: Call) -> Steps[Session]:
+        return operation(Rules(call.tuned(None, Defaults(degrade=True)), "session/", LIFETIME_MS))
+
+    return begin
