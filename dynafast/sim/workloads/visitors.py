@@ -6,6 +6,7 @@ Each visitor has a few tabs, which request pages at the same time and share one 
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 
 from dynafast.client.calls import Call, Defaults
@@ -75,13 +76,13 @@ class Visitors:
         for visitor in self._visitors:
             server = Program(self._sim, f"last {visitor.name}")
             for id in sorted(filter(None, visitor.saved | visitor.ended)):
-                session = server.call(_running(lambda rules, id=id: rules.load(id)))  # type: ignore[misc]
+                session = server.call(_running(partial(Rules.load, id=id)))
                 if id in visitor.ended and session.data is not None:
                     raise ViolationError(
-                        "logout-holds", f"the ended session {id} of {visitor.name} has {session.data!r}"
+                        "logout-holds", f"the ended session {id} has {session.data!r}"
                     )
                 if visitor.must_keep(id) and session.data not in visitor.data:
-                    raise ViolationError("session-kept", f"the session {id} of {visitor.name} has {session.data!r}")
+                    raise ViolationError("session-kept", f"the session {id} has {session.data!r}")
             server.stop()
 
     def _browse(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
@@ -92,11 +93,8 @@ class Visitors:
                     yield from self._page(server, visitor, rng)
 
     def _page(self, server: Program, visitor: Visitor, rng: Random) -> Script[None]:
-        page, ttl_ms, data = (
-            rng.choice(PAGES),
-            rng.choice(TTLS_MS),
-            b"%s-%d" % (visitor.name.encode(), len(visitor.data)),
-        )
+        page, ttl_ms = rng.choice(PAGES), rng.choice(TTLS_MS)
+        data = b"%s-%d" % (visitor.name.encode(), len(visitor.data))
         visitor.data.add(data)
         loaded: Session = yield from server.calling(_running(lambda rules: rules.load(visitor.cookie)))
         yield Sleep(rng.randrange(1, PAUSE_NS // 2))
