@@ -13,7 +13,8 @@ from dynafast.cli.options import json_option, key_argument, node_options, open_c
 from dynafast.cli.output import cell, print_json, print_table, print_text, screen_width, some_of
 from dynafast.client.latencies import quantile_s
 from dynafast.config import OPTIONS, default_of
-from dynafast.hosts import collective_names, node_warnings, outage_warnings
+from dynafast.hosts import collective_names, node_warnings
+from dynafast.web.outages import outage_warnings
 from dynafast.wording import availability_lines, duration_text, garbage_text, size_text, streaming_text
 
 WORK_ROWS_MAX = 20

@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from dynafast.hosts import collective_names, node_warnings, outage_warnings
+from dynafast.hosts import collective_names, node_warnings
+from dynafast.web.outages import outage_warnings
 from dynafast.wording import garbage_text, streaming_text
 
 SHOWN_MAX = 50

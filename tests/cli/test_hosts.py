@@ -2,7 +2,8 @@
 
 import pytest
 
-from dynafast.hosts import outage_warnings, shared_address_warnings
+from dynafast.hosts import shared_address_warnings
+from dynafast.web.outages import outage_warnings
 from tests.cli.conftest import MEMBER
 from tests.cli.large_cluster import status_of
 from tests.client.fake import LEAVE, REMOVE, WEIGHT, Fail
