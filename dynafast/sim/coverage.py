@@ -92,8 +92,6 @@ def load(path: Path) -> Counter[str]:
     for number, line in enumerate(path.read_text("utf-8", "replace").splitlines(), 1):
         name, _, count = line.partition(" ")
         if not count.isdecimal():
-            raise ConfigError(
-                f"{path}, line {number}, is not a rule with a count: pass a file of --rules"
-            )
+            raise ConfigError(f"{path}, line {number}, is not a rule with a count: pass a file of --rules")
         runs[name] += int(count)
     return runs

@@ -23,7 +23,7 @@ from dynafast.shell.flushing import INTERVAL_BYTES
 from dynafast.sim.faults import clock_faults, domains, failures, files, operators, sickness
 from dynafast.sim.faults.registry import FAULTS, GROUPS
 from dynafast.sim.machines.world import World
-from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
+from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Habits, Options
 from dynafast.sim.registry import HAS_GATEWAY
 from dynafast.storage.interface import NEW_FORMAT
 
@@ -120,7 +120,9 @@ APART: dict[str, Kind] = {
     "healthy": ({}, {"keys": 120}, {"think_ms": 60, "timeout_ms": 5000}),  # no faults, so no request may fail
     "sessions": (  # logins, logouts and touches during and just after outages of several machines
         {"kill": 4, "partition": 3, "pause": 1, "one_way": 1, "mute": 1, "starve": 1, "narrow": 1},
-        BUSY | {"keys": 40, "sessions": True, "visitors": 6, "fault_ms": 500, "most_faults": 4, "most_down": 3},
+        BUSY
+        | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3}
+        | {"visitors": 4, "redis_users": 4},
         {"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "sick": ({"sick": 1}, BUSY | {"keys": 40}, {"think_ms": 300, "timeout_ms": 5000}),  # one machine, all the time
@@ -141,9 +143,14 @@ APART: dict[str, Kind] = {
         {"think_ms": 100, "timeout_ms": 2000},
     ),
     "hot": (  # an atomic key is busy at several nodes, which stall
-        STALLS | {"pause": 5, "reset": 2, "stop_reading": 1, "drop_answers": 1, "slow_flush": 1},
+        STALLS | {"pause": 5, "reset": 2, "stop_reading": 3, "drop_answers": 3, "slow_flush": 1},
         BUSY | {"clients": 2, "keys": 12, "hot_users": 16, "most_faults": 3},
         {"think_ms": 200},
+    ),
+    "crossing": (  # overwrites of a few keys cross in format 4, whose rules write a beaten one again
+        {"one_way": 4, "partition": 2, "clog": 2, "reset": 2},
+        BUSY | {"keys": 3, "blind": True, "format": RANKS_FORMAT, "fault_ms": 200, "most_faults": 4},
+        {"think_ms": 60, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "files": (  # nodes heal corrupt files
         {"corrupt_file": 4, "kill": 1, "clog": 1, "one_way": 1},
@@ -164,7 +171,8 @@ ONE_IN = {
     "hosts": 6,
     "zones": 5,
     "hot": 3,
-    "files": 8,
+    "crossing": 6,
+    "files": 5,
 }
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
@@ -300,7 +308,7 @@ def draw(
         options.zones = 3
     if workloads:
         options.workloads = tuple(name for name in WORKLOADS if name in workloads)
-        options.visitors = 0  # workloads account for every ordinary key
+        options.visitors = options.redis_users = 0  # workloads account for every ordinary key
         options = replace(options, **draw_quorums(world.random("quorums"), nodes))
         rng = world.random("feed")
         if "feed" in workloads or "standby" in workloads or rng.random() < 0.7:  # for streams and increments
@@ -312,7 +320,8 @@ def draw(
             feed, copy_ms = options.feed, FULL_COPY_TRIPS * options.distance_ms
             options.feed = FeedLimits(feed.retention_ms + copy_ms, feed.size + IDLE_LOG_RATE * copy_ms // 1000)
     if faults is None:
-        options.format = _draw_format(world.random("format"), options)
+        if options.format == NEW_FORMAT:  # else its kind has chosen
+            options.format = _draw_format(world.random("format"), options)
         if not world.random("gc wait").randrange(GC_WAITS_ONE_IN):
             options.gc_wait_ms = TIMEOUT_MAX_MS
     return options

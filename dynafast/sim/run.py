@@ -40,6 +40,7 @@ from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.hot_keys import HotKeys
 from dynafast.sim.workloads.programs import Task
+from dynafast.sim.workloads.redis_users import RedisUsers
 from dynafast.sim.workloads.upgrade import FormatSwitch
 from dynafast.sim.workloads.visitors import Visitors
 from dynafast.storage.interface import NEW_FORMAT
@@ -81,7 +82,7 @@ class Simulation(SimulatedCluster):
         self._clients: list[Task] = []
         self._resets_clocks = False  # whether an operator looks for nodes that are ahead
         self._switch: FormatSwitch | None = None
-        self._crowds: list[HotKeys | Visitors] = []  # users with keys and checks of their own
+        self._crowds: list[HotKeys | RedisUsers | Visitors] = []  # users with keys and checks of their own
         self.reached: set[str] = set()
 
     def host_ended(self, host: Host) -> None:
@@ -147,7 +148,11 @@ class Simulation(SimulatedCluster):
         """Let clients work while faults strike."""
         for number in range(self.options.clients):
             self._clients.append(Client(self, f"c{number}", self.histories, self.options.habits).start())
-        self._crowds = [HotKeys(self, self.options.hot_users), Visitors(self, self.options.visitors)]
+        self._crowds = [
+            HotKeys(self, self.options.hot_users),
+            RedisUsers(self, self.options.redis_users),
+            Visitors(self, self.options.visitors),
+        ]
         self._clients += [task for crowd in self._crowds for task in crowd.tasks]
         self.begin_faults()
         if not self.options.workloads:  # those account for every key

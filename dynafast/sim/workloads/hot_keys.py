@@ -4,6 +4,7 @@ The other clients move on before a key is busy, and send each request to its hom
 of some node, so several nodes compete to lead. They work in bursts, and move to another node now and then.
 """
 
+from contextlib import suppress
 from random import Random
 
 from dynafast._ext.data.atomic import register_of
@@ -11,6 +12,7 @@ from dynafast.client.calls import Call
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
+from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
@@ -19,8 +21,9 @@ from dynafast.sim.workloads.redis import RedisConnection
 
 DATABASE = 1  # on the port of ``--resp``, it has the keys of `Client.atomic`
 OPERATIONS_MAX = 400  # on one key
-LIBRARY_ONE_IN = 4  # users who call the Python client
+LIBRARY_ONE_IN = 3  # users who call the Python client
 MOVING = 0.02  # share of the calls after which a user pauses, and a Redis client connects again
+LISTING = 0.01  # share of the calls of the Python client that list the keys instead
 BURST_PAUSE_NS = 2 * MS
 LONG_PAUSE_NS = 1000 * MS
 LOCK_KINDS = ("get", "lock", "lock", "delete", "delete", "set")
@@ -54,7 +57,7 @@ class HotKeys:
         if not self._histories or len(self._histories[-1].operations) >= OPERATIONS_MAX:
             number = len(self._histories)
             key = b"hot-%d" % number
-            self._histories.append(AtomicHistory(key, self._sim.clocks, counts=number % 3 == 2))
+            self._histories.append(AtomicHistory(key, self._sim.clocks, counts=number % 3 == 1))
             self._sim.guarded[key] = None
         return self._histories[-1]
 
@@ -68,6 +71,8 @@ class HotKeys:
             elif uses_redis and (connection is None or not connection.is_open):
                 connection = RedisConnection(rng.choice(sim.hosts))
                 yield from connection.command(b"SELECT", b"%d" % DATABASE)
+            elif not uses_redis and rng.random() < LISTING:
+                yield from self._list(user)
             else:
                 history = self._history()
                 history.begin(operation := self._draw(history, user, rng))
@@ -80,6 +85,21 @@ class HotKeys:
         if connection is not None:
             connection.close()
         user.core.close()
+
+    def _list(self, user: Program) -> Script[None]:
+        """List the keys with ``r=1``, which must not matter. Nobody deletes a counter."""
+        counters = (one for one in self._histories if one.counts)
+        missing = {one.key for one in counters if any(op.kind == "add" and op.outcome == "ok" for op in one.operations)}
+        cursor = None
+        with suppress(DynafastError):
+            while True:
+                steps = Call(user.core, user, min).keys(ATOMIC_PREFIX, cursor, r=1, timeout=None, atomic=True)
+                keys, cursor, _ = yield from waits(steps)
+                missing -= {key.removeprefix(ATOMIC_PREFIX) for key in keys}
+                if cursor is None:
+                    break
+            if missing:
+                raise ViolationError("listed-once", f"a listing of atomic keys lacks {sorted(missing)}")
 
     def _draw(self, history: AtomicHistory, user: Program, rng: Random) -> Operation:
         now_ns, kind = self._sim.world.now, rng.choice(COUNTER_KINDS if history.counts else LOCK_KINDS)

@@ -78,9 +78,7 @@ class Visitors:
             for id in sorted(filter(None, visitor.saved | visitor.ended)):
                 session = server.call(_running(partial(Rules.load, id=id)))
                 if id in visitor.ended and session.data is not None:
-                    raise ViolationError(
-                        "logout-holds", f"the ended session {id} has {session.data!r}"
-                    )
+                    raise ViolationError("logout-holds", f"the ended session {id} has {session.data!r}")
                 if visitor.must_keep(id) and session.data not in visitor.data:
                     raise ViolationError("session-kept", f"the session {id} has {session.data!r}")
             server.stop()
