@@ -20,10 +20,10 @@ from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.flushing import INTERVAL_BYTES
-from dynafast.sim.faults import clock_faults, domains, failures, files, operators, sickness
+from dynafast.sim.faults import clock_faults, domains, failures, files, operators, restarts, sickness
 from dynafast.sim.faults.registry import FAULTS, GROUPS
 from dynafast.sim.machines.world import World
-from dynafast.sim.options import ITEMS_FORMAT, RANKS_FORMAT, Habits, Options
+from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
 from dynafast.sim.registry import HAS_GATEWAY
 from dynafast.storage.interface import NEW_FORMAT
 
@@ -31,7 +31,7 @@ TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with thei
 SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
 # Faults that strike only in rare kinds of runs, or when they are named.
 ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many", *GROUPS["sickness"]})
-ALONE |= {*GROUPS["domains"], *GROUPS["files"]}
+ALONE |= {*GROUPS["domains"], *GROUPS["files"], *GROUPS["restarts"], "leap_alone"}
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
@@ -113,16 +113,14 @@ APART: dict[str, Kind] = {
         {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
     ),
     "many-clocks": (  # large steps of any clocks
-        {"step_many": 5, "kill": 1, "stop": 1, "partition": 1, "one_way": 1, "pause": 1, "join": 1},
+        {"step_many": 5, "leap_alone": 3, "kill": 1, "stop": 1, "partition": 1, "one_way": 1, "pause": 1, "join": 1},
         BUSY | {"keys": 40, "fault_ms": 1000, "most_faults": 4},
         {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
     ),
     "healthy": ({}, {"keys": 120}, {"think_ms": 60, "timeout_ms": 5000}),  # no faults, so no request may fail
     "sessions": (  # logins, logouts and touches during and just after outages of several machines
         {"kill": 4, "partition": 3, "pause": 1, "one_way": 1, "mute": 1, "starve": 1, "narrow": 1},
-        BUSY
-        | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3}
-        | {"visitors": 4, "redis_users": 4},
+        BUSY | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3} | {"visitors": 4},
         {"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
     ),
     "sick": ({"sick": 1}, BUSY | {"keys": 40}, {"think_ms": 300, "timeout_ms": 5000}),  # one machine, all the time
@@ -147,10 +145,10 @@ APART: dict[str, Kind] = {
         BUSY | {"clients": 2, "keys": 12, "hot_users": 16, "most_faults": 3},
         {"think_ms": 200},
     ),
-    "crossing": (  # overwrites of a few keys cross in format 4, whose rules write a beaten one again
-        {"one_way": 4, "partition": 2, "clog": 2, "reset": 2},
-        BUSY | {"keys": 3, "blind": True, "format": RANKS_FORMAT, "fault_ms": 200, "most_faults": 4},
-        {"think_ms": 60, "timeout_ms": 2000, "atomic": 0.0},
+    "restarts": (  # Redis clients meet nodes that lack the key's replicas, or a verified clock
+        {"lose_replicas": 1, "restart_apart": 1},
+        BUSY | {"partitions": 8, "clients": 3, "keys": 12, "redis_users": 12, "fault_ms": 1000},
+        {"think_ms": 300, "timeout_ms": 2000},
     ),
     "files": (  # nodes heal corrupt files
         {"corrupt_file": 4, "kill": 1, "clog": 1, "one_way": 1},
@@ -171,7 +169,7 @@ ONE_IN = {
     "hosts": 6,
     "zones": 5,
     "hot": 3,
-    "crossing": 6,
+    "restarts": 3,
     "files": 5,
 }
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
@@ -180,14 +178,8 @@ AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
 FEEDS = (AMPLE, AMPLE, AMPLE, AMPLE._replace(retention_ms=3000), AMPLE._replace(size=8192))
 FULL_COPY_TRIPS = 250  # between regions, which a mirror may need for a full copy and its sweep
 IDLE_LOG_RATE = 1000  # bytes per second, enough for the checkpoints of publishers after the clients have stopped
-SOURCES = (
-    failures,
-    operators,
-    clock_faults,
-    sickness,
-    domains,
-    files,
-)  # importing them registers their faults
+# Importing these modules registers their faults.
+SOURCES = (failures, operators, clock_faults, sickness, domains, files, restarts)
 
 
 def named_faults(text: str) -> frozenset[str] | None:
@@ -320,8 +312,7 @@ def draw(
             feed, copy_ms = options.feed, FULL_COPY_TRIPS * options.distance_ms
             options.feed = FeedLimits(feed.retention_ms + copy_ms, feed.size + IDLE_LOG_RATE * copy_ms // 1000)
     if faults is None:
-        if options.format == NEW_FORMAT:  # else its kind has chosen
-            options.format = _draw_format(world.random("format"), options)
+        options.format = _draw_format(world.random("format"), options)
         if not world.random("gc wait").randrange(GC_WAITS_ONE_IN):
             options.gc_wait_ms = TIMEOUT_MAX_MS
     return options

@@ -20,7 +20,7 @@ from dynafast.sim.explore.trial import Trial
 
 # The share of schedules that draw each fault. One with GC costs as much as fifty others.
 FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004, "ahead": 0.004}
-FAULTS |= {"stall": 0.25}
+FAULTS |= {"stall": 0.25, "format4": 0.06}
 RELAYED = (Op.PUT, Op.CHANGE)
 CALL_COUNTS = (3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 8)
 PACES = (1, 30, 1000)
@@ -56,6 +56,7 @@ class Adversary:
         self.setup = Setup(
             ids=seed,
             fallback="fallback" in self.faults,
+            format4="format4" in self.faults and not atomic and {"gc", "ahead"}.isdisjoint(self.faults),
             item=random() < 0.2,
             atomic=atomic,
             past=not atomic and random() < 0.08,
@@ -83,6 +84,7 @@ class Adversary:
         self._drops: list[str] = []  # a client for each connection that it is yet to lose
         self._pauses_left = PAUSES_MAX
         self._wants_gc = "gc" in self.faults
+        self._wants_flood = self.setup.busy and "drop" in self.faults and random() < 0.5
         self._wants_stall = "stall" in self.faults
         self._stalled: str | None = None  # the wire that stands still
         self._stalls_first_attempts = not atomic or random() < 0.3
@@ -155,6 +157,8 @@ class Adversary:
             call = trial.calls.get(name)
             if call is not None and call.is_writing and call.client.wait is not None:
                 moves.append(f"drop:{name}")
+        if self._wants_flood and any(call.is_writing and call.client.wait for call in trial.calls.values()):
+            moves.append("flood")
         if self._pauses_left and trial.cluster.pausing:
             moves.append("wait:10")
         if self._wants_gc and trial.has_garbage():
@@ -171,6 +175,9 @@ class Adversary:
         if verb == "sweep":
             self._wants_sweep = False
             return "sweep:{}{}".format(*self._pick(PAIRS[REPLICAS]))
+        if verb == "flood":
+            self._wants_flood = False
+            return f"flood:{self._pick(range(REPLICAS))}"
         if verb == "drop":
             self._drops.remove(argument)
         elif verb == "wait":
@@ -201,7 +208,7 @@ class Adversary:
         """Return the steps that do not depend on the course of the trial, by the number of moves before them."""
         events: dict[int, list[str]] = defaultdict(list)
         moments, pairs = range(STEPS_PER_CALL * len(self._clients)), PAIRS[self.setup.nodes]
-        if "suspect" in self.faults or "fallback" in self.faults:
+        if not {"suspect", "fallback", "format4"}.isdisjoint(self.faults):
             # Nodes that suspect the first replica coordinate writes themselves, while it does so too.
             suspicions = [(node, 0) for node in range(1, REPLICAS) if self._random() < 0.6]
             suspicions += self._rng.choices(pairs, k=self._pick((2, 3, 5) if self.setup.fallback else (0, 1, 2)))

@@ -28,6 +28,7 @@ from dynafast.sim.explore.wires import Channel, Receiver, Wire
 from dynafast.sim.machines.disk import Disk, bare, record_of
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.storage.interface import NEW_FORMAT
 
 TICK_NS = 300 * MS  # as for an idle node
 START_NS = 30 * SECOND  # the nodes must serve within this time
@@ -39,9 +40,9 @@ _placing = lru_cache(maxsize=8)(place)
 
 
 @cache
-def _founded(nodes: int) -> tuple[list[Disk], int]:
+def _founded(nodes: int, data_format: int) -> tuple[list[Disk], int]:
     """Return the disks of a new cluster with one partition, in preference order, and the time at which it stopped."""
-    stage = Stage(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0)
+    stage = Stage(nodes=nodes, partitions=1, cold=0.0, feed=None, distance_ms=0, format=data_format)
     stage.begin()
     return [host.disk.copy() for host in stage.holders(KEY) + stage.others(KEY)], stage.world.now
 
@@ -139,8 +140,8 @@ class Cluster:
         pausing: the clients whose calls pause, and until when.
     """
 
-    def __init__(self, nodes: int) -> None:
-        disks, stopped_ns = _founded(nodes)
+    def __init__(self, nodes: int, data_format: int = NEW_FORMAT) -> None:
+        disks, stopped_ns = _founded(nodes, data_format)
         self.now_ns = (stopped_ns // SECOND + 1) * SECOND
         self.random = Random(0)  # noqa: S311 - must be repeatable, not secret
         self.busy: dict[str, Wire] = {}
@@ -234,7 +235,8 @@ class Cluster:
         if record.context:
             machine.turn(machine.core.replica.merge, object_key, record)
 
-    def _deliver_between_nodes(self) -> None:
+    def deliver_between_nodes(self) -> None:
+        """Let the nodes exchange all their messages, while those of clients wait."""
         for _ in range(HOPS_MAX):
             wires = [wire for name, wire in self.busy.items() if name[0].isdigit() and name[2].isdigit()]
             if not wires:
@@ -246,7 +248,7 @@ class Cluster:
     def run_background(self, is_done: Callable[[], bool], limit_ns: int) -> bool:
         """Run the nodes with all their tasks, while the clients' messages wait. Return whether *is_done* came true."""
         for _ in range(limit_ns // TICK_NS):
-            self._deliver_between_nodes()
+            self.deliver_between_nodes()
             if is_done():
                 return True
             self.now_ns += TICK_NS

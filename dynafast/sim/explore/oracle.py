@@ -12,6 +12,7 @@ asks the replicas about the other. So an overwrite that is concurrent with both 
 """
 
 from collections.abc import Iterable, Iterator
+from itertools import combinations
 from typing import NamedTuple
 
 from dynafast.sim.checks.atomic import describe, linearizable
@@ -22,7 +23,9 @@ from dynafast.sim.explore.history import History, Read, Write, names
 # The exceptions that the guarantees make.
 RETRIED_OVERWRITE = Excuse.RETRIED_OVERWRITE.label  # timestamps decide whether it beats an earlier write
 STRANDED_RETRY = Excuse.STRANDED_RETRY.label  # it can reappear once the key has forgotten that it was replaced
-EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY)
+CROSSED_IN_FORMAT_4 = Excuse.CROSSED_IN_FORMAT_4.label  # writes that are in flight together can be lost or come back
+EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY, CROSSED_IN_FORMAT_4)
+OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "touch-lost", "merge-not-associative")
 REMEMBERED_WRITES = 4
 
 Order = dict[Write, set[Write]]  # for each write, all that come before it
@@ -56,6 +59,15 @@ def judge(history: History) -> Finding | None:
         return unexcused
     is_enough = _Oracle(history, (RETRIED_OVERWRITE,)).judge() is None
     return Finding(RETRIED_OVERWRITE if is_enough else STRANDED_RETRY, finding.detail)
+
+
+def in_format_4(history: History, finding: Finding) -> Finding:
+    """Return what a finding means in data format 4. There, two writes of a key with overwrites may have crossed."""
+    writes = [write for write in history.writes if not write.refused]
+    have_crossed = any(one.began < other.acked and other.began < one.acked for one, other in combinations(writes, 2))
+    if finding.name in OF_CROSSINGS and have_crossed and any(write.overwrite for write in writes):
+        return Finding(CROSSED_IN_FORMAT_4, finding.detail)
+    return finding
 
 
 class _Oracle:

@@ -8,6 +8,8 @@ import re
 from typing import Any, NamedTuple, Self
 
 from dynafast.errors import ConfigError
+from dynafast.sim.options import RANKS_FORMAT
+from dynafast.storage.interface import NEW_FORMAT
 
 REPLICAS = 3
 AHEAD_MS = 7_200_000
@@ -17,7 +19,7 @@ REDIS_KINDS = ("redis-set", "redis-del")
 ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add", "atomic-lock")
 
 _EVENT = re.compile(
-    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]|wait:\d{1,5}|gc",
+    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]|flood:[0-2]|wait:\d{1,5}|gc",
     re.ASCII,
 )
 
@@ -27,6 +29,7 @@ class Setup(NamedTuple):
 
     ids: int = 0  # the seed of write ids and actors, which break ties
     fallback: bool = False  # there is a fourth node, which is not a replica
+    format4: bool = False  # the cluster has that data format, whose rules let crossed writes be lost
     item: bool = False
     atomic: bool = False
     past: bool = False  # the key was already deleted more often than it can remember
@@ -41,6 +44,11 @@ class Setup(NamedTuple):
     def nodes(self) -> int:
         """The number of nodes."""
         return REPLICAS + 1 if self.fallback else REPLICAS
+
+    @property
+    def shape(self) -> tuple[int, int]:
+        """The number of nodes and the data format. Trials with the same shape can share a cluster."""
+        return self.nodes, RANKS_FORMAT if self.format4 else NEW_FORMAT
 
 
 class Begin(NamedTuple):

@@ -69,15 +69,15 @@ class Tally:
 def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collection[str] = ()) -> Tally:
     """Run one batch of seeds."""
     tally, began_s = Tally(schedules=len(seeds)), time.process_time()
-    rigs: dict[int, Rig] = {}
+    rigs: dict[tuple[int, int], Rig] = {}
     reached: set[str] = set()
     with watching(reached), injected(bugs):
         for seed in seeds:
             adversary = Adversary(seed, faults)
-            nodes = adversary.setup.nodes
+            shape = adversary.setup.shape
             # GC and the sweep would work through the keys of all earlier trials.
             shares_rig = {"gc", "ahead"}.isdisjoint(adversary.faults)
-            rig = rigs.pop(nodes) if shares_rig and nodes in rigs else Rig(nodes)
+            rig = rigs.pop(shape) if shares_rig and shape in rigs else Rig(*shape)
             trial = Trial(rig, adversary.setup)
             try:
                 findings = trial.run(adversary.steps(trial))
@@ -85,7 +85,7 @@ def explore(seeds: range, faults: Collection[str] | None = None, bugs: Collectio
                 error.add_note(f"A check has crashed at seed {seed}, in this schedule: {trial.schedule}")
                 raise
             if shares_rig and trial.is_sound:
-                rigs[nodes] = rig
+                rigs[shape] = rig
             tally.reached.update(reached)
             reached.clear()
             tally.collected += trial.collected

@@ -17,12 +17,13 @@ from dynafast.sim.explore.cluster import Cluster
 from dynafast.sim.explore.history import History
 from dynafast.sim.explore.laws import broken_law
 from dynafast.sim.explore.narrator import Narrator
-from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, judge
+from dynafast.sim.explore.oracle import REMEMBERED_WRITES, Finding, in_format_4, judge
 from dynafast.sim.explore.schedule import AHEAD_MS, REDIS_KINDS, REPLICAS, Begin, Schedule, Setup, Step
 from dynafast.sim.explore.wires import discard
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.registry import injected
+from dynafast.storage.interface import NEW_FORMAT
 
 STEPS_MAX = 20_000
 RECORDS_MAX = 16  # on which the laws are checked: the work grows with the cube of their number
@@ -38,8 +39,8 @@ LAST_READER = "Z"
 class Rig:
     """A cluster and its clients. Trials can follow each other on one rig, since each has a key of its own."""
 
-    def __init__(self, nodes: int) -> None:
-        self.cluster = Cluster(nodes)
+    def __init__(self, nodes: int, data_format: int = NEW_FORMAT) -> None:
+        self.cluster = Cluster(nodes, data_format)
         self.keys = (b"key-%d" % number for number in count())
         self.past_writers = [self.cluster.connect("Y", node, discard) for node in range(REPLICAS)]
         for writer in self.past_writers:
@@ -110,7 +111,8 @@ class Trial:
                 self._log(format_exc())
             return [Finding("core-raises", repr(error))]
         self.is_sound = True
-        return [finding for finding in (judge(self.history), self._check_laws()) if finding is not None]
+        findings = [finding for finding in (judge(self.history), self._check_laws()) if finding is not None]
+        return [in_format_4(self.history, finding) for finding in findings] if self.setup.format4 else findings
 
     def idle_step(self) -> str:
         """Return the step that waits for the next timer, for when no message is in flight."""
@@ -183,6 +185,8 @@ class Trial:
                 self._wait(SWEEP_NS)
                 for node in nodes:
                     cluster.machines[int(node)].sweep()
+            case ["flood", node]:
+                self._flood(int(node))
             case ["repair", nodes]:
                 cluster.repair(int(nodes[0]), int(nodes[1]), self.object_key)
             case [verb, nodes]:
@@ -195,6 +199,18 @@ class Trial:
             machine.fire_timers()
         for call in self.calls.values():
             call.client.fire_timers()
+
+    def _flood(self, node: int) -> None:
+        """Push all outcomes out of an atomic key's list, by retries that are refused and so leave its value alone."""
+        key, random, requests = self._scene.key, self.cluster.random, self._rig.past_writers[node].requests
+        for _ in range(2):
+            options = {"version": 1, "repeat": True, "time": self.cluster.machines[node].core.time}
+            retries = (
+                [Op.CHANGE, n + 1, key, "delete", None, random.randbytes(16), options] for n in range(BUSY_COUNT)
+            )
+            requests.send(b"".join(map(frame, retries)))
+            requests.deliver()
+            self.cluster.deliver_between_nodes()
 
     def _collect(self) -> None:
         def is_gone() -> bool:
@@ -269,4 +285,4 @@ class Trial:
 def replay(schedule: Schedule, bugs: Iterable[str] = (), log: Callable[[str], object] | None = None) -> list[Finding]:
     """Run a schedule on a new cluster, and return what the checks find."""
     with injected(bugs):
-        return Trial(Rig(schedule.setup.nodes), schedule.setup, log).run(schedule.steps)
+        return Trial(Rig(*schedule.setup.shape), schedule.setup, log).run(schedule.steps)

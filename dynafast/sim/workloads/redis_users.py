@@ -1,7 +1,8 @@
-"""Redis clients that set and delete ordinary keys, through any node. Each key is used once."""
+"""Redis clients that set and delete ordinary keys, and take leases, through any node. Each key is used once."""
 
 from random import Random
 
+from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.machines.cluster import SimulatedCluster
@@ -11,7 +12,9 @@ from dynafast.sim.workloads.redis import RedisConnection
 from dynafast.storage.interface import NEW_FORMAT
 
 PAUSE_NS = 1000 * MS  # between two commands, at most
-DELETED = 0.7  # share of the keys
+DELETED = 0.7  # share of the ordinary keys
+LEASE_MS = 600
+OK = b"+OK\r\n"
 
 
 class RedisUsers:
@@ -19,36 +22,57 @@ class RedisUsers:
 
     def __init__(self, sim: SimulatedCluster, users: int) -> None:
         self._sim = sim
-        self._exists: dict[bytes, bool] = {}  # the keys whose last command has had a definite outcome
+        self._exists: dict[bytes, bool] = {}  # the ordinary keys whose last command has had a definite outcome
         self.tasks: list[Task] = []
         for name in (f"redis{number}" for number in range(users)):
             self.tasks.append(Program(sim, name).spawn(self._life(name, sim.world.random(name))))
 
     def check(self) -> None:
-        """Check the keys in the converged cluster."""
+        """Check the ordinary keys in the converged cluster."""
         for key, must_exist in self._exists.items():
             record = merged_record(self._sim, key)
-            exists = record is not None and any(version[4] is not None for version in record.versions)
+            exists = record is not None and any(value is not None for *_, value in record.versions)
             if must_exist and not exists:
                 raise ViolationError("no-write-lost", f"{key!r} is gone, although its SET was acknowledged")
             if exists and not must_exist:
                 raise ViolationError("delete-holds", f"{key!r} exists, although a DEL has counted it")
 
     def _life(self, name: str, rng: Random) -> Script[None]:
-        while self._sim.may_go_on():
-            key = b"%s-%d" % (name.encode(), self._sim.world.now)
-            if (yield from self._command(rng, b"SET", key, b"value")) != b"+OK\r\n":
-                continue
-            if rng.random() >= DELETED:
-                self._exists[key] = True
-            elif (yield from self._command(rng, b"DEL", key)) == b":1\r\n":
-                self._exists[key] = False
+        sim = self._sim
+        while sim.may_go_on():
+            yield Sleep(rng.randrange(1, PAUSE_NS))
+            if sim.format == NEW_FORMAT and not sim.is_lull:
+                key = b"%s-%d" % (name.encode(), sim.world.now)
+                yield from rng.choice((self._set_and_delete, self._take_lease))(key, rng)
 
-    def _command(self, rng: Random, *words: bytes) -> Script[bytes | None]:
-        yield Sleep(rng.randrange(1, PAUSE_NS))
-        if self._sim.is_lull or self._sim.format < NEW_FORMAT:
-            return None
-        connection = RedisConnection(rng.choice(self._sim.hosts))
-        reply = yield from connection.command(*words)
+    def _set_and_delete(self, key: bytes, rng: Random) -> Script[None]:
+        if (yield from self._command(rng, b"0", b"SET", key, b"value")) != OK:
+            return
+        if rng.random() >= DELETED:
+            self._exists[key] = True
+            return
+        yield Sleep(rng.randrange(1, 4 * PAUSE_NS))
+        if (yield from self._command(rng, b"0", b"DEL", key)) == b":1\r\n":
+            self._exists[key] = False
+
+    def _take_lease(self, key: bytes, rng: Random) -> Script[None]:
+        """Give an atomic key a value with a TTL, and read it before or after its expiry."""
+        world, history = self._sim.world, AtomicHistory(key, self._sim.clocks, counts=False)
+        history.begin(write := Operation("set", world.now, b"holder", ttl_ns=LEASE_MS * MS))
+        if (yield from self._command(rng, b"1", b"SET", key, b"holder", b"PX", b"%d" % LEASE_MS)) != OK:
+            return
+        write.ended_ns, write.outcome = world.now, "ok"
+        yield Sleep(rng.randrange(1, 2 * PAUSE_NS))
+        began_ns = world.now
+        reply = yield from self._command(rng, b"1", b"GET", key)
+        if reply is not None and reply.startswith(b"$"):
+            value = None if reply.startswith(b"$-1") else reply.split()[-1]
+            history.begin(Operation("get", began_ns, value, ended_ns=world.now, outcome="ok"))
+            history.check(world.now)
+
+    def _command(self, rng: Random, database: bytes, *words: bytes) -> Script[bytes | None]:
+        """Send a command to some node. The keys of database 1 are atomic."""
+        connection = RedisConnection(rng.choice(self._sim.running or self._sim.hosts))
+        replies = yield from connection.pipeline([(b"SELECT", database), words])
         connection.close()
-        return reply
+        return replies[1] if replies and replies[0] == OK else None

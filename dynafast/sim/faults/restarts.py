@@ -1,0 +1,72 @@
+"""Restarts at the worst moment, which independent faults of single machines would almost never cause."""
+
+from functools import partial
+from random import Random
+
+from dynafast.sim.faults.failures import a_host, a_while
+from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.machines.cluster import SimulatedCluster
+from dynafast.sim.machines.host import Host
+from dynafast.sim.machines.world import MS, SECOND
+
+AWAY_NS = 4 * SECOND  # at least; the other nodes notice an outage sooner
+LEAP_MS = 86_400_000
+POLL_NS = MS
+
+
+def _replicas(sim: SimulatedCluster, rng: Random) -> list[Host]:
+    """Return the machines that serve some partition, in a cluster in which all are awake."""
+    assume(all(host.awake for host in sim.hosts))
+    partition = rng.randrange(sim.options.partitions)
+    assume(replicas := [host for host in sim.hosts if host.node.cluster.view.own[partition]])
+    return replicas
+
+
+@fault("restarts")
+def lose_replicas(sim: SimulatedCluster, rng: Random) -> str:
+    """Kill all replicas of a partition for a while, so that only fallbacks serve it."""
+    replicas = _replicas(sim, rng)
+    for host in replicas:
+        host.kill()
+        sim.heal_later(AWAY_NS + a_while(rng), partial(sim.restart, host))
+    return " ".join(host.name for host in replicas)
+
+
+@fault("restarts")
+def restart_apart(sim: SimulatedCluster, rng: Random) -> str:
+    """Restart two replicas of a partition where they reach only each other. They cannot verify their clocks."""
+    apart, away_ns = _replicas(sim, rng)[:2], AWAY_NS + a_while(rng)
+    for one in sim.hosts:
+        for other in sim.hosts:
+            if (one in apart) != (other in apart):
+                sim.network.block(one.name, other.name)
+                sim.heal_later(away_ns, partial(sim.network.unblock, one.name, other.name))
+    for host in apart:
+        host.kill()
+        sim.heal_later(MS, partial(sim.restart, host))
+    return " ".join(host.name for host in apart)
+
+
+@fault("clocks")
+def leap_alone(sim: SimulatedCluster, rng: Random) -> str:
+    """Step all clocks forward, and back as soon as one node has followed. It stops with a time that is ahead."""
+    assume(all(host.awake and not host.skew_ms for host in sim.hosts))
+    leap_ms = a_host(sim, rng).node.cluster.clock.steady_ms + LEAP_MS // 2
+    until_ns = sim.world.now + AWAY_NS
+
+    def look() -> None:
+        followers = [host for host in sim.running if host.node.cluster.clock.steady_ms > leap_ms]
+        if sim.faulty and not followers and sim.world.now < until_ns:
+            sim.world.after(POLL_NS, look)
+            return
+        for host in sim.hosts:
+            host.set_clock(0)
+        for host in followers:
+            host.node.cluster.clock.tick()  # as for a write, which saves the time
+            host.kill()
+            sim.heal_later(a_while(rng), partial(sim.restart, host))
+
+    for host in sim.hosts:
+        host.set_clock(LEAP_MS)
+    look()
+    return f"by {LEAP_MS} ms"
