@@ -69,8 +69,9 @@ def _strand_a_retry(stage: Stage) -> tuple[Host, Shown]:
     stage.put(stranded, KEY, b"first", w=1, repeat=True, time=stage.sim.time)
     stage.wait(0.01)
     stage.fill_disks()
-    stage.cut_off([stranded])
+    stage.part([stranded])
     stage.expect(stage.retry(host, KEY, w=2, repeat=False) == "ok", "the original is executed")
+    stage.wait(NOTICED_S)
     return host, stage.get(host, KEY)
 
 
