@@ -1,6 +1,6 @@
 """The call that gives keys the states that they have in a backup or in another cluster."""
 
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from itertools import islice
@@ -10,12 +10,13 @@ from dynafast._ext.client.arguments import as_seconds
 from dynafast._ext.client.core import check_timeout
 from dynafast._ext.client.exchange import Exchange, Wait
 from dynafast._ext.client.messages import Done, Request
+from dynafast._ext.clock import from_ms
 from dynafast._ext.states import StatePage, merge_runs
 from dynafast.backoff import Backoff
 from dynafast.client.calls.base import BaseCalls, Step
 from dynafast.client.results import Version
 from dynafast.errors import DynafastError, PeerProtocolError, RequestError, WriteUncertainError
-from dynafast.limits import APPLY_MAX_COUNT, PAGE_MAX_COUNT, PAGE_VERSIONS_MAX_COUNT
+from dynafast.limits import APPLY_MAX_COUNT, PAGE_MAX_COUNT, PAGE_VERSIONS_MAX_COUNT, STAMP_AGE_MAX_MS
 from dynafast.protocol import APPENDS, ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE, Next, Op, is_uint, meaning
 
 TIMEOUT_S = 30.0  # without progress, by default
@@ -129,7 +130,7 @@ class ApplyCalls(BaseCalls):
         sent = [page for page in pages if writer.has_pages and len(page.data) < 2 * REQUEST_SIZE]
         left = [row for page in pages if page not in sent for row in page.rows()]
         self._limit(timeout_s)
-        responses = yield from self._together(self._applying_page, [(writer, page) for page in sent])
+        responses = yield from self._stamped(writer, self._applying_page, sent)
         for page, response in zip(sent, responses, strict=True):
             if isinstance(response, RequestError) and response.code == "unknown-op":
                 writer.has_pages = False
@@ -137,6 +138,22 @@ class ApplyCalls(BaseCalls):
             elif not all(applied := _outcome(response, len(page), writer)[0]):
                 left += [row for row, is_done in zip(page.rows(), applied, strict=True) if not is_done]
         return left
+
+    def _stamped(
+        self, writer: Writer, begin: Callable[[Writer, Any], Exchange[Done]], contents: list[Any]
+    ) -> Generator[Step, Any, list[Any]]:
+        """Send a request for each of *contents*. One whose stamp was stale from the start counts as not applied.
+
+        An overwrite that has expired could drop its values. A node cannot tell such a request from a slow one.
+        """
+        stamp, began = max(writer.time, self._core.time), self.after(0)
+        responses = yield from self._together(begin, [(writer, content) for content in contents])
+        latest = stamp + from_ms(int(1000 * (self.after(0) - began)) + STAMP_AGE_MAX_MS)
+        for response in responses:
+            match response:
+                case Done(result={"applied": list(applied), "time": int(time)}) if time > latest:
+                    response.result.update(applied=[False] * len(applied), problem="the client's time was behind")
+        return responses
 
     def _applying_page(self, writer: Writer, page: StatePage) -> Exchange[Done]:
         request = Request(Op.APPLY_PAGE, (writer.take(PAGE_VERSIONS_MAX_COUNT, self._core.time), page.data))
@@ -186,7 +203,7 @@ class ApplyCalls(BaseCalls):
             sending = [(batch, list(_parts(batch))) for batch in wave]
             while sending:
                 self._limit(timeout_s)
-                responses = yield from self._together(self._applying, [(writer, parts.pop(0)) for _, parts in sending])
+                responses = yield from self._stamped(writer, self._applying, [parts.pop(0) for _, parts in sending])
                 for (batch, parts), response in zip(sending, responses, strict=True):
                     applied, cause = _outcome(response, len(batch), writer)
                     if not all(applied):

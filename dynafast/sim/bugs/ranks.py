@@ -1,6 +1,7 @@
 """Bugs in the rules by which a write is ranked once, and in the handover of a key's home."""
 
 from dynafast._ext.data.record import Record
+from dynafast.client.calls import apply as apply_calls
 from dynafast.core.members.handover import Handover
 from dynafast.core.requests import apply
 from dynafast.sim.bugs.nodes import HIDDEN, WRONG
@@ -30,6 +31,9 @@ BUGS = {
     "marker-hides-touch": Bug("future-rank-touched-beyond-a-partition", ("story: the touch brings",)),
     "stale-stamp-accepted": Bug("stamp-below-a-rank-that-the-home-missed", DROPPED),
     "stale-retry-succeeds": Bug("retry-below-a-forgotten-rank", DROPPED),
+    "stale-state-succeeds": Bug(
+        "restore-below-a-forgotten-rank", DROPPED, instead(apply_calls, "STAMP_AGE_MAX_MS", 10**9)
+    ),
     "state-without-rank": Bug("restore-over-a-future-rank", DROPPED),
     "state-without-floor": Bug("restore-over-a-future-rank", DROPPED),
     "seat-reports-no-rank": Bug(

@@ -154,6 +154,13 @@ def retry_below_a_forgotten_rank(stage: Stage) -> None:
 
 
 @shaped(nodes=3)
+def restore_below_a_forgotten_rank(stage: Stage) -> None:
+    """Such a client applies a state. It learns the time from the response, and applies the state again."""
+    _idle_client_behind_a_forgotten_rank(stage).call(restoring(KEY))
+    _expect_values(stage, b"restored")
+
+
+@shaped(nodes=3)
 def restore_over_a_future_rank(stage: Stage) -> None:
     """A restore replaces a value with a rank in the future. A put with that value's context replaces no later write."""
     home, program = stage.holders(KEY)[0], Program(stage.sim, "program")
