@@ -22,6 +22,7 @@ _WARNINGS = frozenset(
         "transfer.paused",
         "store.refused",
         "actor.amnesia",
+        "rank.lowered",
         "clock.wrong",
         "node.stepped-down",
         "cluster.foreign-caller",

@@ -9,7 +9,7 @@ from dynafast.sim.bugs.patches import Bug, instead
 
 REFUSED = ("story: the write ends as",)  # nothing is lost, but a write fails that need not
 INEXACT = ("story: exactly one update", "story: the outcome")
-DROPPED = ("story: the outcome",)
+DROPPED = ("story: the outcome", "ranks-rise")
 
 BUGS = {
     "floor-without-name": Bug("overwrites-with-one-stamp", HIDDEN),

@@ -104,6 +104,7 @@ class Trial:
             self._drain()
             self._converge()
             self._read_last()
+            self._check_ranks()
         except ViolationError as violation:
             return [Finding(violation.invariant, violation.detail)]
         except Exception as error:  # noqa: BLE001 - whatever escapes a core is a finding, with a schedule to shrink
@@ -274,6 +275,10 @@ class Trial:
             raise ViolationError("unreadable", "the last get has failed, although all faults had ended")
         if not self.setup.atomic:
             self.history.reads[-1].name, self.history.reads[-1].final = "the last get", True
+
+    def _check_ranks(self) -> None:
+        if any(machine.node.cluster.replica.lowered for machine in self.cluster.machines):
+            raise ViolationError("rank-lowered", "a write has lowered the highest rank or floor of the key")
 
     def _check_laws(self) -> Finding | None:
         if broken := broken_law(self.cluster.records()[:RECORDS_MAX]):

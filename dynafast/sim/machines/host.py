@@ -326,6 +326,8 @@ class Process:
     def _trace(self, event: str, /, **fields: object) -> None:
         shown = (f"{name}={value.hex() if isinstance(value, bytes) else str(value)}" for name, value in fields.items())
         self.world.trace(f"{self.place} {event} {' '.join(shown)}")
+        if event == "rank.lowered":
+            raise ViolationError("ranks-rise", f"{self.place} has stored a write that lowers the rank of its key")
 
     def at(self) -> None:
         """Tell the core the time."""

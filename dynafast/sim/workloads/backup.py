@@ -3,9 +3,11 @@
 import errno
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from io import BytesIO
 from typing import Any, BinaryIO
 
+from dynafast.client.calls import Call
 from dynafast.copies.backups.files import number_of
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.repository import BackupError
@@ -16,7 +18,7 @@ from dynafast.sim.checks.copies import Period
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
-from dynafast.sim.workloads.programs import JobProcess
+from dynafast.sim.workloads.programs import JobProcess, Program
 from dynafast.sim.workloads.standby import check_lasting, drawn_cluster
 
 TIMEOUT_S = 10
@@ -111,6 +113,15 @@ def _result(process: JobProcess) -> Any:
     return result
 
 
+def _overwrite_some(source: Simulation, target: Simulation, turn: int) -> None:
+    """Give some keys of *target* a floor, which the next restore must keep."""
+    user = Program(target, f"user.{turn}")
+    for history in source.histories[turn::RESTORED_COUNT]:
+        user.call(partial(Call.put, key=history.key, value=b"not in the backup", overwrite=True))
+    user.stop()
+    target.converge()
+
+
 def run(source: Simulation) -> Phases:
     """Make backups under faults, of which some are killed, and prune them. Then restore some, under faults too."""
     world, rng, operator = source.world, source.world.random("backups"), Operator(source)
@@ -140,6 +151,8 @@ def run(source: Simulation) -> Phases:
         earlier = range(backups.first, last)
     target = drawn_cluster(source, "restored")
     for turn, number in enumerate([*rng.sample(earlier, min(len(earlier), RESTORED_COUNT - 1)), last]):
+        if turn:
+            _overwrite_some(source, target, turn)
         target.begin_faults()
         process = operator.start_restore(target, to=number, exact=turn > 0)
         world.after(rng.choice([rng.randrange(200 * MS), 5 * SECOND]), process.kill)
