@@ -85,8 +85,9 @@ def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
         assert replay(schedule) == []
 
 
-def test_a_forgotten_rank_is_found():
-    found = explore(range(25), ["ahead"], ["sweep-forgets-rank"])
+@pytest.mark.parametrize("bug", ["sweep-forgets-rank", "stale-stamp-accepted"])
+def test_a_forgotten_rank_is_found(bug):
+    found = explore(range(25), ["ahead"], [bug])
     assert replay(found.examples["lost"].schedule) == []
 
 

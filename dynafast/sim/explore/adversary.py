@@ -78,6 +78,8 @@ class Adversary:
         self._wants_sweep = "ahead" in self.faults and not atomic
         if self._wants_sweep:  # a swept value with an ordinary rank would need an exception of the guarantees
             self._expiring_share = 0.0
+        # Instead, an ordinary rank may be ahead of the clients' time. Then no other call begins before the sweep.
+        self._lags = self._wants_sweep and random() < 0.5
         self._earlier_share = self._pick((0.0, 0.0, 0.0, 0.0, 0.5, 1.0))
         self._misrouted_share = self._pick((0.0, 0.5, 1.0, 1.0, 1.0))
         self._clients = list(ascii_uppercase[: self._pick(CALL_COUNTS)])  # those that have not begun
@@ -151,7 +153,7 @@ class Adversary:
     def _moves(self, trial: Trial) -> list[str]:
         """Return what can happen next."""
         moves = [name for name in trial.cluster.busy if name != self._stalled]
-        if self._clients:
+        if self._clients and not (self._lags and self._wants_sweep and self._clients[0] != "A"):
             moves.append("begin")
         for name in self._drops:
             call = trial.calls.get(name)
@@ -189,7 +191,7 @@ class Adversary:
     def _draw_call(self, kinds: Sequence[str], *, is_written: bool) -> Begin:
         random, client, kind = self._random, self._clients.pop(0), self._pick(kinds)
         if self._wants_sweep and client == "A":
-            return Begin(client, "overwrite", ttl_ms=TTL_MS, ahead=True)
+            return Begin(client, "overwrite", ttl_ms=TTL_MS, ahead=not self._lags)
         if kind in READING_KINDS and not is_written:
             kind = self._pick([one for one in kinds if one in BLIND_KINDS] or ("put", "overwrite"))
         if "drop" in self.faults or "gc" in self.faults:
@@ -202,6 +204,7 @@ class Adversary:
             r=self._pick((1, 2, 2)),
             ttl_ms=TTL_MS if random() < self._expiring_share else 0,
             earlier=random() < self._earlier_share,
+            behind=self._lags and random() < 0.7,
         )
 
     def _draw_events(self) -> dict[int, list[str]]:

@@ -122,7 +122,8 @@ class OrdinaryCall(LibraryCall):
 
     def ended(self, outcome: str) -> None:
         """See `LibraryCall`."""
-        self._note_response()
+        if outcome != "uncertain":  # the client can doubt a retry that a node has acknowledged
+            self._note_response()
         if self._write is not None:
             self._write.refused = outcome != "uncertain"
 

@@ -14,7 +14,7 @@ from dynafast._ext.codec import FrameReader, frame
 from dynafast.protocol import Op
 from dynafast.sim.bugs.patches import ACTIVE, nothing
 from dynafast.sim.explore.cluster import Cluster
-from dynafast.sim.explore.schedule import AHEAD_MS, Begin
+from dynafast.sim.explore.schedule import AHEAD_MS, BEHIND_MS, Begin
 from dynafast.sim.explore.wires import Channel
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 
@@ -83,7 +83,8 @@ class Client:
         self._nodes = dict(zip(self._addresses, order, strict=True))
         self._links = {self._nodes[link.address]: link for link in self._links.values()}
         core.random.seed(ids << 8 | ord(self._name))
-        core.set_time(from_ms(EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS))
+        time_ms = EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS
+        core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind))
         self._rank = from_ms(EPOCH_MS + self._cluster.now_ns // MS + AHEAD_MS) if begin.ahead else 0
         core.on_send, self._script, self._is_earlier = on_send, script, begin.earlier
         self._resume()

@@ -13,6 +13,7 @@ from dynafast.storage.interface import NEW_FORMAT
 
 REPLICAS = 3
 AHEAD_MS = 7_200_000
+BEHIND_MS = 30_000
 BLIND_KINDS = ("put", "overwrite", "put-twice")
 READING_KINDS = ("get", "replace", "update", "remove", "delete", "touch")
 REDIS_KINDS = ("redis-set", "redis-del")
@@ -62,6 +63,7 @@ class Begin(NamedTuple):
     ttl_ms: int = 0
     earlier: bool = False  # the client sends only the options that earlier releases know
     ahead: bool = False  # its writes are ranked `AHEAD_MS` in the future, as a node with a wrong clock would ask
+    behind: bool = False  # the client's time lags by `BEHIND_MS`, as if it had missed a step of the cluster's time
 
     def __str__(self) -> str:
         return ",".join([f"{self.client}:{self.kind}", *_options(self)])
