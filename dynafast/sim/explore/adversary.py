@@ -51,12 +51,14 @@ class Adversary:
         self._rng = Random(f"explore/{seed}")  # noqa: S311 - must be repeatable, not secret
         random = self._random = self._rng.random
         self.faults = [name for name, share in FAULTS.items() if random() < share] if faults is None else faults
+        if "format4" in self.faults:  # the guarantees of that format are too weak for retries and touches
+            self.faults = [name for name in self.faults if name in ("format4", "skew")]
         skew_ms = self._pick((4, 40, 200)) if "skew" in self.faults else 0
         atomic = random() < (0.25 if "stall" in self.faults else 0.08)
         self.setup = Setup(
             ids=seed,
             fallback="fallback" in self.faults,
-            format4="format4" in self.faults and not atomic and {"gc", "ahead"}.isdisjoint(self.faults),
+            format4="format4" in self.faults and not atomic,
             item=random() < 0.2,
             atomic=atomic,
             past=not atomic and random() < 0.08,
@@ -67,7 +69,8 @@ class Adversary:
             step_us=self._pick((10, 200, 1000)),
             timeout_s=20 if "gc" in self.faults else 2,
         )
-        self._kinds = self._rng.choices(kinds_for(self.setup), k=4)
+        kinds = [kind for kind in kinds_for(self.setup) if kind != "touch" or not self.setup.format4]
+        self._kinds = self._rng.choices(kinds, k=4)
         if not atomic and random() < 0.6:
             self._kinds.append("overwrite")
         if self.setup.busy and random() < 0.5:  # they race for one value, and all but one find nothing to do

@@ -25,7 +25,7 @@ RETRIED_OVERWRITE = Excuse.RETRIED_OVERWRITE.label  # timestamps decide whether 
 STRANDED_RETRY = Excuse.STRANDED_RETRY.label  # it can reappear once the key has forgotten that it was replaced
 CROSSED_IN_FORMAT_4 = Excuse.CROSSED_IN_FORMAT_4.label  # writes that are in flight together can be lost or come back
 EXCEPTIONS = (RETRIED_OVERWRITE, STRANDED_RETRY, CROSSED_IN_FORMAT_4)
-OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "touch-lost", "merge-not-associative")
+OF_CROSSINGS = ("lost", "revived", "stale", "no-order", "merge-not-associative")
 REMEMBERED_WRITES = 4
 
 Order = dict[Write, set[Write]]  # for each write, all that come before it
