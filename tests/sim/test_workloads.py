@@ -3,6 +3,8 @@
 from collections import Counter
 from random import Random
 
+import pytest
+
 from dynafast.limits import REPLICAS_MAX_COUNT
 from dynafast.sim.draw import WORKLOADS, draw, draw_quorums, draw_workloads
 from dynafast.sim.machines.world import World
@@ -21,6 +23,23 @@ def test_all_workloads_pass_together_under_faults_and_repeat_exactly():
     assert result.outcomes["put ok"] > 10
     assert result.outcomes["write ok"]
     assert simulate(3, **options).digest == result.digest
+
+
+@pytest.mark.parametrize(
+    ("bug", "workloads", "invariant"),
+    [
+        ("standby-takes-writes", ["standby"], "standby-is-read-only"),
+        ("open-while-promoting", ["standby"], "standby-is-read-only"),
+        ("mirror-either-way", ["standby"], "mirror-keeps-direction"),
+        ("promote-stream-without-feed", ["standby", "dynamodb"], "promotion-works"),
+        ("increment-on-known-corruption", ["feed", "backup"], "backups-work"),
+        ("sweep-without-fence", ["dynamodb"], "swept"),
+        ("refusal-expires-silently", ["feed", "dynamodb"], "stream-once"),
+    ],
+)
+def test_a_workload_finds_an_injected_bug_without_any_fault(bug: str, workloads: list[str], invariant: str) -> None:
+    result = simulate(2, nodes=3, ops=20, faults=frozenset(), workloads=workloads, bugs=[bug])
+    assert str(result.violation).startswith(f"{invariant}:")
 
 
 def test_some_seeds_combine_workloads_and_all_do_on_request():

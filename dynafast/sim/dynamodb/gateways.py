@@ -20,6 +20,7 @@ from dynafast.errors import DynafastError, PeerProtocolError, WriteUncertainErro
 from dynafast.sim.bugs.patches import Function, nothing
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb.workload import Request
+from dynafast.sim.machines.cluster import LIVENESS_NS
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.run import Simulation
 from dynafast.sim.workloads.programs import Begin, Program
@@ -160,6 +161,17 @@ class Gateway(Program):
             assert isinstance(state, envelope.State)
             if state.expires is not None and self._unix() + step.ttl < state.expires:
                 raise ViolationError("expires-on-time", f"an item that lives until {state.expires} gets {step.ttl} s")
+
+
+def complete(sim: Simulation, name: str, request: Request) -> Any:
+    """Run a request on a healthy cluster, and return its result. Raises ViolationError unless it succeeds."""
+    gateway = Gateway(sim, name)
+    task = gateway.start(request(gateway.context()))
+    sim.wait(lambda: None if task.done else f"the {name} has not ended", 5 * LIVENESS_NS)
+    gateway.stop()
+    if task.error is not None:
+        raise ViolationError("healthy-serves", f"the {name} has failed: {task.error!r}")
+    return task.result
 
 
 class Persistent:

@@ -13,7 +13,7 @@ from dynafast.dynamodb.items import queries, storage
 from dynafast.dynamodb.requests import tables
 from dynafast.dynamodb.restore import Mode, Restore
 from dynafast.dynamodb.saved import SavedTables
-from dynafast.dynamodb.steps import Address, Context, Operation, Read
+from dynafast.dynamodb.steps import Address, Context, Operation, Pause, Read, together
 from dynafast.dynamodb.tables import catalog
 from dynafast.dynamodb.tables.schema import Sized, Space, Table
 from dynafast.sim.checks.history import ViolationError
@@ -123,6 +123,26 @@ def set_index(name: str, context: Context, *, wanted: bool) -> Operation[None]:
     yield from workload.set_index((yield from workload.loaded(context, COPY)), name, context, wanted=wanted)
 
 
+def await_backfill(context: Context) -> Operation[None]:
+    """Keep using `COPY` while another gateway fills its new index, and then read that index at once."""
+    is_filling = True
+
+    def fill() -> Operation[None]:
+        nonlocal is_filling
+        try:
+            yield from janitor.rewrite(workload.elsewhere(context))
+        finally:
+            is_filling = False
+        yield from workload.read_active_indexes(context, COPY)
+
+    def use() -> Operation[None]:
+        while is_filling:
+            yield from catalog.find(context, COPY)
+            yield Pause(catalog.LEASE_S / 2)
+
+    yield from together([fill(), use()])
+
+
 add_late_index = partial(set_index, workload.LATE_INDEX, wanted=True)
 delete_first_index = partial(set_index, workload.INDEX, wanted=False)
 MISHAPS: list[list[Request]] = [
@@ -130,7 +150,7 @@ MISHAPS: list[list[Request]] = [
     [drop, janitor.purge],
     [drop, create, put_extra],
     [delete_first_index, put_extra],
-    [add_late_index, put_extra, janitor.rewrite],
+    [add_late_index, put_extra, await_backfill],
 ]
 
 

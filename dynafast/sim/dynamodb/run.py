@@ -4,14 +4,13 @@ from functools import partial
 from unittest.mock import patch
 
 from dynafast.dynamodb.background import janitor
+from dynafast.dynamodb.items import receipts
 from dynafast.dynamodb.streams import lifecycle, publisher
-from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import restores, streams, workload
-from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Outcome, Persistent
+from dynafast.sim.dynamodb.gateways import STALL_MAX_S, Gateway, Outcome, Persistent, complete
 from dynafast.sim.dynamodb.history import COLORS, ITEMS
 from dynafast.sim.dynamodb.workload import Request, Workload
 from dynafast.sim.dynamodb.writes import Alter, Resendable, Write
-from dynafast.sim.machines.cluster import LIVENESS_NS
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
 from dynafast.sim.run import Phases, Simulation
 
@@ -19,6 +18,7 @@ USERS_COUNT = 5
 EVENTS_MAX_COUNT = 40  # of a group, after which users move on
 RESENDS_MAX_COUNT = 3
 PATIENCE_S = (0.01, 0.3, 2.5)  # with a stalled gateway, after which an SDK resends to another one
+RECEIPTS_COUNTS = (2, 2, 3, receipts.KEPT_MAX_COUNT)  # that an item keeps whole. With few, every item is a hot one
 KINDS = {
     "write": 10,
     "transact": 8,
@@ -129,16 +129,6 @@ class User:
         self._sim.world.after(int(pause_ms * MS) + 1, self._send)
 
 
-def _complete(sim: Simulation, name: str, request: Request) -> None:
-    """Run a request on a healthy cluster. Raises ViolationError unless it succeeds."""
-    gateway = Gateway(sim, name)
-    task = gateway.start(request(gateway.context()))
-    sim.wait(lambda: None if task.done else f"the {name} has not ended", 5 * LIVENESS_NS)
-    gateway.stop()
-    if task.error is not None:
-        raise ViolationError("healthy-serves", f"the {name} has failed: {task.error!r}")
-
-
 def run(sim: Simulation) -> Phases:
     """Let users and an operator work, and if the feed is on also a subscriber and publishers. Then audit the tables."""
     load = Workload(EPOCH_MS / 1000)
@@ -149,10 +139,11 @@ def run(sim: Simulation) -> Phases:
         patch.object(lifecycle, "ON_DEMAND_SHARDS", workload.SHARDS),
         patch.object(janitor, "SWEEP_REST", 1),  # or a sweep would rest for minutes after each stall
         patch.multiple(publisher, SAVE_S=1.0, LOOK_S=2.0, QUIET_S=0.1),  # seldom polls, and frequent checkpoints
+        patch.object(receipts, "KEPT_MAX_COUNT", sim.world.random("receipts").choice(RECEIPTS_COUNTS)),
         streams.strict(),
     ):
         yield
-        _complete(sim, "setup", workload.create_table)
+        complete(sim, "setup", workload.create_table)
         users = [User(sim, load, f"u{number}") for number in range(USERS_COUNT)]
         admins = [Persistent(sim, "operator", restores.rounds(sim, load), pause_ms=20)]
         if sim.options.feed:
@@ -168,9 +159,9 @@ def run(sim: Simulation) -> Phases:
         sim.read_damaged()
         sim.world.run(sim.world.now + int(STALL_MAX_S * SECOND))
         for number, admin in enumerate(admins):
-            _complete(sim, f"last round {number}", admin.finish)
+            complete(sim, f"last round {number}", admin.finish)
         if sim.options.feed:
-            _complete(sim, "stream check", subscriber.finish)
+            complete(sim, "stream check", subscriber.finish)
             sim.outcomes["stream record"] = subscriber.count
-        _complete(sim, "audit", load.audit)
+        complete(sim, "audit", partial(load.audit, sweep=workload.sweep_within_a_write))
     sim.unchecked += load.unchecked

@@ -9,14 +9,14 @@ from unittest.mock import patch
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.background.passes import Bookmark
 from dynafast.dynamodb.data import envelope
-from dynafast.dynamodb.errors import ConditionalCheckFailed, Throttling
-from dynafast.dynamodb.items import locks, receipts, storage
+from dynafast.dynamodb.errors import Throttling
+from dynafast.dynamodb.items import locks, receipts
 from dynafast.dynamodb.requests import tables
-from dynafast.dynamodb.steps import Context, Follow, Operation, Step, interpret, perform
+from dynafast.dynamodb.steps import Follow, Operation, Step, interpret, perform
 from dynafast.dynamodb.streams import appender, batches, outbox, reading
 from dynafast.dynamodb.streams.publisher import LOCKED_S, Publisher
 from dynafast.dynamodb.tables import catalog
-from dynafast.dynamodb.tables.schema import Stream, Table
+from dynafast.dynamodb.tables.schema import Stream
 from dynafast.errors import FeedGapError
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.dynamodb import streams, workload
@@ -149,21 +149,12 @@ def table_deleted_before_publishing(script: Script) -> None:
         raise ViolationError("stream-once", "the last record of a deleted table is missing")
 
 
-def _refused_write(table: Table, context: Context) -> Operation[None]:
-    def refuse(_old: object) -> Any:
-        raise ConditionalCheckFailed
-
-    context.request_id = "refused"
-    with suppress(ConditionalCheckFailed):
-        yield from storage.change(context, table, streams.MORTAL, refuse)
-
-
 def item_expires(script: Script) -> None:
     """An item is past its time for long, and refuses a write, before the janitor comes."""
     subscriber = _enabled(script)
     script.do(streams.write_mortal, _drain(script))
     script.memory.advance(10 * envelope.GRACE_S)
-    script.do(partial(_refused_write, script.table()), janitor.sweep, _drain(script), subscriber.check)
+    script.do(partial(streams.fail_on_mortal, script.table()), janitor.sweep, _drain(script), subscriber.check)
     if not all(changes[-1].by_ttl for changes in subscriber.periods[-1].changes.values()):
         raise ViolationError("stream-once", "an expired item has no record of its removal by TTL")
 

@@ -2,10 +2,10 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 from unittest.mock import patch
 
 import orjson
@@ -14,7 +14,7 @@ from dynafast.dynamodb import operations
 from dynafast.dynamodb.background import duties, janitor
 from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.data.values import Item
-from dynafast.dynamodb.errors import ApiError, InternalServerError
+from dynafast.dynamodb.errors import ApiError, ConditionalCheckFailed, InternalServerError
 from dynafast.dynamodb.items import queries, storage
 from dynafast.dynamodb.requests.table_rules import Json
 from dynafast.dynamodb.steps import Context, Operation, Pause, Start
@@ -26,8 +26,8 @@ from dynafast.sim.checks import excuses
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.dynamodb import workload
-from dynafast.sim.dynamodb.gateways import Gateway
-from dynafast.sim.dynamodb.workload import TABLE, Request, Workload, loaded
+from dynafast.sim.dynamodb.gateways import Gateway, complete
+from dynafast.sim.dynamodb.workload import TABLE, Made, Request, Workload, loaded
 from dynafast.sim.machines.world import EPOCH_MS, MS
 from dynafast.sim.run import Simulation
 
@@ -90,11 +90,22 @@ def strict() -> AbstractContextManager[object]:
     return patch.object(duties, "report", report)
 
 
-def write_mortal(context: Context) -> Operation[None]:
-    """Write the item `MORTAL`."""
-    until, value = {"N": str(EPOCH_MS // 1000 - 100)}, {"S": str(context.random.random())}
-    item = Sized({**MORTAL, "color": {"S": "none"}, "until": until, "value": value}, 1)
+def write_mortal(context: Context) -> Operation[str]:
+    """Write the item `MORTAL`. Return the id that its value lists."""
+    until, id = {"N": str(EPOCH_MS // 1000 - 100)}, str(context.random.random())
+    item = Sized({**MORTAL, "color": {"S": "none"}, "until": until, "value": {"S": f"{id},"}}, 1)
     yield from storage.change(context, (yield from loaded(context)), MORTAL, lambda _: (item, {}))
+    return id
+
+
+def fail_on_mortal(table: Table, context: Context) -> Operation[None]:
+    """Send a write of `MORTAL` whose condition fails."""
+
+    def refuse(_old: Sized | None) -> NoReturn:
+        raise ConditionalCheckFailed
+
+    with suppress(ConditionalCheckFailed):
+        yield from storage.change(replace(context, request_id=str(context.random.random())), table, MORTAL, refuse)
 
 
 def delete_mortal(context: Context) -> Operation[None]:
@@ -137,6 +148,13 @@ class Subscriber:
         described = yield from _call(context, "DescribeStream", StreamArn=period.arn)
         if described["StreamDescription"]["StreamStatus"] == "ENABLED" and period.scanned is None:
             period.scanned = yield from _scan(context)
+
+    def write_expired(self, context: Context) -> Operation[None]:
+        """Write an item that has expired, and let it refuse a write before a publisher removes it."""
+        table, began = (yield from loaded(context)), self._load.now()
+        id = yield from write_mortal(context)
+        self._load.made.append(Made(*_key(MORTAL), id, None, began, self._load.now()))
+        yield from fail_on_mortal(table, context)
 
     def read(self, context: Context, period: Period | None = None) -> Operation[None]:
         """Read the latest stream to its present end."""
@@ -226,13 +244,22 @@ def _check_replay(period: Period, table: dict[Key, str] | None) -> None:
             raise ViolationError("stream-replays", f"{key} is {table.get(key)!r}, but replays {replayed!r}: {changes}")
 
 
+def check_promoted(source: Simulation, standby: Simulation, warnings: list[str]) -> None:
+    """Check that the promotion of a *standby* without the change feed has ended the table's stream, with a warning."""
+    had, has = (complete(site, "look at the table", loaded).stream is not None for site in (source, standby))
+    if has or had != any("loses its stream" in text for text in warnings):
+        message = f"the table has a stream at the source: {had}, and at the standby: {has}. The warnings are {warnings}"
+        raise ViolationError("promotion-works", message)
+
+
 def rounds(sim: Simulation, subscriber: Subscriber) -> Iterator[Request]:
     """Yield the subscriber's requests, for as long as the users work."""
     random = sim.world.random("streams")
     while sim.may_go_on():
         if not subscriber.periods or subscriber.periods[-1].ended != FOREVER:
             yield subscriber.enable
-        chores: list[Request] = [janitor.rewrite, janitor.close, subscriber.scan, subscriber.read, write_mortal]
+        chores: list[Request] = [janitor.rewrite, janitor.close]
+        chores += [subscriber.scan, subscriber.read, subscriber.write_expired]
         yield from random.sample(chores, len(chores))
         if random.random() < 0.3 and sim.may_go_on():
             yield subscriber.disable

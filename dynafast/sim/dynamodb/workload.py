@@ -11,11 +11,11 @@ from unittest.mock import patch
 from dynafast.dynamodb.background import janitor
 from dynafast.dynamodb.data import envelope
 from dynafast.dynamodb.data.values import Item
-from dynafast.dynamodb.errors import ResourceNotFound, ValidationError
+from dynafast.dynamodb.errors import ResourceNotFound, Throttling, ValidationError
 from dynafast.dynamodb.items import locks, queries, storage, transactions
-from dynafast.dynamodb.requests import pages, tables
+from dynafast.dynamodb.requests import pages, rules, tables
 from dynafast.dynamodb.requests.table_rules import Json
-from dynafast.dynamodb.steps import Context, Operation, ReadRange
+from dynafast.dynamodb.steps import Context, InTurn, Operation, ReadRange, Step, Together, Write, interpret
 from dynafast.dynamodb.tables import catalog, definitions
 from dynafast.dynamodb.tables.schema import Sized, Space, Table
 from dynafast.sim.checks.history import ViolationError
@@ -68,12 +68,14 @@ def loaded(context: Context, name: str = TABLE, find: Callable[..., Operation[An
     return table
 
 
-def table_of(group: Group, context: Context) -> Operation[Table]:
-    """Return the table of a group, as the first step of a request does."""
-    table = yield from catalog.find(context, group.table)
-    if table is None:
-        raise ResourceNotFound
-    return table
+def table_of(group: Group, context: Context, index: str | None = None) -> Operation[Table]:
+    """Return the table of a group, as the first step of a request does. *index*: the one that it reads."""
+    return rules.find_table(context, group.table, index)
+
+
+def elsewhere(context: Context) -> Context:
+    """Return the context of another gateway, which has cached nothing."""
+    return replace(context, tables={}, renewals={})
 
 
 def definition(name: str) -> Json:
@@ -109,22 +111,24 @@ add_index: Request = partial(_set_late_index, wanted=True)
 delete_index: Request = partial(_set_late_index, wanted=False)
 
 
-def read_active_indexes(context: Context) -> Operation[None]:
+def read_active_indexes(context: Context, name: str = TABLE) -> Operation[None]:
     """Scan each index that another gateway reports as ready. Nobody may delete one meanwhile."""
-    described = yield from tables.describe_table(replace(context, tables={}), {"TableName": TABLE})
+    described = yield from tables.describe_table(elsewhere(context), {"TableName": name})
     for index in described["Table"]["GlobalSecondaryIndexes"]:
         if index["IndexStatus"] == "ACTIVE":
             try:
-                yield from pages.scan(context, {"TableName": TABLE, "IndexName": index["IndexName"]})
+                yield from pages.scan(context, {"TableName": name, "IndexName": index["IndexName"]})
             except ValidationError as error:
                 raise ViolationError("active-is-readable", error.message) from error
 
 
-def _read(group: Group, context: Context, read: Callable[[Table], Operation[_T]]) -> Operation[_T | None]:
+def _read(
+    group: Group, context: Context, read: Callable[[Table], Operation[_T]], index: str | None = None
+) -> Operation[_T | None]:
     """Read from the table of a group. If it is not found, report that, and return None."""
     began = group.now()
     try:
-        return (yield from read((yield from table_of(group, context))))
+        return (yield from read((yield from table_of(group, context, index))))
     except ResourceNotFound:
         group.observed(began, "no table", is_gone)
         return None
@@ -200,7 +204,7 @@ def query_index(group: Group, color: int, context: Context, index: str = INDEX) 
         return exists(values) and value == (values[item] if _color(values[item]) == color else None)
 
     began = group.now()
-    found = yield from _read(group, context, partial(_colored, group, color, index, context))
+    found = yield from _read(group, context, partial(_colored, group, color, index, context), index)
     if found is not None:
         group.note_shown(found.values())
         for item in ITEMS:
@@ -211,6 +215,28 @@ def scan_index(context: Context) -> Operation[None]:
     """Scan the first index of a table that has one group."""
     table = yield from loaded(context, find=catalog.find)
     _by_item((yield from queries.scan(context, table, table.indexes[INDEX])))
+
+
+def sweep_within_a_write(context: Context) -> Operation[None]:
+    """Sweep while the creation of an item is stalled between its index entries and the item itself."""
+    table = yield from loaded(context)
+    item = Sized({"group": {"S": "stalled"}, "item": {"N": "0"}, "color": {"S": "none"}}, 1)
+    address, sweeps = table.address(item.attributes), [janitor.sweep]
+
+    def stall(step: Step) -> Operation[Any]:
+        if isinstance(step, InTurn):
+            step = InTurn(step.address, interpret(step.operation, stall))
+        elif isinstance(step, Together):
+            step = Together([interpret(operation, stall) for operation in step.operations])
+        elif isinstance(step, Write) and step.address == address and step.version and sweeps:
+            yield from sweeps.pop()(elsewhere(context))
+        return (yield step)
+
+    put = partial(storage.change, context, table, item.attributes, lambda _: (item, {}))
+    try:
+        yield from interpret(put(), stall)
+    except Throttling:  # it has no time left to try again, so the SDK resends it
+        yield from put()
 
 
 def stored(space: Space) -> Operation[list[bytes]]:
@@ -272,7 +298,7 @@ class Workload:
         attributes: Item = {"value": {"S": value}, "color": {"S": f"{group.name}/{_color(value)}"}}
         return Sized({**key_of(group, item), **attributes, "until": self._until}, len(value)) if value else None
 
-    def audit(self, context: Context) -> Operation[None]:
+    def audit(self, context: Context, sweep: Request = janitor.sweep) -> Operation[None]:
         """Once users have stopped: check the histories and the indexes, and that the janitor leaves nothing behind."""
         yield from janitor.rewrite(context)
         yield from janitor.purge(context)
@@ -287,7 +313,7 @@ class Workload:
             group.observed(group.now(), "the end", lambda values: values[-1] != DOOMED)
             if not group.check():
                 self.unchecked.append(f"group {group.name}, {len(group.events)} requests")
-        yield from janitor.sweep(context)
+        yield from sweep(context)
         held = [envelope.decode(value) for value in (yield from stored(table.space))]
         registers = [locks.Register.decode(value) for value in (yield from stored(table.registers))]
         if any(isinstance(one, envelope.Lock) for one in held) or any(register.locked for register in registers):

@@ -5,15 +5,17 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from io import BytesIO
+from random import Random
 from typing import Any, BinaryIO
 
 from dynafast.client.calls import Call
-from dynafast.copies.backups.files import number_of
+from dynafast.copies.backups.files import MAGIC, file_name, number_of
 from dynafast.copies.backups.pruning import prune
 from dynafast.copies.backups.repository import BackupError
 from dynafast.copies.backups.restoring import Request, restore
 from dynafast.copies.backups.saving import save
 from dynafast.copies.backups.series import Backups
+from dynafast.copies.pipeline import Meter
 from dynafast.sim.checks.copies import Period
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.world import MS, SECOND
@@ -101,6 +103,11 @@ class Operator:
         """Restore a backup, which must succeed, and return the result."""
         return _result(self.start_restore(target, **request))
 
+    def verify(self) -> dict[int, str | None]:
+        """Read all backups, as ``dynafast backup --verify`` does. Return for each why it cannot be restored."""
+        with (backups := Backups(self.repository)).reading():
+            return {entry.number: entry.problem for entry in backups.entries(Meter())}
+
     def check(self, target: Simulation, number: int) -> None:
         """Check that each key of *target* has a state that the source had while a backup was made."""
         self.periods[number].check(target, "restored-state")
@@ -120,6 +127,22 @@ def _overwrite_some(source: Simulation, target: Simulation, turn: int) -> None:
         user.call(partial(Call.put, key=history.key, value=b"not in the backup", overwrite=True))
     user.stop()
     target.converge()
+
+
+def _outlive_corruption(operator: Operator, rng: Random) -> None:
+    """Flip a bit in a file that the last backup needs. A verification must find it, and the next backup avoid it."""
+    files = operator.repository.files
+    with (backups := Backups(operator.repository)).reading():
+        chain = backups.chain(backups.last)
+    name = file_name(rng.choice([one for one in chain if one.keys] or chain).number)
+    data = bytearray(files[name])
+    data[len(MAGIC) + rng.randrange(len(data) // 8)] ^= 1 << rng.randrange(8)  # every run reads the summary at the end
+    files[name] = bytes(data)
+    if operator.verify()[backups.last] is None:
+        raise ViolationError("backups-work", f"a verification has not found that {name} is corrupt")
+    number = operator.backup().summary.number
+    if problem := operator.verify()[number]:
+        raise ViolationError("backups-work", f"backup {number} has succeeded, but cannot be restored: {problem}")
 
 
 def run(source: Simulation) -> Phases:
@@ -164,3 +187,4 @@ def run(source: Simulation) -> Phases:
         operator.check(target, number)
     check_lasting(source, target, "restored-state", tables=False)
     source.outcomes["backup ok"] = len(operator.periods)
+    _outlive_corruption(operator, rng)

@@ -5,8 +5,12 @@ from functools import partial
 from typing import Any
 
 from dynafast.client.calls import Call
+from dynafast.copies import promotion
 from dynafast.copies.mirror import Mirror
+from dynafast.copies.pipeline import Meter
 from dynafast.copies.states import ATOMIC_ITEMS
+from dynafast.core.members.standby import Standby
+from dynafast.errors import RefusedError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses
 from dynafast.sim.checks.copies import Period, state_of
@@ -14,7 +18,8 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_quorums
 from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.run import Phases, Simulation
-from dynafast.sim.workloads.programs import JobProcess, Program
+from dynafast.sim.workloads.programs import Begin, JobProcess, Program
+from dynafast.standby import Phase
 from dynafast.storage.interface import NEW_FORMAT
 
 TIMEOUT_S = 10
@@ -22,6 +27,8 @@ TIMEOUT_S = 10
 GENTLE = {"reset", "delay", "clog", "mute", "drop_answers", "partition", "one_way", "kill", "power", "stop", "pause"}
 GENTLE |= {"slow", "skew", "slow_flush", "full", "join", "leave", "weight"}
 LIFE_NS = 4 * SECOND  # of a mirror's process, at most
+SWAPPED = 0.7  # share of the runs in which the operator first confuses source and target
+KEY = b"of the standby"  # which no client of the source writes
 
 
 def second_cluster(first: Simulation, name: str, **options: Any) -> Simulation:
@@ -112,6 +119,68 @@ def _catch_up(source: Simulation, target: Simulation) -> None:
         raise ViolationError("standby-catches-up", f"the mirror has failed without a fault: {error}")
 
 
+def _call(site: Simulation, begin: Begin) -> Any:
+    user = Program(site, f"user.{site.world.events}")
+    try:
+        return user.call(begin)
+    finally:
+        user.stop()
+
+
+def _await_primary(site: Simulation) -> None:
+    """Wait until all nodes know of a promotion. The command ends once a majority does."""
+
+    def unrest() -> str | None:
+        late = [host.name for host in site.running if host.node.runner.task(Standby).role.phase != Phase.PRIMARY]
+        return f"the promotion has not reached {late}" if late else None
+
+    site.wait(unrest, invariant="promotion-works", every_ns=10 * MS)
+
+
+def _mirror_the_wrong_way(source: Simulation, target: Simulation) -> None:
+    """Try to mirror the source, which is still empty, over data. Then empty the target, so that it can be a standby."""
+    _call(target, lambda call: call.put(KEY, b"precious"))
+    target.converge()
+    _call(target, Call.demote)
+    error = mirror_once(source, target).error
+    if "swapped" not in str(error) or not state_of(target, KEY, target.time)[0]:
+        raise ViolationError("mirror-keeps-direction", f"a mirror of an empty cluster over data has ended with {error}")
+    promote(target)
+    _await_primary(target)
+    _call(target, lambda call: call.delete_many([KEY], {}))
+    target.converge()
+    _call(target, Call.demote)
+
+
+def _check_read_only(standby: Simulation, when: str) -> None:
+    """Let a client write to a standby without faults, which must refuse that."""
+    outcome = "ok"
+    try:
+        _call(standby, lambda call: call.put(KEY, b"stray"))
+    except RefusedError as error:
+        outcome = error.code
+    if outcome != "standby" or state_of(standby, KEY, standby.time)[0]:
+        raise ViolationError("standby-is-read-only", f"a put {when} was stored or not refused: {outcome}")
+
+
+def _fail_over(source: Simulation, target: Simulation) -> None:
+    """Promote the standby, while a client tries to write. The first ``dynafast promote`` dies after its first step."""
+    warnings: list[str] = []
+    target.clocks.inherit(source.clocks)
+    _check_read_only(target, "before the promotion")
+    _call(target, partial(Call.begin_promotion, accept_loss=False))
+    _check_read_only(target, "during the promotion")
+    job = promotion.promote(Meter(), warnings.append, accept_loss=False)
+    if error := JobProcess(job, target, target).wait("promotion-works").error:
+        raise ViolationError("promotion-works", f"the promotion has failed without a fault: {error} {warnings}")
+    _await_primary(target)
+    _call(target, lambda call: call.put(KEY, b"promoted"))
+    if "dynamodb" in source.options.workloads:
+        from dynafast.sim.dynamodb.streams import check_promoted  # here: it needs an extra
+
+        check_promoted(source, target, warnings)
+
+
 def run(source: Simulation) -> Phases:
     """Let mirrors follow the source while faults strike both clusters. Most are killed, but some outlive the next."""
     world, rng = source.world, source.world.random("mirror")
@@ -127,6 +196,8 @@ def run(source: Simulation) -> Phases:
 
     yield
     target, is_over = drawn_cluster(source, "standby"), False
+    if world.random("swapped").random() < SWAPPED:
+        _mirror_the_wrong_way(source, target)
     _catch_up(source, target)
     restart()
     target.begin_faults()
@@ -142,8 +213,6 @@ def run(source: Simulation) -> Phases:
     _catch_up(source, target)
     target.converge()
     check_lasting(source, target, "standby-equals-source")
-    target.clocks.inherit(source.clocks)
-    promote(target)
-    Program(target, "user").call(lambda call: call.put(b"promoted", b"yes"))
+    _fail_over(source, target)
     source.outcomes["mirror change"] = sum(process.mirror.count for process in processes)
     source.outcomes["mirror gap"] = sum("gap" in text for process in processes for text in process.said)
