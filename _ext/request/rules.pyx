@@ -25,6 +25,7 @@ from dynafast._ext.data.record cimport (
     top_of,
     write_name,
 )
+from dynafast._ext.probes cimport reached
 
 
 cdef Verdict judge(const Version *version, Record known, Record found, const Attempt *attempt) noexcept:
@@ -40,12 +41,16 @@ cdef Verdict judge(const Version *version, Record known, Record found, const Att
     if is_sure(version, known, found, attempt):
         return SURE
     if attempt.bound.source == TOO_FEW and _clears(attempt.bound, version, known):
+        reached("bound-from-too-few")
         return CONTESTED if is_beaten else UNSURE   # refusing it again would starve the writers of a hot key
     if attempt.asked == NOBODY:
         return ASK if is_beaten or must_ask(version, known, attempt) else UNSURE
     if not is_beaten:
         return UNSURE
-    return SURE if may_lose_by_timestamp(version, known, attempt) else refusal(attempt)
+    if may_lose_by_timestamp(version, known, attempt):
+        reached("retry-loses-by-timestamp")
+        return SURE
+    return refusal(attempt)
 
 
 cdef void rank_once(Version *version, uint64_t stamp, Record seen, bint overwrite) noexcept:
@@ -121,6 +126,7 @@ cdef bint is_contested(const Version *version, Record sent, Record reported) noe
     for i in range(reported.entry_count):
         if reported.entries[i].actor != version.actor:
             if not sent.covers(reported.entries[i].actor, reported.entries[i].counter):
+                reached("replica-reports-unknown-write")
                 return has_rival(reported, version, heirs=True)
     return False
 

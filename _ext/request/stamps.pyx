@@ -11,6 +11,7 @@ from libc.stdint cimport uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.clock cimport Clock, ms_to_time
 from dynafast._ext.data.record cimport Record, Version, floor_of, rank_of, top_of
+from dynafast._ext.probes cimport reached
 from dynafast._ext.request.rules cimport Attempt, would_be_a_sibling
 from dynafast._ext.request.write cimport Write
 from dynafast._ext.xxh3 cimport hash_bytes, hash_under
@@ -71,6 +72,7 @@ cdef class Stamps:
         if write.options.rank:              # a node has chosen it since the write began, however long ago that is
             return stamp
         if lag > ms_to_time(DRIFT_MS) or _is_stale(stamp, self.clock.now()):
+            reached("stamp-lags-system-clock" if lag else "stamp-is-stale")
             attempt.least_stamp = self.clock.now() + lag
         # Earlier clients give a whole pipeline one timestamp. Its later writes must not overtake a refused one.
         refusal = _find(self, _tag_of_time(write)) if self.has_refused else NULL
@@ -83,6 +85,7 @@ cdef class Stamps:
         cdef Refusal refusal
         cdef uint64_t now = self.clock.tick()
         refusal.bound, refusal.stamp, refusal.time, refusal.reserved_until_ns = attempt.bound, 0, 0, 0
+        reached("beaten-retry-is-uncertain" if attempt.is_retry else "put-is-late")
         if attempt.is_retry:
             _keep(self, _tag_of_write(write), refusal)
             write.conn.fail(
@@ -91,6 +94,7 @@ cdef class Stamps:
             return 0
         refusal.stamp = max(attempt.bound.top.stamp + 1, attempt.least_stamp)
         if would_be_a_sibling(version, known):      # on a busy key, it would be again by the time that it returns
+            reached("overwrite-reserves-key")
             refusal.stamp = max(refusal.stamp, top_of(known).stamp + 1, now)
             refusal.reserved_until_ns = self.clock.now_ns + RESERVED_NS
             _keep(self, hash_bytes(write.key, 0), refusal)

@@ -21,6 +21,7 @@ from dynafast.core.redis import table
 from dynafast.core.redis.differences import DIFFERENCES
 from dynafast.sim import registry
 from dynafast.sim.checks.excuses import Excuse
+from dynafast.sim.probes import PROBES
 from dynafast.testing import Cluster, Gateway, LoadResult, Node, run_load, run_load_async
 
 FOLDER = Path(__file__).parent
@@ -124,6 +125,8 @@ def _simulator() -> str:
         "Names for the [simulator](../internals/simulation.md)'s `--scenario` and `--break`.\n\n"
         + _table(("described in", "scenarios"), *scenarios)
         + _table(("injected bug", "caught by", "invariants that it can violate"), *bugs)
+        + "## Code probes\n\n[Rules](../internals/simulation.md#reached-rules) that have a probe of their own.\n\n"
+        + _table(("probe", "what has happened"), *((f"`{name}`", text) for name, text in PROBES.items()))
         + "## Excuses\n\nWhat the checkers [tolerate](../internals/simulation.md#excuses), by its name in reports.\n\n"
         + _table(("excuse", "its sentence"), *((f"[`{one.label}`](../{one.page})", one.sentence) for one in Excuse))
     )

@@ -1,15 +1,24 @@
 """The code probes: for each call of `reached` in the product, what has happened when a run gets there."""
 
 PROBES = {
+    # Last write wins
+    "put-is-late": "A first attempt ranks too low, and its sender gets a new stamp.",
+    "beaten-retry-is-uncertain": "A retry ranks too low, and must keep its stamp.",
+    "retry-loses-by-timestamp": "A beaten retry of an overwrite is acknowledged.",
+    "overwrite-reserves-key": "Updates are held back until a refused overwrite has returned.",
+    "bound-from-too-few": "A write clears a bound that less than a quorum has reported.",
+    "replica-reports-unknown-write": "A replica has a write that went through another coordinator.",
+    "stamp-is-stale": "A stamp is so old that a swept floor may lie above it.",
+    "stamp-lags-system-clock": "A stamp lags behind the system clock of a node whose time is not verified.",
     # The outcome of an atomic change
     "retry-finds-outcome": "A state lists the change that is sent again.",
     "retry-finds-refusal": "It lists that change as refused.",
     "no-listed-for-caller": "A retry changes nothing, and is listed all the same.",
-    "no-listed-for-own-copy": "So is a change that its node has proposed before.",
-    "commands-without-effect-listed": "So are Redis commands.",
+    "no-listed-for-own-copy": "A change that its node has proposed before changes nothing, and is listed.",
+    "commands-without-effect-listed": "Redis commands with another copy change nothing, and are listed.",
     "change-is-late": "A first attempt is older than the state's list.",
-    "retry-is-uncertain": "So is a retry.",
-    "refusal-is-uncertain": "So is a retry whose condition fails.",
+    "retry-is-uncertain": "A retry is older than the state's list.",
+    "refusal-is-uncertain": "The condition of such a retry fails.",
     "expiry-needs-verified-clock": "A leader with an unverified clock refuses to expire a value.",
     "promise-outdated-by-gc": "A GC epoch begins between PREPARE and ACCEPT.",
     "leader-follows-epoch": "A leader adopts the GC epoch that other nodes have.",

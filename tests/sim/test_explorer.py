@@ -91,6 +91,11 @@ def test_a_forgotten_rank_is_found(bug):
     assert replay(found.examples["lost"].schedule) == []
 
 
+def test_a_no_that_a_stalled_copy_overturns_is_found():
+    tallies = (explore(seeds, ["stall"], ["forget-refusal-after-own-copy"]) for seeds in batches(1, 20_000, None))
+    assert any(tally.findings["not-linearizable"] for tally in tallies)
+
+
 def test_the_result_does_not_depend_on_the_number_of_jobs(monkeypatch):
     monkeypatch.setenv("PYTHONSAFEPATH", "1")
     work = [range(10), range(10, 20), range(20, 30)]
