@@ -108,7 +108,11 @@ def test_two_of_three_disks_are_full_for_a_while() -> None:
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
 def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
     drawn = [draw(World(seed), nodes=5, ops=1, faults=None).weights for seed in range(1, 201)]
-    several = [APART["brief"][0], APART["atomic"][0], APART["hot"][0]]  # kinds of runs that have several of these faults
+    several = [
+        APART["brief"][0],
+        APART["atomic"][0],
+        APART["hot"][0],
+    ]  # kinds of runs that have several of these faults
     kind = [weights for weights in drawn if name in weights and weights not in several]
     assert 10 <= len(kind) <= 30
     assert all(weights == kind[0] for weights in kind)
