@@ -78,7 +78,7 @@ class AvailabilityWatch:
     def _island_of(self, host: Host) -> Island | None:
         """Return the island of a running node. Return None if it has none, or if no replica is missing there."""
         cluster, reached = host.node.cluster, _reached(host)
-        if len(reached) == len(cluster.view.peers) and not cluster.seats.lost:
+        if not reached or (len(reached) == len(cluster.view.peers) and not cluster.seats.lost):
             return None
         hosts = [other for other in self._sim.running if other.id in reached]
         entries = _entries(host)
