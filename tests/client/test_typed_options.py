@@ -140,7 +140,7 @@ def are_spellings(one, other):
 @pytest.mark.parametrize("library", OPTIONS)
 def test_exactly_the_values_that_would_change_their_meaning_are_refused(library):
     outcomes, wrong = Counter(), []
-    for seed in SEEDS:
+    for seed in range(4 * len(SEEDS)):  # few models of msgspec are refused
         kind, value = draw_model(Random(seed), library, 2)
         try:
             unchecked = conversion.reader(kind)(conversion.dump(value))
