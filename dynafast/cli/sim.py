@@ -221,7 +221,7 @@ def _tell(result: Result, command: str, *, json: bool) -> None:
     if json:
         print_json(as_json(result, command))
         return
-    notes = [*result.options.lines(), excused(result.excused), coverage.summary(result.reached), *unchecked(result)]
+    notes = [*result.options.lines(), coverage.summary(result.reached), excused(result.excused), *unchecked(result)]
     for line in [*notes, *failure(result, command), last_line(result)]:
         click.echo(line)
 
@@ -266,8 +266,8 @@ def _many(
             click.echo(f"sim: seeds={ran} failed={failed} seconds={told - begun:.0f}", err=True)
     if rules is not None:
         coverage.save(rules, reached)
-    click.echo(excused(used))
     click.echo(coverage.summary(reached))
+    click.echo(excused(used))
     state = "ok" if not failed else "failed"
     seconds = time.monotonic() - begun
     click.echo(f"sim: {state} seeds={ran} failed={failed} ops={ops} seconds={seconds:.0f} unchecked={given_up}")

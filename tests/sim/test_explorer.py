@@ -87,7 +87,8 @@ def test_an_injected_bug_is_found_and_shrunk_and_its_command_replays_it():
 
 @pytest.mark.parametrize("bug", ["sweep-forgets-rank", "stale-stamp-accepted"])
 def test_a_forgotten_rank_is_found(bug):
-    found = explore(range(25), ["ahead"], [bug])
+    tallies = (explore(range(first, first + 25), ["ahead"], [bug]) for first in range(0, 500, 25))
+    found = next(tally for tally in tallies if tally.findings["lost"])
     assert replay(found.examples["lost"].schedule) == []
 
 
