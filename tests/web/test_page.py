@@ -149,6 +149,8 @@ def test_96_workers_are_grouped_by_host(tab):
         status, now = status_of(12, 8, down=["m3", "m10-5"]), next(seconds)
         members, gets = status["members"], status["requests"]["answered"]["get"]
         gets["buckets"] = [now * number for number in gets["buckets"]]
+        for member in members:
+            member["replaceable"] = not member["alive"]
         told = {member["name"]: status for member in members if member["alive"]}
         ring = Ring("1", [[members[(37 * row + 8 * seat) % 96]["name"] for seat in range(3)] for row in range(1024)])
         route.fulfill(json=State(status["cluster"], members, told, ring, now).shown(""))

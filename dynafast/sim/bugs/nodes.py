@@ -359,7 +359,7 @@ BUGS = {
     ),
     # The next bugs concern last write wins.
     "keep-outranked": Bug("puts-beside-an-overwrite", WRONG),
-    "forget-floor": Bug("overwrites-on-both-sides", WRONG),
+    "forget-floor": Bug("overwrites-on-both-sides", (*WRONG, "ranks-rise")),
     "delete-nothing": Bug("logout-that-finds-nothing", WRONG),
     "touch-rewrites": Bug("touch-after-a-logout", (*BACK, *WRONG)),
     "sweep-while-split": Bug("touch-after-a-logout", (*BACK, *WRONG)),

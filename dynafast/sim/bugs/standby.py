@@ -75,6 +75,7 @@ def _by_generation(role: ClusterRole) -> tuple[int, int, int]:
 
 bug = showing("standby-equals-source", "failover-loses-nothing", "story")
 page = showing("standby-equals-source", "story")
+lowering = showing("ranks-rise")  # these replace a later version, which the store notices first
 BUGS = {
     "keep-old-versions": bug(
         "failback-without-pages", around(loaded, "new_record", lambda new, *given: new(*given[:2], ABSENT, given[3]))
@@ -86,7 +87,7 @@ BUGS = {
     "fresh-dots": bug("request-arrives-again", around(apply._Request, "begin", _fresh_dots)),
     "unordered-agreements": bug("request-arrives-again-without-pages", during(Applying, "_change", _UNLISTED)),
     "late-apply": bug("request-arrives-after-gc", instead(Applying, "is_late", lambda *_: False)),
-    "restore-twice": bug("restore-arrives-again-without-pages", instead(loaded, "has_arrived", lambda *_: False)),
+    "restore-twice": lowering("restore-arrives-again-without-pages", instead(loaded, "has_arrived", lambda *_: False)),
     "apply-at-one-replica": bug("restore-without-majority", instead(apply, "has_seats", lambda *_: True)),
     "apply-before-sync": bug("power-cut-after-a-restore", during(Applying, "_load", WITHOUT_SYNC)),
     "ignore-generation": bug("mirror-is-replaced", _UNCHECKED),
@@ -126,7 +127,7 @@ BUGS = {
     "page-after-gc": page("page-arrives-after-gc", instead(Applying, "_is_stale", lambda *_: False)),
     "page-reuses-version": page("page-with-a-collected-version"),
     "page-over-differences": page("page-at-a-replica-without-a-write"),
-    "page-overwrites": page("page-meets-other-writes"),
+    "page-overwrites": lowering("page-meets-other-writes"),
     "page-without-promise": page("page-meets-other-writes"),
     "page-accepted-below": page("page-meets-other-writes"),
     "page-promised-below": page("page-meets-a-higher-promise"),
