@@ -1,6 +1,6 @@
 """Code probes, by which the simulator learns which rules a run has reached.
 
-``reached("name")`` stands in the branch in which a rule takes effect. It only observes, and in a server it does nothing.
+``reached("name")`` stands in the branch in which a rule takes effect. It only observes, and does nothing in a server.
 `dynafast.sim.coverage` lists the names.
 """
 
