@@ -145,6 +145,20 @@ def _outlive_corruption(operator: Operator, rng: Random) -> None:
         raise ViolationError("backups-work", f"backup {number} has succeeded, but cannot be restored: {problem}")
 
 
+def _outlive_outage(operator: Operator, source: Simulation, rng: Random) -> None:
+    """Back up while so many machines are down that the feed cannot be read. That run must end, and the next succeed."""
+    if source.options.feed is None or len(source.hosts) <= source.options.w:
+        return
+    down = rng.sample(source.hosts, source.options.w)
+    for host in down:
+        host.kill()
+    operator.start_backup().wait("backups-work")
+    for host in down:
+        source.restart(host)
+    source.wait(source.unrest)
+    operator.backup()
+
+
 def run(source: Simulation) -> Phases:
     """Make backups under faults, of which some are killed, and prune them. Then restore some, under faults too."""
     world, rng, operator = source.world, source.world.random("backups"), Operator(source)
@@ -188,3 +202,4 @@ def run(source: Simulation) -> Phases:
     check_lasting(source, target, "restored-state", tables=False)
     source.outcomes["backup ok"] = len(operator.periods)
     _outlive_corruption(operator, rng)
+    _outlive_outage(operator, source, rng)
