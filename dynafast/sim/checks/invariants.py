@@ -14,9 +14,8 @@ from dynafast._ext.data.replica import MODE_NONE, MODE_SEATED
 from dynafast.errors import CorruptRecordError
 from dynafast.protocol import ATOMIC_PREFIX, Op, partition_at
 from dynafast.sim.checks import excuses, judge
-from dynafast.sim.checks.atomic import AtomicHistory, Operation
+from dynafast.sim.checks.atomic import AtomicHistory, Operation, known_at
 from dynafast.sim.checks.history import KeyHistory, ViolationError
-from dynafast.sim.checks.orders import FOREVER
 from dynafast.sim.checks.writes import Dot, Write
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import Disk, bare, record_of, stored_as
@@ -232,11 +231,7 @@ def _check_until_restored(sim: SimulatedCluster, history: AtomicHistory) -> None
     """Check the responses that came before a restored directory took back a node's votes on an atomic key."""
     times = (restore.at_ns for restore in sim.restores)
     until_ns = next((ns for ns in times if excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key, ns)), 0)
-    operations = [
-        one if one.ended_ns < until_ns else replace(one, ended_ns=FOREVER, outcome="unknown", result=None)
-        for one in history.operations
-        if one.started_ns < until_ns
-    ]
+    operations = known_at(history.operations, until_ns - 1)
     if not replace(history, operations=operations).check(until_ns):
         sim.unchecked.append(f"atomic key {history.key!r}, {len(operations)} operations")
 
