@@ -25,6 +25,7 @@ PURE = [
     "standby",
     "wording",
 ]
+SYSTEM = ["children", "keepalive", "monotonic"]  # basic modules too, but not for the core
 # These use a store.
 REPLICA = [
     "outcomes",
@@ -315,7 +316,7 @@ ROOMS["cli"] += ["copies", "load"]
 
 def room(module: str) -> str:
     parts = module.split(".")[1:]
-    if not parts or parts[0] in (*PURE, "children", "monotonic") or parts[:2] in (["_ext", "clock"], ["_ext", "keys"]):
+    if not parts or parts[0] in (*PURE, *SYSTEM) or parts[:2] in (["_ext", "clock"], ["_ext", "keys"]):
         return "base"
     if parts[0] == "_ext":
         return "native.sim" if parts[1:2] == ["sim"] else "native"

@@ -466,6 +466,12 @@ cdef class Reactor:
         self.hand_over()
         self.ended.clear()
 
+    def push(self, Connection connection not None):
+        """Send what the filter of *connection* has produced outside of `turn`. Call `pump` next."""
+        cdef Channel channel = self.channels.get(connection)
+        if channel is not None:
+            channel.push()
+
     def flush(self):
         """Begin a flush, unless one is under way."""
         if not self.flushing:
@@ -473,22 +479,30 @@ cdef class Reactor:
             self.flusher.begin()
 
     def check(self, int64_t stalled_ns):
-        """Give up connections that have been stalled for more than *stalled_ns* (`dynafast.shell.stalling`)."""
+        """Give up connections that have been stalled for more than *stalled_ns* (`dynafast.shell.stalling`).
+
+        Return two lists: the connections that have taken no output, and those that have left a message unfinished.
+        """
         cdef Channel channel
         cdef Listener listener
+        cdef list unread = [], unfinished = []
         self.tell_time()
         for found in list(self.channels.values()):
             channel = found
             if channel.fd < 0:
                 continue
             if channel.rest is not None and self.now_ns - channel.sent_ns > stalled_ns:
+                unread.append(channel.connection)
                 channel.end()
             elif channel.connection.unfinished and self.now_ns - channel.read_ns > stalled_ns:
+                if not channel.connection.closing:
+                    unfinished.append(channel.connection)
                 channel.connection.give_up()
         for found in self.listeners:
             listener = found
             listener.arm(EPOLLIN)
         self.pump()
+        return unread, unfinished
 
     def take_refused(self):
         """Return the number of connections refused since the last call."""

@@ -4,6 +4,7 @@ from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.availability import Availability
 from dynafast.core.members.changes import Changes
+from dynafast.core.members.closures import Closures
 from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.failure_detector import FailureDetector
 from dynafast.core.members.gossip import Gossip
@@ -59,6 +60,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     FailureDetector,
     Doubt,
     Alarms,
+    Closures,
     Health,
     HintReports,
     Handover,

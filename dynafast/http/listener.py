@@ -9,6 +9,7 @@ from typing import Self
 
 from dynafast.address import Address, is_loopback
 from dynafast.errors import ConfigError
+from dynafast.keepalive import keep_alive
 from dynafast.security.authority import NODE_CERTIFICATE, NODE_KEY
 
 STOP_S = 3  # a server that stops waits so long for the responses in progress
@@ -53,6 +54,7 @@ class Listener:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if shared:
                 self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            keep_alive(self.socket)
             self.socket.bind(bound)
         except OSError as error:
             raise ConfigError(f"--listen {listen}: {error.strerror}") from error

@@ -1,5 +1,6 @@
 """Loads a node's certificates. A node without TLS never imports their libraries, which take about 10 MB."""
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
@@ -7,6 +8,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.access import Pass
 from dynafast.core.members.access import Keys
 from dynafast.security.tls import Tls
+from dynafast.shell.handshakes import Handshake
 
 
 class Credentials(Keys, Protocol):
@@ -17,8 +19,8 @@ class Credentials(Keys, Protocol):
     def reload(self) -> None:
         """Read the files again."""
 
-    def accept(self, connection: Connection) -> None:
-        """Have an incoming connection speak TLS."""
+    def accept(self, connection: Connection, submit: Callable[[Handshake], None]) -> None:
+        """Have an incoming connection speak TLS. *submit* gets its handshake once the caller has begun it."""
 
     def dial(self) -> Tls:
         """Return the TLS for a connection to another node."""

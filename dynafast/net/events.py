@@ -27,6 +27,9 @@ _WARNINGS = frozenset(
         "node.stepped-down",
         "cluster.foreign-caller",
         "node.unreached",
+        "connection.closed",
+        "connections.closed",
+        "connections.refused",
     }
 )
 

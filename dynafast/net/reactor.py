@@ -16,10 +16,11 @@ import trio
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.reactor import Reactor
 from dynafast._ext.wire.reading import Reader
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.core.node import GAP_MS, Node
-from dynafast.net.sockets import ConnectionLimit, Make, tell_endpoints
+from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import CHECK_NS, STALLED_NS
-from dynafast.storage.descriptors import PEERS_MAX
+from dynafast.storage.descriptors import PEERS_MAX, for_connections
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.throttle import Throttle
 
@@ -33,12 +34,12 @@ class ReactorSockets:
     def __init__(self, node: Node, flusher: Flusher, reader: Reader, throttle: Throttle) -> None:
         self._flusher = flusher
         self._reader = reader
-        self._limit = ConnectionLimit()
+        self._closures = node.runner.task(Closures)
         self.notice: Callable[[], None] = lambda: None
         self.tick_if_due: Callable[[], int] = lambda: 0
         self._reactor = Reactor(
             node.coordinator,
-            most=self._limit.most,
+            most=for_connections(),
             reserved=PEERS_MAX,
             flusher=flusher,
             flushed=node.coordinator.flushed,
@@ -61,6 +62,10 @@ class ReactorSockets:
     def pump(self) -> None:
         """See `Sockets`."""
         self._reactor.pump()
+
+    def push(self, connection: Connection) -> None:
+        """See `Sockets`."""
+        self._reactor.push(connection)
 
     def flush(self) -> None:
         """See `Sockets`."""
@@ -97,8 +102,13 @@ class ReactorSockets:
     async def _check(self) -> None:
         while True:
             await trio.sleep(CHECK_NS / 1e9)
-            self._reactor.check(STALLED_NS)
-            self._limit.refused(self._reactor.take_refused())
+            unread, unfinished = self._reactor.check(STALLED_NS)
+            for connection in unread:
+                self._closures.note(Limit.STALLED_OUTPUT, connection)
+            for connection in unfinished:
+                self._closures.note(Limit.UNFINISHED_MESSAGE, connection)
+            if refused := self._reactor.take_refused():
+                self._closures.note(Limit.OPEN_FILES, count=refused)
 
 
 def _go_on(node: Node) -> bool:

@@ -26,9 +26,11 @@ from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.members.alarms import Alarms
+from dynafast.core.members.closures import Closures
 from dynafast.core.members.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
+from dynafast.keepalive import keep_alive
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
@@ -49,6 +51,7 @@ from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
+from dynafast.shell.handshakes import Handshakes
 from dynafast.shell.sleeping import TICK_NS, Sleep
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
@@ -140,6 +143,7 @@ def listen_on(setting: str, address: Address) -> socket.socket:
         )[0]
         listener = socket.socket(family, kind, protocol)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        keep_alive(listener)
         listener.bind(where)
         listener.listen(BACKLOG)
     except OSError as error:
@@ -180,6 +184,8 @@ class _Server:
         )
         self._node: Node
         self._sockets: Sockets
+        self._handshakes: Handshakes
+        self._handshakes_wait = trio.Event()
         self._duties: Duties
         self._sleep: Sleep
         self._ticks: Ticks
@@ -203,6 +209,8 @@ class _Server:
         kind, flusher = self._settings.node.sockets, self._store.flusher()
         reader = Reader(self._store.get_many, self._store.lookup)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
+        closures = self._node.runner.task(Closures)
+        self._handshakes = Handshakes(closures, time.monotonic_ns, lambda: self._handshakes_wait.set())
         self._sleep = Sleep(self._node)
         self._ticks = Ticks(self._sleep, self._tick)
         self._sockets.notice = self._ticks.notice
@@ -246,6 +254,7 @@ class _Server:
                 )
                 nursery.start_soon(self._compute)
                 nursery.start_soon(self._erase)
+                nursery.start_soon(self._respond_to_handshakes)
                 nursery.start_soon(self._warn_of_expiry)
                 nursery.start_soon(self._scripts.serve)
                 nursery.start_soon(self._answer_probes)
@@ -297,10 +306,23 @@ class _Server:
         def accept(*, crowded: bool) -> Connection | None:
             connection = make(crowded=crowded)
             if connection is not None:
-                keys.accept(connection)
+                keys.accept(connection, self._handshakes.submit)
             return connection
 
         return accept
+
+    async def _respond_to_handshakes(self) -> None:
+        """Work off the TLS handshakes that had to wait, a slice at a time."""
+        while True:
+            await self._handshakes_wait.wait()
+            while self._handshakes.waiting:
+                await trio.sleep(self._handshakes.pause_ns / 1e9)
+                responded = self._handshakes.run_slice()
+                self._turn()
+                for connection in responded:
+                    self._sockets.push(connection)
+                self._sockets.pump()
+            self._handshakes_wait = trio.Event()
 
     def _check_reach(self) -> None:
         """Refuse to serve without access control, unless the user wants that or the folder has always been served so.

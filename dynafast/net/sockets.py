@@ -9,16 +9,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol
 
-import structlog
 import trio
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.address import Address
-from dynafast.storage.descriptors import for_connections
-
-TELL_S = 10.0  # between two lines of the log about refused connections
-
-log = structlog.get_logger("dynafast")
 
 
 class Make(Protocol):
@@ -30,6 +24,9 @@ class Make(Protocol):
 
 class Sockets(Protocol):
     """The sockets of one node. All methods are called in the trio thread.
+
+    Clients may have `for_connections` of them, so that enough file descriptors are left for the store. Further
+    connections are closed, unless a peer has opened them. Each connection that a limit closes is noted in `Closures`.
 
     Attributes:
         notice: called after the core has handled some events.
@@ -47,6 +44,9 @@ class Sockets(Protocol):
 
     def pump(self) -> None:
         """Send what the core has produced. Also begin a flush, and reads from the disk, if requests wait for them."""
+
+    def push(self, connection: Connection) -> None:
+        """Send what the TLS of *connection* has produced by itself, of which the core knows nothing."""
 
     def flush(self) -> None:
         """Flush the store soon, even if no request waits for that."""
@@ -67,29 +67,6 @@ class Sockets(Protocol):
         Raises:
             StoreError: a flush or read does not end.
         """
-
-
-class ConnectionLimit:
-    """Limits the number of connections, so that enough file descriptors are left for the store.
-
-    Connections above the limit are closed at once, unless a peer has opened them.
-
-    Attributes:
-        most: the largest number of connections from clients.
-    """
-
-    def __init__(self) -> None:
-        self.most = for_connections()
-        self._refused = 0
-        self._told_s = -TELL_S
-
-    def refused(self, count: int) -> None:
-        """Count connections that were refused, and log their number every `TELL_S` seconds at most."""
-        self._refused += count
-        now = trio.current_time()
-        if self._refused and now - self._told_s >= TELL_S:
-            log.warning("connections.refused", count=self._refused, most=self.most, hint="raise ulimit -n")
-            self._refused, self._told_s = 0, now
 
 
 def tell_endpoints(fd: int, connection: Connection) -> None:

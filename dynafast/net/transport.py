@@ -14,10 +14,11 @@ import trio
 
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.reading import Reader
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.core.node import GAP_MS, Node
-from dynafast.net.sockets import ConnectionLimit, Make, tell_endpoints
+from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import STALLED_NS
-from dynafast.storage.descriptors import PEERS_MAX
+from dynafast.storage.descriptors import PEERS_MAX, for_connections
 from dynafast.storage.flushing import Flusher
 from dynafast.storage.throttle import Throttle
 
@@ -37,7 +38,8 @@ class StreamSockets:
         self._flusher = flusher
         self._reader = reader
         self._throttle = throttle
-        self._limit = ConnectionLimit()
+        self._most = for_connections()
+        self._closures = node.runner.task(Closures)
         self._transports: dict[Connection, Transport] = {}
         self._listeners: list[tuple[socket.socket, Make]] = []
         self._flush = trio.Event()
@@ -54,22 +56,26 @@ class StreamSockets:
         """See `Sockets`."""
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        transport = Transport(sock, connection, self._turn, self.pump, self._throttle)
+        transport = Transport(sock, connection, self._turn, self.pump, self._throttle, self._closures)
         self._transports[connection] = transport
         self._nursery.start_soon(self._serve, connection, transport)
 
     def pump(self) -> None:
         """See `Sockets`."""
         for connection in self._node.take_dirty():
-            transport = self._transports.get(connection)
-            if transport is not None:
-                transport.push()
+            self.push(connection)
         self._reader.begin(self._node.coordinator)
         if self._node.flush_wanted:
             self.flush()
         if self._node.has_work:
             self._work.set()
         self.notice()
+
+    def push(self, connection: Connection) -> None:
+        """See `Sockets`."""
+        transport = self._transports.get(connection)
+        if transport is not None:
+            transport.push()
 
     def flush(self) -> None:
         """See `Sockets`."""
@@ -109,17 +115,17 @@ class StreamSockets:
             except OSError as error:
                 if error.errno not in {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}:
                     raise
-                self._limit.refused(1)
+                self._closures.note(Limit.OPEN_FILES)
                 await trio.sleep(ACCEPT_PAUSE_S)  # no file descriptor is free: serve the present connections first
                 continue
-            count, most = len(self._transports), self._limit.most
+            count, most = len(self._transports), self._most
             connection = make(crowded=count >= most) if count < most + PEERS_MAX else None
             if connection is not None:
                 tell_endpoints(sock.fileno(), connection)
                 self.add(sock, connection)
             else:
                 sock.close()
-                self._limit.refused(1)
+                self._closures.note(Limit.OPEN_FILES)
 
     async def _flush_as_wanted(self) -> None:
         """Flush when asked, one flush at a time. All that arrives during one flush shares the next one."""
@@ -160,6 +166,7 @@ class Transport:
         turn: tells the core the time; called each time before the core gets anything.
         pump: sends what the core has produced for any connection; called each time after the core got something.
         throttle: tells how long the connection is not read after it has written.
+        closures: is told if the connection stalls.
     """
 
     def __init__(
@@ -169,7 +176,9 @@ class Transport:
         turn: Callable[[], None],
         pump: Callable[[], None],
         throttle: Throttle,
+        closures: Closures,
     ) -> None:
+        self._closures = closures
         self._sock = sock
         self._connection = connection
         self._turn = turn
@@ -251,6 +260,7 @@ class Transport:
             with trio.move_on_after(STALLED_S) as patience:
                 await trio.lowlevel.wait_writable(self._sock)
             if patience.cancelled_caught:
+                self._closures.note(Limit.STALLED_OUTPUT, self._connection)
                 break
             self._send_some()
         stalled = bool(self._rest)
@@ -277,6 +287,8 @@ class Transport:
                 await trio.lowlevel.wait_readable(self._sock)
             if patience.cancelled_caught:
                 self._turn()
+                if not self._connection.closing:
+                    self._closures.note(Limit.UNFINISHED_MESSAGE, self._connection)
                 self._connection.give_up()
                 self._pump()
                 break

@@ -4,6 +4,7 @@ May not: decide what a caller may do with its rights.
 """
 
 import ssl
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,11 +18,11 @@ from dynafast.access import NOBODY, Level, Pass
 from dynafast.errors import AccessDeniedError, ConfigError
 from dynafast.security.authority import ALGORITHM, AUTHORITY, NODE_CERTIFICATE, NODE_KEY
 from dynafast.security.certificates import WITHDRAWN, check_node, id_of, is_for_node, read_withdrawn
+from dynafast.security.entrance import PEER_PROTOCOL, Entrance
 from dynafast.security.tls import Tls, dialling_context, trust
 
 TOKEN_MAX = 4096
 NEVER_MS = 2**62
-HANDSHAKE = 0x16  # the first byte of a TLS connection. No frame and no redis command begins with it
 
 _LEVELS = {level.name.lower(): level for level in Level if level is not Level.NONE}
 
@@ -47,6 +48,7 @@ class NodeKeys:
         """Read all files again. New connections use them. Raises ConfigError, and then goes on with the old ones."""
         files = (NODE_CERTIFICATE, NODE_KEY)
         dialling = dialling_context(self.folder / AUTHORITY)
+        dialling.set_alpn_protocols([PEER_PROTOCOL])
         accepting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         accepting.verify_mode = ssl.CERT_OPTIONAL  # nodes have a certificate, clients a token
         accepting.minimum_version = ssl.TLSVersion.TLSv1_2  # redis clients on old systems have no other
@@ -68,9 +70,9 @@ class NodeKeys:
         self._withdrawn = withdrawn
         self.ends_ms = _ends_ms(own)
 
-    def accept(self, connection: Connection) -> None:
-        """Put TLS before a connection that somebody has opened to this node, unless it turns out to be plain."""
-        connection.filter = _Entrance(self, Tls(self._accepting, accepted=True), connection)
+    def accept(self, connection: Connection, submit: Callable[[Entrance], None]) -> None:
+        """Put TLS before a connection that somebody has opened to this node. `Entrance` describes *submit*."""
+        connection.filter = Entrance(connection, self._accepting, self.caller, submit)
 
     def dial(self) -> Tls:
         """Return the TLS of a connection that this node opens to another one."""
@@ -121,35 +123,6 @@ class NodeKeys:
             )
         except (jwt.InvalidTokenError, KeyError, ValueError, AttributeError, TypeError, RecursionError) as error:
             raise AccessDeniedError("the token was not issued by this cluster's CA") from error
-
-
-class _Entrance:
-    """The first bytes of a connection that was accepted: finds out whether it is plain, and who the caller is."""
-
-    def __init__(self, keys: NodeKeys, tls: Tls, connection: Connection) -> None:
-        self._keys, self._tls, self._connection = keys, tls, connection
-        self._begun = False
-
-    @property
-    def waiting(self) -> int:
-        """See `Tls`."""
-        return self._tls.waiting
-
-    def open(self, data: bytes) -> bytes:
-        """See `Tls`."""
-        if not self._begun and data[0] != HANDSHAKE:
-            self._connection.filter = None
-            return data
-        self._begun = True
-        plain = self._tls.open(data)
-        if self._tls.ready:
-            self._connection.caller = self._keys.caller(self._tls)
-            self._connection.filter = self._tls
-        return plain
-
-    def seal(self, data: bytes = b"") -> bytes:
-        """See `Tls`."""
-        return self._tls.seal(data)
 
 
 def _ends_ms(certificate: x509.Certificate) -> int:

@@ -17,9 +17,9 @@ import trio.testing
 
 from dynafast._ext.wire import reading
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.core.members.join import hello
 from dynafast.errors import StoreError
-from dynafast.net import sockets
 from dynafast.net.choice import Kind
 from dynafast.protocol import Op
 from dynafast.storage import throttle
@@ -28,6 +28,7 @@ from tests.core.stories import okey
 from tests.net.sockets import LIMIT_S, MIB, PATIENCE_S, Client, Server, put, serving
 
 KINDS = ["streams", *["reactor"] * (sys.platform == "linux")]
+MODULES = {"streams": "dynafast.net.transport", "reactor": "dynafast.net.reactor"}
 
 pytestmark = [pytest.mark.trio, pytest.mark.parametrize("kind", KINDS)]
 
@@ -144,13 +145,14 @@ async def test_clients_above_the_limit_are_refused_and_those_that_there_are_serv
     kind: Kind, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """The store keeps the descriptors it needs; once some are free again, others come in."""
-    monkeypatch.setattr(sockets, "for_connections", lambda: 3)
+    monkeypatch.setattr(f"{MODULES[kind]}.for_connections", lambda: 3)
     async with serving(kind) as server:
         clients = [await server.client() for _ in range(3)]
         for _ in range(20):
             with pytest.raises(AssertionError):  # a peer would get in, but a client is refused
                 await server.client()
         assert (await clients[0].ask(*put(1, b"k", b"v")))[0] == Op.WRITTEN
+        await until(lambda: server.node.runner.task(Closures).counts[Limit.OPEN_FILES] == 20)
         await clients[2].stream.aclose()
         with trio.fail_after(PATIENCE_S):
             while True:
@@ -163,13 +165,26 @@ async def test_clients_above_the_limit_are_refused_and_those_that_there_are_serv
 
 
 async def test_a_peer_gets_in_when_clients_have_all_connections(kind: Kind, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "for_connections", lambda: 1)
+    monkeypatch.setattr(f"{MODULES[kind]}.for_connections", lambda: 1)
     async with serving(kind) as server:
         await server.client()
         own = replace(server.node.cluster.own, id=b"87654321", name="new")
         peer = Client(await trio.open_tcp_stream(*server.listener.getsockname()))
         server.clients.append(peer)
         assert (await peer.ask(Op.HELLO, 0, hello(own, cluster=None, to=None)))[0] == Op.HELLO
+
+
+async def test_connections_that_stall_are_counted_by_their_limit(kind: Kind, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with serving(kind) as server:
+        deaf, mute, idle = await server.client(), await server.client(), await server.client()
+        await idle.ask(*put(1, b"k", b"x" * MIB))
+        monkeypatch.setattr(f"{MODULES[kind]}.{'STALLED_S' if kind == 'streams' else 'STALLED_NS'}", 0)
+        await deaf.send(*[[Op.GET, number, b"k", None] for number in range(40)])
+        await mute.stream.send_all(b"\0\0")
+        counts = server.node.runner.task(Closures).counts
+        await until(lambda: sum(counts.values()) == 2)
+        assert (counts[Limit.STALLED_OUTPUT], counts[Limit.UNFINISHED_MESSAGE]) == (1, 1)
+        assert (await idle.ask(Op.GET, 2, b"none", None))[0] == Op.FOUND
 
 
 async def test_lost_framing_is_answered_then_closed(kind: Kind) -> None:

@@ -7,6 +7,7 @@ import pytest
 import trio
 import trio.testing
 
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.net.transport import STALLED_S, Transport
 from dynafast.protocol import Op
 from dynafast.storage.throttle import Throttle
@@ -35,8 +36,9 @@ class Talk:
         for end in (self.near, far):
             end.setblocking(False)
         self.connection = self.member.node.accept()
+        self.closures = self.member.node.runner.task(Closures)
         self.transport = Transport(
-            far, self.connection, lambda: self.cluster.enter(self.member), self.pump, Throttle(lambda: 0)
+            far, self.connection, lambda: self.cluster.enter(self.member), self.pump, Throttle(lambda: 0), self.closures
         )
 
     def pump(self) -> None:
@@ -61,6 +63,7 @@ async def test_half_a_frame_then_silence_is_answered_and_closed(
         assert told[-1][:3] == [Op.ERROR, 0, "bad-request"]
         assert talk.near.recv(1) == b""
     assert talk.connection.lost
+    assert talk.closures.counts[Limit.UNFINISHED_MESSAGE] == 1
 
 
 @pytest.mark.trio
@@ -81,6 +84,7 @@ async def test_silence_between_frames_is_no_fault(autojump_clock: trio.testing.M
         with trio.move_on_after(10 * STALLED_S) as patience:
             await talk.transport.run()
         assert patience.cancelled_caught
+        assert not any(talk.closures.counts.values())
         assert [answer[0] for answer in answers(talk.near.recv(65536))] == [Op.HELLO, Op.FOUND]
 
 

@@ -15,6 +15,7 @@ from dynafast.core.cluster.membership import NODE_ID_SIZE, Entry, is_node_id
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.access import Access
 from dynafast.core.members.alarms import Alarms
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.core.members.failure_detector import HELLO_NS, FailureDetector
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.join import hello
@@ -170,6 +171,7 @@ class Links:
         if fields.get("role") not in ("client", "peer"):  # a set would hash the value, which may not be hashable
             raise BadRequestError("a HELLO must have the role 'client' or 'peer'")
         if fields["role"] == "client" and connection in self._only_peers:
+            self._runner.task(Closures).note(Limit.OPEN_FILES, connection)
             raise OverloadedError("too many connections: this node has reached its open file limit")
         if fields["role"] == "client":
             self._access.admit_client(connection, fields.get("token"), self._cluster.clock.system_ms)

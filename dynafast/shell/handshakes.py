@@ -1,0 +1,128 @@
+"""Decides when a node responds to each new TLS connection. May not: wait, or touch a socket.
+
+The response to a ClientHello needs a key exchange and a signature, which cost as much as dozens of requests. So these
+responses get a share of the event loop's time, and established connections keep the rest. The later steps of a
+handshake follow at the same rate, so they need no limit of their own.
+
+Three kinds of waiting connections take turns. Peers have a turn, so a storm of clients cannot cut a node off from its
+cluster. The oldest has one, so everybody gets in eventually. The newest has one, so some callers get in although the
+queue is longer than their timeout. That includes peers of earlier releases, which look like clients.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol
+
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.members.closures import Closures, Limit
+
+SHARE = 3  # responses take at most one part in so many of the time
+BURST_NS = 5_000_000  # for how long they may follow each other without a pause
+PAUSE_MAX_NS = 50_000_000  # the process may have been paused in the middle of a response
+WAITING_MAX = 16_384  # of clients, and again of peers; each holds only its socket and its ClientHello
+BEGUN_MAX = 1024  # handshakes that have their response and are not finished; each holds buffers of OpenSSL
+BEGUN_NS = 5_000_000_000  # at that bound, an older one is closed to make way
+
+_AHEAD_NS = (SHARE - 1) * BURST_NS
+
+
+class Handshake(Protocol):
+    """An accepted connection whose ClientHello has arrived."""
+
+    connection: Connection
+
+    @property
+    def is_from_peer(self) -> bool:
+        """Whether the caller claims to be a node. That decides only its place in the queue."""
+
+    def respond(self) -> None:
+        """Compute the response, or close the connection if there is none."""
+
+
+class Handshakes:
+    """The TLS handshakes of one node.
+
+    Args:
+        closures: is told of the connections that the bounds close.
+        clock: returns monotonic nanoseconds.
+        wake: called when a handshake has to wait. The process must then call `run_slice` until none is `waiting`.
+    """
+
+    def __init__(self, closures: Closures, clock: Callable[[], int], wake: Callable[[], None]) -> None:
+        self._closures, self._clock, self._wake = closures, clock, wake
+        self._peers: deque[Handshake] = deque()
+        self._clients: deque[Handshake] = deque()
+        self._turns = deque([self._peers.popleft, self._clients.popleft, self._clients.pop])
+        self._begun: deque[tuple[int, Connection]] = deque()  # of clients, with the time of the response
+        self._paid_ns = 0  # when the responses so far will have taken no more than their share
+
+    @property
+    def waiting(self) -> int:
+        """How many handshakes wait for their response."""
+        return len(self._peers) + len(self._clients)
+
+    @property
+    def pause_ns(self) -> int:
+        """How long to wait before the next `run_slice`."""
+        return max(BURST_NS, self._paid_ns - self._clock())
+
+    def submit(self, handshake: Handshake) -> None:
+        """Respond to *handshake* at once if the node has time for it, and else queue it."""
+        if not self.waiting and self._has_time() and (handshake.is_from_peer or self._make_way()):
+            self._respond(handshake)
+            return
+        queue = self._peers if handshake.is_from_peer else self._clients
+        if len(queue) >= WAITING_MAX:
+            self._close(queue.popleft().connection)
+        queue.append(handshake)
+        self._wake()
+
+    def run_slice(self) -> list[Connection]:
+        """Respond to waiting handshakes while there is time. Return their connections, whose output is to be sent."""
+        responded = []
+        while self._has_time():
+            if self._clients and self._make_way():
+                self._turns.rotate(-1)
+                take = self._turns[0]
+            elif self._peers:
+                take = self._peers.popleft
+            else:
+                break
+            try:
+                handshake = take()
+            except IndexError:  # it is the turn of the peers, and none is waiting
+                continue
+            if not handshake.connection.closing:
+                self._respond(handshake)
+                responded.append(handshake.connection)
+        return responded
+
+    def _has_time(self) -> bool:
+        return self._paid_ns - self._clock() <= _AHEAD_NS
+
+    def _respond(self, handshake: Handshake) -> None:
+        begun_ns = self._clock()
+        handshake.respond()
+        now_ns = self._clock()
+        self._paid_ns = min(max(self._paid_ns, begun_ns) + SHARE * (now_ns - begun_ns), now_ns + PAUSE_MAX_NS)
+        if not handshake.is_from_peer:
+            self._begun.append((now_ns, handshake.connection))
+
+    def _make_way(self) -> bool:
+        """Forget the handshakes that are over, and return whether that of another client may begin."""
+        while self._begun and _is_over(self._begun[0][1]):
+            self._begun.popleft()
+        if len(self._begun) >= BEGUN_MAX:
+            self._begun = deque(each for each in self._begun if not _is_over(each[1]))
+        if len(self._begun) >= BEGUN_MAX and self._clock() - self._begun[0][0] >= BEGUN_NS:
+            self._close(self._begun.popleft()[1])
+        return len(self._begun) < BEGUN_MAX
+
+    def _close(self, connection: Connection) -> None:
+        if not connection.closing:
+            self._closures.note(Limit.HANDSHAKES, connection)
+            connection.close()
+
+
+def _is_over(connection: Connection) -> bool:
+    return connection.closing or connection.caller is not None
