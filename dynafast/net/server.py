@@ -51,7 +51,7 @@ from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
 from dynafast.shell.duties import Duties
 from dynafast.shell.flushing import FlushInterval
-from dynafast.shell.handshakes import Handshakes
+from dynafast.shell.handshakes import PAUSE_NS, Handshakes
 from dynafast.shell.sleeping import TICK_NS, Sleep
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
@@ -179,9 +179,8 @@ class _Server:
             name: str(Address(getattr(settings.node, name).host, each.getsockname()[1])) for name, each in redis.items()
         }
         self.rival = ""  # the address of another start of this node that has ended this one; empty: there is none
-        self._scripts = Scripts(
-            self._turn, lambda: self._sockets.pump(), lambda wanted: self._sockets.hurry(wanted=wanted)
-        )
+        self._scripts = Scripts(self._turn, lambda: self._sockets.pump(), partial(self._hurry, "scripts"))
+        self._hurried: dict[str, bool] = {}  # task -> whether it needs its turns soon
         self._node: Node
         self._sockets: Sockets
         self._handshakes: Handshakes
@@ -210,7 +209,9 @@ class _Server:
         reader = Reader(self._store.get_many, self._store.lookup)
         self._sockets = make_sockets(kind, self._node, self._turn, flusher, reader, self._store.throttle)
         closures = self._node.runner.task(Closures)
-        self._handshakes = Handshakes(closures, time.monotonic_ns, lambda: self._handshakes_wait.set())
+        self._handshakes = Handshakes(
+            closures, clock=time.monotonic_ns, cpu_clock=time.thread_time_ns, wake=self._hurry_handshakes
+        )
         self._sleep = Sleep(self._node)
         self._ticks = Ticks(self._sleep, self._tick)
         self._sockets.notice = self._ticks.notice
@@ -316,13 +317,22 @@ class _Server:
         while True:
             await self._handshakes_wait.wait()
             while self._handshakes.waiting:
-                await trio.sleep(self._handshakes.pause_ns / 1e9)
+                await trio.sleep(PAUSE_NS / 1e9)
                 responded = self._handshakes.run_slice()
                 self._turn()
                 for connection in responded:
                     self._sockets.push(connection)
                 self._sockets.pump()
             self._handshakes_wait = trio.Event()
+            self._hurry("handshakes", wanted=False)
+
+    def _hurry_handshakes(self) -> None:
+        self._handshakes_wait.set()
+        self._hurry("handshakes", wanted=True)
+
+    def _hurry(self, task: str, wanted: bool) -> None:  # noqa: FBT001 - a callback of `Scripts`
+        self._hurried[task] = wanted
+        self._sockets.hurry(wanted=any(self._hurried.values()))
 
     def _check_reach(self) -> None:
         """Refuse to serve without access control, unless the user wants that or the folder has always been served so.

@@ -1,11 +1,11 @@
-"""When a node responds to TLS handshakes, on a clock that only the responses advance."""
+"""When a node responds to TLS handshakes, on clocks that the test advances."""
 
 import pytest
 
 from dynafast.access import NOBODY
 from dynafast.core.members.closures import Closures, Limit
 from dynafast.shell import handshakes
-from dynafast.shell.handshakes import BEGUN_NS, BURST_NS, PAUSE_MAX_NS, SHARE, Handshakes
+from dynafast.shell.handshakes import BEGUN_NS, BURST_NS, PAUSE_NS, SHARE, Handshakes
 from tests.core.harness import Cluster
 
 COST_NS = 1_000_000
@@ -17,9 +17,11 @@ class Loop:
     def __init__(self) -> None:
         self.node = Cluster(1, partitions=1).members[0].node
         self.closures = self.node.runner.task(Closures)
-        self.now_ns = 0
+        self.now_ns = self.cpu_ns = 0
         self.responded: list[Caller] = []
-        self.queue = Handshakes(self.closures, lambda: self.now_ns, lambda: None)
+        self.queue = Handshakes(
+            self.closures, clock=lambda: self.now_ns, cpu_clock=lambda: self.cpu_ns, wake=lambda: None
+        )
 
     def call(self, count: int = 1, *, peer: bool = False, cost_ns: int = COST_NS) -> list["Caller"]:
         callers = [Caller(self, cost_ns, peer=peer) for _ in range(count)]
@@ -27,8 +29,8 @@ class Loop:
             self.queue.submit(caller)
         return callers
 
-    def run_slice(self) -> None:
-        self.now_ns += self.queue.pause_ns
+    def run_slice(self, *, busy: bool = False) -> None:
+        self.cpu_ns += PAUSE_NS if busy else PAUSE_NS // 10
         self.queue.run_slice()
 
 
@@ -38,7 +40,7 @@ class Caller:
         self.connection = loop.node.accept()
 
     def respond(self) -> None:
-        self.loop.now_ns += self.cost_ns
+        self.loop.cpu_ns += self.cost_ns
         self.loop.responded.append(self)
 
 
@@ -46,19 +48,20 @@ def test_callers_that_come_one_by_one_do_not_wait() -> None:
     loop = Loop()
     for _ in range(100):
         assert loop.call() == loop.responded[-1:]
-        loop.now_ns += (SHARE - 1) * COST_NS
+        loop.cpu_ns += (SHARE - 1) * COST_NS
 
 
-def test_a_storm_gets_its_share_of_the_time_in_short_slices_and_everybody_gets_in() -> None:
+@pytest.mark.parametrize(("busy", "share"), [(True, 1 / SHARE), (False, 1)])
+def test_a_storm_gets_in_by_short_slices_and_leaves_a_busy_loop_its_time(share: float, *, busy: bool) -> None:
     loop = Loop()
     callers = loop.call(600)
-    assert loop.now_ns <= BURST_NS + COST_NS
+    assert loop.cpu_ns <= BURST_NS + COST_NS
     while loop.queue.waiting:
         before = len(loop.responded)
-        loop.run_slice()
-        assert 0 < (len(loop.responded) - before) * COST_NS <= BURST_NS + COST_NS
+        loop.run_slice(busy=busy)
+        assert (len(loop.responded) - before) * COST_NS <= BURST_NS + COST_NS
     assert sorted(map(id, loop.responded)) == sorted(map(id, callers))
-    assert loop.now_ns == pytest.approx(SHARE * 600 * COST_NS, rel=0.02)
+    assert 600 * COST_NS / loop.cpu_ns == pytest.approx(share, rel=0.03)
     assert not any(loop.closures.counts.values())
 
 
@@ -86,12 +89,6 @@ def test_no_time_goes_to_callers_that_have_given_up() -> None:
     loop.responded.clear()
     loop.run_slice()
     assert (loop.responded, loop.queue.waiting) == ([patient], 0)
-
-
-def test_a_pause_of_the_process_is_not_charged_to_later_callers() -> None:
-    loop = Loop()
-    loop.call(cost_ns=60_000_000_000)
-    assert loop.queue.pause_ns <= PAUSE_MAX_NS
 
 
 def test_a_full_queue_closes_its_oldest_client(monkeypatch: pytest.MonkeyPatch) -> None:
