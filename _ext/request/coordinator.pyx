@@ -483,7 +483,7 @@ cdef class Coordinator(RequestTable):
     # ---- statistics
 
     def take_latencies(self):
-        """Return the durations (ns) of the requests answered since the last call, 4096 at most."""
+        """Return the durations (ns) of the requests answered since the last call, by kind; 2048 at most."""
         return self.stats.take_samples()
 
     def shown_figures(self):

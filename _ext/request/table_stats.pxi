@@ -30,19 +30,28 @@ cdef class Stats:
         self.errors = {}
 
     cdef void sample(self, int64_t took_ns) noexcept:
-        """Keep the duration of a request for `take_samples`."""
+        """Keep the duration of a request for `take_samples`. The `note` of its response, which follows, adds its kind.
+
+        `samples` holds pairs of a duration and a kind. The kind stays KINDS if no client gets a response.
+        """
         if self.sample_count < SAMPLES_MAX:
             self.samples[self.sample_count] = <double>took_ns
-            self.sample_count += 1
+            self.samples[self.sample_count + 1] = <int>KINDS
+            self.sample_count += 2
 
     def take_samples(self):
-        """Return the durations (ns) of the requests answered since the last call, SAMPLES_MAX at most."""
-        cdef list taken = [self.samples[i] for i in range(self.sample_count)]
+        """Return the durations (ns) of the requests answered since the last call, by the name of their kind."""
+        cdef list by_kind = [[] for _ in range(<int>KINDS + 1)]
+        cdef int i
+        for i in range(0, self.sample_count, 2):
+            (<list>by_kind[<int>self.samples[i + 1]]).append(self.samples[i])
         self.sample_count = 0
-        return taken
+        return {name: taken for name, taken in zip((*_KINDS, "other"), by_kind) if taken}
 
     cdef void note(self, Connection client, int kind, int64_t arrived_ns) noexcept:
         """Note that a request has succeeded. One that another node has relayed counts there."""
+        if self.sample_count and self.samples[self.sample_count - 1] == <int>KINDS:
+            self.samples[self.sample_count - 1] = kind
         if client.role_code != CLIENT:
             return
         if self.noted == NOTED_MAX:         # a very long turn: its last answers are counted as if they took no time

@@ -5,13 +5,17 @@ from collections.abc import Callable
 from functools import partial
 from statistics import mean
 from typing import Any, cast
+from unittest.mock import patch
 
 import pytest
 
 from dynafast.core.background.admission import GUARANTEED, PAUSE_MAX_NS, SLICE_NS, SPLIT, TICK_NS, Admission, p99
 from dynafast.core.background.chore import Chore
-from dynafast.core.background.controller import SHARE_MIN
+from dynafast.core.background.controller import SHARE_MIN, TRICKLE
+from dynafast.core.background.load import LoadMeter
 from dynafast.errors import StoreError
+from dynafast.protocol import Op
+from tests.core.harness import Cluster
 
 MS = 1_000_000
 
@@ -22,7 +26,9 @@ class Loop:
     def __init__(self, *, load: float = 0.0, limit_percent: int = 100, starved: float = 0.0) -> None:
         self.load = load
         self.latency_ms = lambda: 1
+        self.others_ms: dict[str, Callable[[], list[float]]] = {}  # the latencies of further kinds of request
         self.writes = 0
+        self.saturated = False
         self.now_ns = self.cpu_ns = self.worked_ns = self.longest_ns = 0
         self.slices: list[Callable[[], None]] = []
         self.refusals: list[StoreError] = []
@@ -37,8 +43,11 @@ class Loop:
     def after_gap(self, done: Callable[[], None]) -> None:
         self.slices.append(done)
 
-    def take_latencies(self) -> list[float]:
-        return [self.latency_ms() * MS for _ in range(40)] if self.load else []
+    def take_latencies(self) -> dict[str, list[float]]:
+        if not self.load:
+            return {}
+        others = {kind: [ms * MS for ms in take()] for kind, take in self.others_ms.items()}
+        return {"get": [self.latency_ms() * MS for _ in range(40)], **others}
 
     def use(self, ns: int) -> None:
         self.now_ns += ns
@@ -97,10 +106,10 @@ def test_work_gives_way_when_requests_come_and_returns_when_they_go() -> None:
     assert loop.run(1) > 0.95
 
 
-def working(usual_ms, queue=lambda admission: admission.later):
-    """Return a loop with a light load that has learned its usual latency, and then got endless work."""
+def working(baseline_ms, queue=lambda admission: admission.later, **others_ms):
+    """Return a loop with a light load that has learned its baseline, and then got endless work."""
     loop = Loop(load=0.02)
-    loop.latency_ms = usual_ms
+    loop.latency_ms, loop.others_ms = baseline_ms, others_ms
     loop.run(4)
     loop.endless(MS // 2, queue(loop.admission))
     return loop
@@ -113,6 +122,75 @@ def test_work_backs_off_while_it_delays_requests_and_speeds_up_afterwards():
     loop.latency_ms = lambda: 1
     loop.run(2)
     assert loop.run(1) > 0.9
+
+
+@pytest.mark.parametrize("harm_ms", [20, 80])
+def test_the_baseline_of_a_spike_expires_while_work_continues(harm_ms):
+    loop = working(lambda: 1)
+    loop.latency_ms = lambda: 80
+    loop.run(9)
+    assert loop.run(1) > 0.9
+    loop.latency_ms = lambda: harm_ms if loop.admission.share > 0.3 else 1
+    loop.run(10)
+    assert 0.15 < loop.run(4) < 0.3
+
+
+def test_short_rests_do_not_renew_the_baseline_of_a_spike():
+    loop = Loop(load=0.02)
+    loop.latency_ms = lambda: 80
+    loop.run(4)
+    loop.latency_ms = lambda: 20 if loop.admission.share > 0.3 else 1
+    for _ in range(3):
+        loop.endless(MS // 2)
+        share = loop.run(7)
+        loop.admission._bulk.pieces.clear()
+        loop.run(1.3)
+    assert share < 0.3
+
+
+def test_renewing_a_baseline_costs_harmless_work_little():
+    loop = working(lambda: 4)
+    loop.run(2)
+    shares = [loop.run(0.1) for _ in range(120)]
+    assert min(shares) < SHARE_MIN
+    assert mean(shares) > 0.94
+
+
+def test_light_work_is_never_held_back_to_renew_a_baseline():
+    loop = Loop(load=0.02)
+    loop.latency_ms = lambda: 4
+    loop.run(1)
+    for _ in range(600):
+        loop.admission.charge(lambda: loop.use(MS))
+        loop.run(0.02)
+        assert loop.admission.share > TRICKLE
+
+
+@pytest.mark.parametrize("begins_later", [False, True])
+@pytest.mark.parametrize("is_harmful", [False, True])
+def test_a_slow_kind_of_request_neither_hides_harm_to_another_nor_throttles_work(is_harmful, begins_later):
+    distant = {"put": lambda: [80] * 5}
+    loop = working(lambda: 1, **({} if begins_later else distant))
+    loop.others_ms = distant
+    loop.latency_ms = lambda: 20 if is_harmful and loop.admission.share > 0.3 else 1
+    loop.run(3)
+    assert 0.15 < loop.run(4) < 0.3 if is_harmful else loop.run(4) > 0.9
+
+
+def test_harm_to_a_slow_kind_of_request_counts_too():
+    loop = working(lambda: 1, put=lambda: [80] * 5)
+    loop.others_ms["put"] = lambda: [200 if loop.admission.share > 0.3 else 80] * 5
+    assert 0.15 < loop.run(4) < 0.3
+
+
+def test_many_kinds_with_few_and_uneven_samples_do_not_throttle_work():
+    rng = random.Random(1)
+
+    def uneven(count):
+        return lambda: [5 + rng.expovariate(1 / 20) for _ in range(count)]
+
+    loop = working(lambda: 2, **{f"kind {count}": uneven(count) for count in (1, 2, 3, 10)})
+    assert loop.run(25) > 0.7
 
 
 def test_new_work_starts_gently():
@@ -139,7 +217,7 @@ def test_a_distant_zone_does_not_throttle_work(kind, begins_later):
     assert loop.run(10) > 0.7  # chance still halves the share now and then
 
 
-def test_a_node_that_starts_with_work_learns_its_usual_latency_at_once():
+def test_a_node_that_starts_with_work_learns_its_baseline_at_once():
     loop = Loop(load=0.02)
     loop.latency_ms = lambda: 4
     loop.endless(MS // 2)
@@ -161,7 +239,7 @@ def test_requests_that_come_in_bursts_are_judged_like_steady_ones(is_cause):
 
 
 @pytest.mark.parametrize("is_cause", [False, True])
-def test_a_delay_counts_as_usual_only_if_guaranteed_work_does_not_cause_it(is_cause):
+def test_a_delay_becomes_the_baseline_only_if_guaranteed_work_does_not_cause_it(is_cause):
     loop = working(lambda: 1, lambda admission: admission.collect)
     shares = [0]
     loop.latency_ms = lambda: 1 if is_cause and shares[-1] < 0.15 else 10
@@ -195,6 +273,66 @@ def test_no_lane_stops_while_requests_suffer(queue, share):
     loop.latency_ms = lambda: 500
     loop.run(1)
     assert loop.run(3) == pytest.approx(share, rel=0.1)
+
+
+@pytest.mark.parametrize(("awaited", "sent_ms", "share"), [(False, 1.3, TRICKLE), (True, 6, GUARANTEED)])
+def test_work_that_peers_send_spends_no_guarantee(awaited, sent_ms, share):
+    loop = Loop(load=1)
+
+    def collect():
+        loop.use(MS)
+        loop.admission.collect(collect)
+
+    collect()
+    loop.endless(MS // 2, partial(loop.admission.later, awaited=awaited))
+    begun_ns = loop.now_ns
+    for _ in range(200):
+        loop.admission.absorb(lambda: loop.use(round(sent_ms * MS)))
+        loop.run(0.019)
+    assert loop.worked_ns / (loop.now_ns - begun_ns) > 0.75 * share
+
+
+@pytest.mark.parametrize(
+    ("op", "fields"),
+    [(Op.MERGE, [0, 0, []]), (Op.HINT, [0, []]), (Op.PREFETCH, [[]]), (Op.LOAD, ["read", [None, 1, 1, 1], 0, []])],
+)
+def test_no_lane_pays_for_a_request_that_a_peer_paces(op, fields):
+    cluster, errors = Cluster(2), []
+    sender, receiver = (member.node for member in cluster.members)
+    admission, peer = receiver.runner.admission, sender.cluster.peers[receiver.cluster.own.id]
+    with patch.object(admission, "absorb", wraps=admission.absorb) as absorb:
+        sender.runner.call(peer, op, fields, 1000, lambda _result, error: errors.append(error))
+        cluster.run_until(lambda: bool(errors))
+    assert (errors, absorb.call_count) == ([None], 1)
+
+
+def test_work_that_peers_send_counts_toward_the_limit():
+    loop = Loop(limit_percent=50)
+    loop.endless(MS // 2)
+    for _ in range(200):
+        loop.admission.absorb(lambda: loop.use(4 * MS))
+        loop.run(0.016)
+    assert loop.worked_ns / loop.now_ns == pytest.approx(0.3, rel=0.15)
+
+
+def test_a_lane_pays_for_the_responses_to_its_own_work():
+    loop = Loop(limit_percent=20)
+
+    def collect():
+        loop.use(MS)
+        loop.admission.collect(collect)
+
+    def send():
+        responses.append(lambda: loop.endless(MS, lambda _: loop.admission.later(send)))
+
+    responses: list[Callable[[], None]] = []
+    collect()
+    send()
+    for _ in range(2000):
+        while responses:
+            loop.admission.charge(responses.pop())
+        loop.run(0.001)
+    assert loop.worked_ns / loop.now_ns == pytest.approx(TRICKLE, rel=0.3)
 
 
 @pytest.mark.parametrize(("limit_percent", "share"), [(100, 1), (5, GUARANTEED)])
@@ -298,3 +436,11 @@ def test_a_node_is_busy_only_if_its_requests_delay_its_ticks(gap_ms, running, st
         loop.cpu_ns += round(running * gap_ms * MS)
         loop.admission.tick(loop.now_ns)
     assert loop.admission.busy_ns == (loop.now_ns if is_busy else 0)
+
+
+@pytest.mark.parametrize(("running", "is_busy"), [(1, True), (0.2, False)], ids=["by requests", "by a slow disk"])
+def test_a_saturated_node_is_busy_in_short_turns_too_if_requests_take_its_time(running, is_busy):
+    meter = LoadMeter(0, 0, lambda: 0)
+    for now_ns in range(0, 1001 * MS, TICK_NS):
+        meter.tick(now_ns, round(running * now_ns), is_saturated=True)
+    assert meter.busy_ns == (1000 * MS if is_busy else 0)

@@ -37,6 +37,26 @@ def test_each_kind_of_request_is_counted_at_the_node_that_the_client_asked() -> 
     assert all(sum(counts(cluster, number).values()) == 0 for number in range(5) if number != outside)
 
 
+@pytest.mark.parametrize("size", [1, 5])
+def test_the_controller_gets_latencies_by_kind_from_relays_and_coordinators(size: int) -> None:
+    cluster = Cluster(size)
+    key = keys_of(cluster, cluster.members[-1])[0]
+    client = cluster.client(next((i for i, one in enumerate(cluster.members) if one not in holders(cluster, key)), 0))
+
+    def kinds() -> list[str]:
+        taken = [member.node.coordinator.take_latencies() for member in cluster.members]
+        return [kind for latencies in taken for kind, samples in latencies.items() for _ in samples]
+
+    nodes = min(size, 2)  # the one that relays, and the one that coordinates
+    put(client, key, b"value")
+    assert kinds() == ["put"] * nodes
+    client.ask(Op.GET, key, None)
+    client.ask(Op.SCAN, None)  # background work, which is not timed
+    assert kinds() == ["get"] * nodes
+    client.ask(Op.CHANGE, b"n", "add", 1, bytes(16), {})
+    assert kinds() == ["atomic-change"]
+
+
 def test_errors_are_counted_by_code_and_not_as_answered() -> None:
     cluster = Cluster(3)
     client = cluster.client(0)

@@ -12,6 +12,9 @@ Pieces wait in three lanes, which take turns. Each lane also has a credit of its
 * Expiry and garbage collection (GC) keep `GUARANTEED`, and each write pays for more. Otherwise the writers that make
   the most garbage would leave the least time to collect it.
 
+Only a lane's own work spends its credit, since that work stops when the credit is gone. Work that the node cannot hold
+back, such as a peer's MERGE, spends only the common credit. Otherwise peers could keep a lane in debt permanently.
+
 During a probe of the `Controller`, each lane keeps only `TRICKLE`, and what the writes pay.
 
 The shell provides the stopwatch, so the simulator can provide a deterministic one.
@@ -22,7 +25,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from dynafast._ext.request.coordinator import Coordinator
-from dynafast.core.background.controller import ALONE_NS, SAMPLES_MIN_COUNT, TRICKLE, Controller, percentile
+from dynafast.core.background.controller import IDLE_NS, SAMPLES_MIN_COUNT, TRICKLE, Controller, Latencies, percentile
 from dynafast.core.background.load import LoadMeter
 from dynafast.errors import StoreError
 
@@ -122,7 +125,7 @@ class Admission:
     @property
     def alone(self) -> bool:
         """Whether the node has next to no requests."""
-        return self._controller.alone
+        return self._controller.is_idle
 
     @property
     def busy_ns(self) -> int:
@@ -144,7 +147,7 @@ class Admission:
 
         Smaller pieces are of no use without requests, nor beside so many that they queue behind each other anyway.
         """
-        is_idle = self.alone and self._credited_ns - self._written_ns >= ALONE_NS  # peers send it no writes either
+        is_idle = self.alone and self._credited_ns - self._written_ns >= IDLE_NS  # peers send it no writes either
         return count if is_idle or self._load.spare < 1 / 2 else -(-count // SPLIT)
 
     def run(self, piece: Piece, *, awaited: bool = False) -> None:
@@ -166,8 +169,12 @@ class Admission:
         self._queue(self._garbage, piece)
 
     def charge(self, piece: Piece, *, awaited: bool = False) -> None:
-        """Run *piece* now. Other work waits until the credit has made up for it."""
+        """Run *piece* now, as part of a lane's own work, such as the handling of a response. The lane pays for it."""
         self._charge(self._awaited if awaited else self._bulk, piece)
+
+    def absorb(self, piece: Piece) -> None:
+        """Run *piece* now, although no lane sets its pace. It slows other work down, but spends no guarantee."""
+        self._charge(None, piece)
 
     def tick(self, _now_ns: int) -> None:
         """Resume the work that has credit again, and set the share from the recent requests."""
@@ -193,8 +200,10 @@ class Admission:
             "p99_us": int(self._p99_ns) // 1000,
         }
 
-    def _update_metrics(self, now_ns: int, latencies: Sequence[float]) -> None:
-        self._latencies += latencies[: WINDOW_SAMPLES_MAX - len(self._latencies)]
+    def _update_metrics(self, now_ns: int, latencies: Latencies) -> None:
+        if len(self._latencies) < WINDOW_SAMPLES_MAX:  # all kinds or none, so that each keeps its weight
+            for samples in latencies.values():
+                self._latencies += samples
         since_ns, before_ns = self._window_mark
         if now_ns - since_ns >= WINDOW_NS:
             self._used_share = (self._used_ns - before_ns) / (now_ns - since_ns)
@@ -208,7 +217,7 @@ class Admission:
         self._was_held |= self._common.left_ns <= 0
         return self._common.left_ns > 0 or lane.left_ns > 0
 
-    def _charge(self, lane: _Lane, piece: Piece) -> None:
+    def _charge(self, lane: _Lane | None, piece: Piece) -> None:
         if self._timing:
             piece()
             return
@@ -221,7 +230,8 @@ class Admission:
             self._timing = False
             now_ns, cpu_ns = self._stopwatch()
             took_ns = now_ns - begun_ns
-            lane.left_ns -= took_ns
+            if lane is not None:
+                lane.left_ns -= took_ns
             self._common.left_ns -= took_ns
             self._settle(now_ns)
             self._used_ns += took_ns

@@ -24,7 +24,7 @@ from dynafast.protocol import Op
 Answering = Callable[[Connection, int, list[Any]], None]
 Ops = Mapping[Op, Answering]
 
-# Requests of the background work of peers. Those that only read wait for admission; the others are charged.
+# Requests of the background work of peers. Those that only read wait for admission; the others are absorbed.
 BULK_READS = frozenset({Op.KEYS, Op.READ})
 BULK_OTHERS = frozenset({Op.OFFER, Op.MERGE, Op.HINT, Op.LIST, Op.PIECES})
 WAITING_MAX = 4096  # pieces that wait for admission, above which requests of peers are refused
@@ -101,7 +101,7 @@ class BackgroundRunner:
     def _answer_bulk(self, op: Op, answer: Answering, connection: Connection, id: int, fields: list[Any]) -> None:
         piece = partial(answer, connection, id, fields)
         if op in BULK_OTHERS:
-            self.admission.charge(piece)
+            self.admission.absorb(piece)
         elif self._has_room(connection, id):
             self.admission.run(partial(self._answer, connection, id, piece), awaited=True)
 
@@ -228,7 +228,7 @@ class BackgroundRunner:
 
         def run() -> None:
             try:
-                self.admission.charge(piece)
+                self.admission.absorb(piece)
             except StoreError as error:
                 self._refused(error)
 

@@ -173,7 +173,7 @@ class Applying(BackgroundTask):
     def _on_load(self, connection: Connection, id: int, fields: list[Any]) -> None:
         """LOAD [step, writer, round, rows] -> [round, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
         try:
-            self.runner.admission.charge(partial(self._load, fields, partial(connection.reply, id)), awaited=True)
+            self.runner.admission.absorb(partial(self._load, fields, partial(connection.reply, id)))
         except (OverflowError, TypeError, ValueError) as error:
             raise PeerProtocolError(f"malformed LOAD: {error}") from error
 
