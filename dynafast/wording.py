@@ -9,6 +9,8 @@ _JANITOR = b"\0dynamodb janitor"
 _SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[0-9a-f]{12})/([0-9]{1,4})")
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
+OVERLOAD_WARNING = "this node refused requests as overloaded in the last minute"  # a cause and a remedy follow
+
 
 def count_text(count: int, thing: str) -> str:
     """Return how many there are of a thing, for example "1 key" or "1,200 keys"."""
@@ -81,6 +83,18 @@ def availability_lines(available: Mapping[str, Mapping[str, int]], partitions: i
         f"{kind} keys {100 * counts['read'] // partitions}% readable, {100 * counts['write'] // partitions}% writable"
         for kind, counts in available.items()
     ]
+
+
+def overload_text(status: Mapping[str, Any]) -> str | None:
+    """Say what a node has refused lately and what waits for its budget, from its status; None if there is nothing."""
+    parts = []
+    if (refused := status.get("refused")) and refused["count"]:
+        count, age = count_text(refused["count"], "request"), duration_text(refused["age_s"])
+        parts.append(f"{count} refused in the last minute, most recently {age} ago")
+    if (budget := status.get("requests", {}).get("budget")) and budget["waiting_bytes"]:
+        size, wait = size_text(budget["waiting_bytes"]), latency_text(budget["wait_ms"])
+        parts.append(f"{size} of requests have waited for up to {wait}, with {budget['in_flight']:,} in flight")
+    return "; ".join(parts) or None
 
 
 def garbage_text(status: Mapping[str, Any]) -> str | None:

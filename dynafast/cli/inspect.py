@@ -15,7 +15,7 @@ from dynafast.client.latencies import quantile_s
 from dynafast.config import OPTIONS, default_of
 from dynafast.hosts import collective_names, node_warnings
 from dynafast.web.outages import outage_warnings
-from dynafast.wording import availability_lines, duration_text, garbage_text, size_text, streaming_text
+from dynafast.wording import availability_lines, duration_text, garbage_text, overload_text, size_text, streaming_text
 
 WORK_ROWS_MAX = 20
 
@@ -61,6 +61,7 @@ def status(*, config: bool, explain: bool, nodes: bool, as_json: bool, at: tuple
             print_text(_standby_text(found["standby"]))
         show_members(found["members"], cluster["partitions"], all_nodes=nodes)
         _show_latencies(found)
+        _show_overload(found)
         _show_storage(found)
         _show_feed(found)
         _show_work(found)
@@ -132,6 +133,12 @@ def _show_latencies(status: dict[str, Any]) -> None:
         click.echo("")
         print_text(f"latency at {status['node']} since its start:")
         print_table(("kind", "requests", "p50 ms", "p99 ms", "p99.9 ms"), rows)
+
+
+def _show_overload(status: dict[str, Any]) -> None:
+    if text := overload_text(status):
+        click.echo("")
+        print_text(f"load of {status['node']}: {text}")
 
 
 def _hints_by_host(status: dict[str, Any]) -> list[dict[str, Any]]:

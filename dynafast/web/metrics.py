@@ -10,6 +10,7 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from dynafast.protocol import ERRORS
 from dynafast.web.view import State
+from dynafast.wording import OVERLOAD_WARNING
 
 Told = Mapping[str, Any]  # a node's answer to STATUS
 
@@ -41,6 +42,17 @@ def _garbage(field: str, scale: float = 1) -> Callable[[Told], float | None]:
 def _feed(field: str) -> Callable[[Told], float | None]:
     """Return how to find *field* in the metrics of a node's change log."""
     return lambda told: told.get("feed", {}).get(field)
+
+
+def _budget(field: str, scale: float = 1) -> Callable[[Told], float | None]:
+    """Return how to find *field* in the metrics of a node's budget of requests."""
+    return lambda told: told["requests"]["budget"][field] * scale if "budget" in told.get("requests", ()) else None
+
+
+def _warnings(told: Told) -> int:
+    """Count a node's warnings. Overload is left out, because it has an alert that ignores a few refusals."""
+    own = (text for row in told["members"] if row["name"] == told["node"] for text in row["warnings"])
+    return sum(not text.startswith(OVERLOAD_WARNING) for text in own)
 
 
 # Name, help, and the value in a node's answer to STATUS; None: the node does not tell it.
@@ -109,11 +121,10 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
         "On a standby: whether its last full copy has finished, so that it can be promoted.",
         lambda told: told.get("standby", {}).get("complete"),
     ),
-    (
-        "dynafast_warnings",
-        "Warnings that need an operator.",
-        lambda told: sum(len(row["warnings"]) for row in told["members"] if row["name"] == told["node"]),
-    ),
+    ("dynafast_warnings", "Warnings that need an operator, apart from overload.", _warnings),
+    ("dynafast_requests_in_flight", "Requests that the node has admitted and not finished.", _budget("in_flight")),
+    ("dynafast_requests_waiting_bytes", "Size of the requests that wait to be admitted.", _budget("waiting_bytes")),
+    ("dynafast_requests_waiting_seconds", "How long the oldest of them has waited.", _budget("wait_ms", 1e-3)),
     ("dynafast_corrupt_files", "Corrupt files in the node's store.", lambda told: told.get("corrupt", {}).get("files")),
     ("dynafast_memory_budget_bytes", "The node's budget for caches and memtables.", _storage("memory_budget")),
     ("dynafast_record_cache_bytes", "Size of the record cache.", _storage("cache_bytes")),
@@ -137,6 +148,11 @@ COUNTERS: list[tuple[str, str, Callable[[Told], float | None]]] = [
     ("dynafast_throttled_seconds", "Time for which backpressure has delayed writers.", _storage("throttled_ms", 1e-3)),
     ("dynafast_write_stalls", "Batches that RocksDB has refused because of its backlog.", _storage("write_stalls")),
     ("dynafast_wal_rescues", "Flushes that saved the writes of a deleted write-ahead log.", _storage("wal_rescues")),
+    (
+        "dynafast_log_lines_lost",
+        "Log lines dropped because their reader was too slow.",
+        lambda told: told.get("log_lines_lost"),
+    ),
 ]
 
 
@@ -181,6 +197,7 @@ class _States(Collector):
                 yield metric
         yield from _hints(state)
         yield from _requests(state)
+        yield _closed_connections(state)
 
 
 def _health(state: State) -> Iterator[Metric]:
@@ -231,6 +248,16 @@ def _requests(state: State) -> Iterator[Metric]:
             errors.add_metric([node, code], float(number))
     yield latency
     yield errors
+
+
+def _closed_connections(state: State) -> Metric:
+    closed = CounterMetricFamily(
+        "dynafast_connections_closed", "Connections that the node closed at a limit.", labels=["node", "limit"]
+    )
+    for node, told in state.told.items():
+        for limit, number in told.get("connections_closed", {}).items():
+            closed.add_metric([node, limit], float(number))
+    return closed
 
 
 def render(state: State | None, accept: str) -> tuple[bytes, str]:

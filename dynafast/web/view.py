@@ -98,7 +98,7 @@ class State:
             told = self.told.get(member["name"], {})
             own: dict[str, Any] = next((row for row in told.get("members", ()) if row["name"] == member["name"]), {})
             more = {"answers": bool(told), "requests": told.get("requests"), "hints": told.get("hints", [])}
-            nodes.append({**member, **own, **more})
+            nodes.append({**member, **own, **more, "refused": told.get("refused", {}).get("count", 0)})
         return {
             "time": self.time_s,
             "cluster": self.cluster,

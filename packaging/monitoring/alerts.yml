@@ -74,8 +74,17 @@ groups:
         annotations:
           summary: "The standby is {{ $value | humanizeDuration }} behind its source."
           description: A failover would lose the writes of that time. Check that `dynafast mirror` runs, and read its output.
+      - alert: DynafastOverloaded
+        expr: rate(dynafast_request_errors_total{code="overloaded"}[2m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} refuses {{ $value | humanize }} requests a second as overloaded."
+          description: >-
+            `dynafast status` says whether its disk is behind. Find the busiest clients with `dynafast top` and slow
+            them down, or add nodes.
       - alert: DynafastErrors
-        expr: sum(rate(dynafast_request_errors_total{code=~"unavailable|overloaded|timeout|uncertain|store-error"}[5m])) > 1
+        expr: sum(rate(dynafast_request_errors_total{code=~"unavailable|timeout|uncertain|store-error"}[5m])) > 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -6,6 +6,8 @@ from typing import Any
 import pytest
 
 from dynafast.core.members.alarms import FULL, REMEMBER_NS, TOLD_MAX, TOLD_SIZE, Alarms, told_sentences
+from dynafast.core.members.refusals import DISK_BEHIND, TOO_MUCH_WORK
+from dynafast.core.requests import scan
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
@@ -113,3 +115,27 @@ def test_a_node_with_a_full_disk_refuses_to_lead_changes_of_atomic_keys(monkeypa
         assert change(1, 3)[2][0] == 2
     cluster.settle()
     assert change(0, 2)[2][0] == 3
+
+
+@pytest.mark.parametrize(("is_throttled", "warning"), [(False, TOO_MUCH_WORK), (True, DISK_BEHIND)])
+def test_refusals_are_shown_everywhere_with_their_cause_for_a_minute(monkeypatch, is_throttled, warning):
+    monkeypatch.setattr(scan, "SCANS_MAX", 0)
+    cluster = Cluster(3)
+    member, client = cluster.members[1], cluster.client(1)
+    assert client.ask(Op.GET, b"key", {"r": 9})[2] == "bad-request"
+    run_ms(cluster, 2_000)
+    assert client.ask(Op.STATUS, None)[2]["refused"] == {"count": 0, "age_s": None}
+    assert rows(cluster, 0)["n1"]["warnings"] == []
+
+    with monkeypatch.context() as patch:
+        patch.setattr(member.store, "throttled", is_throttled)
+        assert [client.ask(Op.SCAN, {})[2] for _ in range(3)] == ["overloaded"] * 3
+        run_ms(cluster, 2_000)
+    run_ms(cluster, 50_000)
+    assert [rows(cluster, number)["n1"]["warnings"] for number in range(3)] == [[warning]] * 3
+    assert rows(cluster, 1)["n0"]["warnings"] == []
+    assert client.ask(Op.STATUS, None)[2]["refused"] == {"count": 3, "age_s": pytest.approx(51, abs=1)}
+
+    run_ms(cluster, 12_000)
+    assert [rows(cluster, number)["n1"]["warnings"] for number in range(3)] == [[]] * 3
+    assert client.ask(Op.STATUS, None)[2]["refused"]["count"] == 0

@@ -195,7 +195,8 @@ def test_the_series_that_alerts_watch_exist_before_anything_fails(http: httpx.Cl
     seen = samples(http)
     (always_there,) = re.findall(r"absent\((\w+)\)", text)
     assert (always_there,) in seen
-    (codes,) = re.findall(r'code=~"(.*?)"', text)
+    codes = "|".join(re.findall(r'code=~?"(.*?)"', text))
+    assert "overloaded" in codes
     assert all(("dynafast_request_errors_total", code, "n1") in seen for code in codes.split("|"))
     assert seen["dynafast_request_errors_total", "store-error", "n1"] == 0
 

@@ -167,6 +167,18 @@ def test_96_workers_are_grouped_by_host(tab):
     assert tab.evaluate("document.documentElement.scrollWidth") == 360
 
 
+def test_the_banner_counts_refused_requests(tab):
+    def respond(route):
+        status = status_of(3, 1) | {"refused": {"count": 600, "age_s": 0}}
+        told = {member["name"]: status for member in status["members"]}
+        route.fulfill(json=State(status["cluster"], status["members"], told, Ring("1", [list(told)])).shown(""))
+
+    tab.route("**/cluster?*", respond)
+    tab.reload()
+    banner = "Overloaded: 1,800 requests refused in the last minute"
+    expect(tab.locator("#health")).to_have_text(banner, timeout=WAIT_MS)
+
+
 def test_a_film_of_a_failed_run_plays_in_one_file(browser: Browser, tmp_path: Path) -> None:
     path = tmp_path / "run.html"
     command = ["sim", "--scenario", "frame-delayed-past-a-reaping", "--break", "late-frame", "--html", str(path)]

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from dynafast.core.members.refusals import TOO_MUCH_WORK
 from dynafast.web.metrics import histogram, render
 from dynafast.web.sentences import sentences
 from dynafast.web.view import Ring, State
@@ -90,3 +91,24 @@ def test_sentences_say_what_waits_for_what_the_most_urgent_first() -> None:
         ("wait", "At least 1,500 deleted keys cannot be garbage collected yet (n3 is down)."),
         ("note", "there are fewer zones than replicas"),
     ]
+
+
+def test_overload_has_metrics_of_its_own_and_is_no_warning_for_the_general_alert():
+    members = [member | {"warnings": [TOO_MUCH_WORK, "the disk is full"]} for member in MEMBERS]
+    earlier = {"answered": {}, "errors": {"overloaded": 7}}
+    requests = earlier | {"budget": {"waiting_bytes": 900, "wait_ms": 250.0, "in_flight": 64}}
+    counters = {"refused": {"count": 5, "age_s": 0}, "log_lines_lost": 3, "connections_closed": {"handshakes": 2}}
+    busy = state(n1={"members": members, "requests": requests, **counters}, n2={"requests": earlier})
+    lines = render(busy, "")[0].decode().splitlines()
+    assert [line for line in lines if line.startswith("dynafast_requests_")] == [
+        'dynafast_requests_in_flight{node="n1"} 64.0',
+        'dynafast_requests_waiting_bytes{node="n1"} 900.0',
+        'dynafast_requests_waiting_seconds{node="n1"} 0.25',
+    ]
+    assert {
+        'dynafast_request_errors_total{code="overloaded",node="n1"} 7.0',
+        'dynafast_warnings{node="n1"} 1.0',
+        'dynafast_log_lines_lost_total{node="n1"} 3.0',
+        'dynafast_connections_closed_total{limit="handshakes",node="n1"} 2.0',
+    } <= set(lines)
+    assert [node["refused"] for node in busy.shown("")["nodes"]] == [5, 0, 0]

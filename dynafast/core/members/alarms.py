@@ -14,12 +14,14 @@ Answers to heartbeats carry these alarms, so that ``status`` shows them at any n
   its data directory was empty.
 * No other machine has reached this new node (`dynafast.core.members.reaching`).
 * A clock is wrong (`Timekeeper`).
+* The node has refused requests as ``overloaded`` in the last minute (`dynafast.core.members.refusals`).
 """
 
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.reaching import is_unreached, unreached_text
+from dynafast.core.members.refusals import RecentRefusals
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import RefusedError, StoreError
 from dynafast.protocol import is_label
@@ -58,6 +60,7 @@ class Alarms(BackgroundTask):
         self._try_ns = 0
         self._started_ns: int | None = None
         self._unreached = False
+        self._overload = RecentRefusals()
         self._copies: dict[bytes, int] = {}  # node that ran on an old copy -> when this node last refused it
         self._stranger: tuple[str, int] | None = None  # the warning about another cluster, and until when it is shown
 
@@ -80,8 +83,12 @@ class Alarms(BackgroundTask):
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]
-        told += self.neighbours
+        told += self.neighbours + self._overload.warnings()
         return [text[:TOLD_SIZE] for text in told[:TOLD_MAX]]
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        return {"refused": self._overload.metrics(self.runner.now_ns)}
 
     def refused(self, id: bytes, refusal: RefusedError) -> None:
         """This node has refused the HELLO of node *id*. Remember that if the reason is a copy of its folder."""
@@ -106,9 +113,12 @@ class Alarms(BackgroundTask):
         self._copies.pop(id, None)
 
     def tick(self, now_ns: int) -> None:
-        """Notice when the store begins or stops to refuse writes, and when nobody reaches this node."""
+        """Notice when the store begins or stops to refuse writes, when nobody reaches this node, and overload."""
         self._note_unreached(now_ns)
         store = self.cluster.store
+        if now_ns >= self._overload.due_ns:
+            refused = self.runner.requests.shown_figures()["errors"].get("overloaded", 0)
+            self._overload.sample(now_ns, refused, is_disk_behind=store.pauses or store.throttled)
         if (store.full or store.refusal) and now_ns >= self._try_ns:
             self._try_ns = now_ns + TRY_NS
             self._try_to_write()

@@ -23,7 +23,7 @@ let asked = null; // the key that is shown
 let holders = []; // for each partition the names of its nodes
 
 const up = (node) => node.answers && node.status === "up" && !node.slow && !node.warnings.length;
-const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 const requestsOf = (state, name) => state?.nodes.find((node) => node.name === name)?.requests;
 
 /** Return what a node has answered between two states, as one histogram; all kinds if none is given.
@@ -58,7 +58,10 @@ function showRing(hosts) {
 function verdict({ problem, nodes, available_partitions: available }, down) {
   if (problem) return ["bad", `Not all keys are served: ${problem}`];
   const served = available.ordinary ? ", all keys are served" : ""; // nodes of earlier releases do not tell
-  if (down) return ["wait", `${down} of ${nodes.length} nodes down${served}`];
+  const refused = total(nodes.map((node) => node.refused));
+  const overload = `${counted(refused, "request")} refused in the last minute`;
+  if (down) return ["wait", `${down} of ${nodes.length} nodes down${refused ? `, ${overload}` : served}`];
+  if (refused) return ["wait", `Overloaded: ${overload}`];
   const sick = nodes.filter((node) => node.warnings.length).length;
   if (sick) return ["wait", `Warnings on ${sick} of ${nodes.length} nodes${served}`];
   return ["good", "All nodes are up"];
