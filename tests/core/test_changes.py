@@ -548,7 +548,7 @@ def test_a_host_is_replaced_whole_or_not_at_all(key):
         assert len(seed.node.cluster.members()) == 2
 
 
-@pytest.mark.parametrize(("name", "outcome"), [("n3-0", Op.ERROR), ("neighbour", Op.OK)])
+@pytest.mark.parametrize(("name", "outcome"), [("n3-0", Op.ERROR), ("n3-2", Op.OK), ("neighbour", Op.OK)])
 def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced_it(name, outcome):
     cluster = Cluster(4)
     kill(cluster, cluster.members[3])
@@ -556,6 +556,30 @@ def test_the_name_of_a_removed_node_means_its_host_only_if_workers_have_replaced
     cluster.add(name, host="n3")
     cluster.run_until(lambda: at_rest(cluster))
     assert ask(cluster, 0, Op.LEAVE, "n3")[0] == outcome
+    assert ask(cluster, 0, Op.REMOVE, "n3", True)[0] == outcome
+
+
+@pytest.mark.parametrize("name", ["n3-0", "n3-2"])
+def test_a_repeated_leave_spares_the_nodes_that_ran_beside_the_former_one(name):
+    cluster = Cluster(4)
+    leaver, neighbour = cluster.members[3], cluster.add(name, host="n3")
+    cluster.run_until(lambda: at_rest(cluster))
+    assert ask(cluster, 0, Op.LEAVE, "n3")[0] == Op.OK
+    cluster.run_until(lambda: leaver.node.ended == "left" and at_rest(cluster))
+    assert ask(cluster, 0, Op.LEAVE, "n3")[::2] == [Op.OK, {}]  # after unknown-node, the client would change the host
+    assert ask(cluster, 0, Op.REMOVE, "n3", True)[::2] == [Op.OK, {"lost": []}]
+    assert neighbour.node.cluster.own.status is Status.UP
+
+
+def test_the_name_of_a_node_that_has_left_means_the_workers_that_start_at_its_address(monkeypatch):
+    cluster = Cluster(4)
+    leaver, new_entry = cluster.members[3], cluster._new_entry
+    assert ask(cluster, 0, Op.LEAVE, "n3")[0] == Op.OK
+    cluster.run_until(lambda: leaver.node.ended == "left" and at_rest(cluster))
+    monkeypatch.setattr(cluster, "_new_entry", lambda *args, **more: replace(new_entry(*args, **more), address="n3"))
+    cluster.add("n3-0", host="n3")
+    cluster.run_until(lambda: at_rest(cluster))
+    assert ask(cluster, 0, Op.LEAVE, "n3")[2] == "unknown-node"
 
 
 @pytest.mark.parametrize(

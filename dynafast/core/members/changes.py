@@ -96,7 +96,9 @@ class Changes(BackgroundTask):
     def _named(self, name: object) -> Entry:
         """Return the entry of the node with that name or id (in hex), a member if there is one.
 
-        The id is needed when a node was replaced, and is still a member: then two nodes have the name.
+        The id is needed when a node was replaced, and is still a member: then two nodes have the name. A former node
+        keeps its name, so that a repeated request does not hit the other nodes of its host. Only workers that have
+        taken its place get the name: then this raises ``unknown-node``, and the client changes the whole host.
         """
         if not is_label(name):
             raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
@@ -105,8 +107,8 @@ class Changes(BackgroundTask):
         on_host = [entry for entry in entries if entry.host == name]
         if not any(entry.member for entry in on_host):
             found = found or on_host  # so that the departure or removal of a host can be repeated
-        elif any(entry.member and worker_index(entry.name, name) is not None for entry in on_host):
-            found = [entry for entry in found if entry.member]  # workers have replaced a former node of this name
+        else:
+            found = [entry for entry in found if entry.member or not _is_succeeded_by_workers(entry, on_host)]
         for entry in sorted(found, key=lambda entry: not entry.member):
             return self.cluster.own if entry.id == self.cluster.own.id else entry
         raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
@@ -538,6 +540,20 @@ class Changes(BackgroundTask):
                 self.runner.trace("store.refused", what="permit", error=str(error))  # after a restart it lapses again
         self._permit = permit
         self._until_ns = self.runner.now_ns + PERMIT_NS
+
+
+def _is_succeeded_by_workers(former: Entry, on_host: Sequence[Entry]) -> bool:
+    """Whether a service with workers has taken the place of a former node, under the same name.
+
+    Such a service has a worker 0, unlike nodes that were merely given names such as db1-2. It has replaced a node that
+    was removed. A node that has left may have run beside the workers, unless they have its address.
+    """
+    workers = [entry for entry in on_host if worker_index(entry.name, former.name) is not None]
+    if not any(worker.member for worker in workers):
+        return False
+    if former.status is Status.LEFT:
+        return any(worker.address == former.address for worker in workers)
+    return any(worker_index(worker.name, former.name) == 0 for worker in workers)
 
 
 def _too_late(name: str) -> RefusedError:
