@@ -26,7 +26,7 @@ from libc.string cimport memset
 from dynafast._ext.load.counts cimport Cells, count, free_cells, make_cells, take_cells
 from dynafast._ext.load.keys cimport DIGITS, Keys
 from dynafast._ext.load.links cimport Conn, Links, clock
-from dynafast._ext.load.native cimport Range, ask_range, has_cursor, take_row
+from dynafast._ext.load.native cimport Range, ask_ping, ask_range, has_cursor, take_row
 from dynafast._ext.load.system cimport (
     CLOCK_MONOTONIC, EPOLL_CTL_ADD, EPOLLIN, PR_SET_TIMERSLACK, TFD_CLOEXEC, TFD_NONBLOCK, TFD_TIMER_ABSTIME, close_fd,
     epoll_ctl, epoll_event, epoll_wait, itimerspec, prctl, read_fd, timerfd_create, timerfd_settime,
@@ -89,6 +89,7 @@ cdef inline bint is_reading(const Slot *slot) noexcept:
 
 
 include "driver_checks.pxi"
+include "driver_silences.pxi"
 
 
 def clock_ns():
@@ -120,6 +121,7 @@ cdef class Driver(Links):
     cdef Keys keys
     cdef uint64_t nonce  # half of each write id; new in each run, since a known id would mark a repeated write
     cdef Checks checks
+    cdef Silences silences
     cdef uint16_t mix[FAILURE]
     cdef uint32_t range_max
     cdef bint by_key  # whether the key chooses the node, by `table` or by `owners`
@@ -159,6 +161,7 @@ cdef class Driver(Links):
         int64_t timeout_ns, **rest,
     ):
         self.keys, self.checks, self.timeout_ns = keys, Checks(keys), timeout_ns
+        self.silences = Silences(self.node_count)
         self.nonce = secrets.randbits(64)
         self.mix, self.range_max = mix, range_max
         if sum([self.mix[kind] for kind in range(FAILURE)]) != 10000 or (self.mix[RANGE] and not keys.items):
@@ -289,6 +292,11 @@ cdef class Driver(Links):
         return take_cells(&self.lag)
 
     @property
+    def silences_ns(self):
+        """In a routed load: index of a node -> the longest time after the warm-up for which it has not responded."""
+        return self.silences.longest()
+
+    @property
     def version_counts(self):
         """Number of values -> how many gets found so many; the largest number, VERSIONS_MAX, includes more values."""
         return {number: self.versions[number] for number in range(VERSIONS_MAX + 1) if self.versions[number]}
@@ -339,13 +347,29 @@ cdef class Driver(Links):
         self.look_ns = now + LOOK_NS
         for i in range(self.slot_count):
             slot = &self.slots[i]
+            if slot.conn >= 0:
+                self.silences.note_request(self.conns[slot.conn].node, slot.sent)
             if slot.conn >= 0 and self.is_overdue(slot, now):
                 self.lose(slot.conn, now, b"no response in time")
             elif slot.conn == WAITING and now - slot.begun > self.timeout_ns:
                 self.fail(i, now, self.last_errors[i])
             elif slot.conn == WAITING and slot.sent <= now:
                 self.attempt(i, now)
+        if self.routed:
+            self.silences.update(self.conns, self.conn_count, now, now >= self.begin_ns)
+            self.ping_silent_nodes(now)
         self.open_missing(now)
+
+    cdef void ping_silent_nodes(self, int64_t now) noexcept:
+        """A PING has the id of the slot after the last one."""
+        cdef int node, index
+        for node in range(self.node_count):
+            index = self.to_node(node) if self.silences.nodes[node].needs_ping else WAITING
+            self.silences.nodes[node].needs_ping = False
+            if index != WAITING:
+                self.conns[index].dirty = True
+                if ask_ping(&self.conns[index].wire, self.slot_count):
+                    self.lose(index, now, b"cannot be sent")
 
     cdef bint is_overdue(self, const Slot *slot, int64_t now) noexcept:
         """Like the client, a routed load gives up a silent node while there is still time to ask another."""
@@ -553,7 +577,8 @@ cdef class Driver(Links):
         cdef int64_t now = clock()
         cdef Answer answer
         cdef int got = 0
-        conn.heard_ns = now
+        cdef int64_t served_ns = conn.heard_ns
+        conn.heard_ns = self.silences.nodes[conn.node].heard_ns = now
         while conn.fd >= 0:
             got = self.codec.next(&conn.wire, &answer)
             if got != 1:
@@ -562,7 +587,11 @@ cdef class Driver(Links):
                 conn.dirty = True
                 if not conn.open:
                     self.mark_open(index)
-            elif not self.answered(index, &answer, now):
+            elif self.routed and answer.id == self.slot_count:
+                conn.heard_ns = served_ns  # the response to a PING does not keep a request from being overdue
+            elif self.answered(index, &answer, now):
+                conn.heard_ns = served_ns = now
+            else:
                 got = -1
                 break
         if got < 0:

@@ -11,6 +11,7 @@ cdef struct Range:
     uint64_t limit
 
 
+cdef int ask_ping(Wire *wire, int64_t id) noexcept nogil
 cdef int ask_range(Wire *wire, int64_t id, const Range *items) noexcept nogil
 cdef int64_t take_row(Answer *page, Answer *row) noexcept nogil
 cdef bint has_cursor(const Answer *page) noexcept nogil

@@ -107,6 +107,13 @@ cdef inline void put_string(Buffer *out, uint8_t major, const void *data, size_t
         put_bytes(out, data, size)
 
 
+cdef int ask_ping(Wire *wire, int64_t id) noexcept nogil:
+    if reserve(&wire.output, 20):
+        return -1
+    close_frame(&wire.output, open_request(&wire.output, 1, 2, id))
+    return 0
+
+
 cdef int ask_range(Wire *wire, int64_t id, const Range *items) noexcept nogil:
     """Write a RANGE. Its options are those of a get, which must be null or a small map, and two more."""
     cdef Buffer *out = &wire.output

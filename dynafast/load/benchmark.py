@@ -157,6 +157,7 @@ class Benchmark:
         if not is_cut_short:  # a frozen node would hold up the end
             logs.refresh()
         trial = Trial(settings, result, timeline, generator.unconnected, logs.longest(), logs.missing, is_cut_short)
+        trial.node_names = router.names
         if result.seconds or not is_cut_short:
             self._trials.append(trial)
         if is_cut_short:

@@ -14,6 +14,8 @@ from dynafast.wording import count_text, latency_text
 
 BUSY_CORES = 0.85  # a worker that uses more has no time to spare
 LAG_MIN_MS = 1.0
+SILENCE_MIN_S = 0.2  # the generator looks for silent nodes ten times a second
+SILENCE_LONG_S = 1.0  # a shorter silence is named only if a target was missed
 HEADER = ("request", "succeeded", "p50 ms", "p99 ms", "p99.9 ms", "max ms")
 
 
@@ -39,6 +41,7 @@ class Trial:
     waits: list[LongWait] = field(default_factory=list)
     unread_logs: dict[str, str] = field(default_factory=dict)
     is_interrupted: bool = False
+    node_names: tuple[str, ...] = ()
 
     @cached_property
     def latency(self) -> Histogram:
@@ -83,6 +86,13 @@ class Trial:
         return None
 
     @property
+    def silent_nodes(self) -> dict[str, float]:
+        """The name of each node that has stopped responding -> for how many seconds. The longest comes first."""
+        least_s = SILENCE_LONG_S if self.met else SILENCE_MIN_S
+        silences = sorted(self.result.silences.items(), key=lambda silence: -silence[1])
+        return {self.node_names[node]: round(seconds, 1) for node, seconds in silences if seconds >= least_s}
+
+    @property
     def summary(self) -> str:
         """The rate that was served, and the load that was offered."""
         result = self.result
@@ -120,6 +130,9 @@ class Trial:
                 f"{count_text(result.queued + result.unsent, 'request')} had to wait, and {result.unsent:,} went "
                 f"unsent. At most {self.settings.concurrency_at(result.offered):,} may be in flight (--concurrency)."
             )
+        if silent := self.silent_nodes:
+            nodes = ", ".join(f"{name} for {seconds:g} s" for name, seconds in silent.items())
+            yield f"Stopped responding: {nodes}. Look for a crash, a frozen machine or a broken link."
         if self.unconnected:
             yield f"{count_text(self.unconnected, 'connection')} could not be made: see dynafast status."
         if result.retries or result.lost_connections:
@@ -132,10 +145,11 @@ class Trial:
             yield from self._causes()
 
     def _causes(self) -> Iterator[str]:
+        was_slow = any(self.latency.max_ms > sla.limit_ms for sla in self.settings.slas)
         if self.waits:
             waits = "; ".join(f"{wait.node} waited {latency_text(wait.ms)} for {wait.cause}" for wait in self.waits)
             yield f"Longest waits in the slow logs: {waits}."
-        elif not self.unread_logs and any(self.latency.max_ms > sla.limit_ms for sla in self.settings.slas):
+        elif was_slow and not self.unread_logs and not self.silent_nodes:
             yield "The slow logs show no long wait. They miss short ones, and time in the network or in a frozen node."
         for node, reason in self.unread_logs.items():
             yield f"The slow log of {node} could not be read: {reason}."
@@ -147,6 +161,7 @@ class Trial:
             "verdicts": [verdict._asdict() for verdict in self.verdicts],
             "succeeded": self.latency.json(),
             "bottleneck": self.bottleneck,
+            "silent_nodes": self.silent_nodes,
             "waits": [wait._asdict() for wait in self.waits],
             "timeline": [point._asdict() for point in self.timeline],
         }

@@ -34,6 +34,7 @@ class Plan:
         warmup: seconds before the load, which do not count.
         paces: the rates of an open loop, one after the other. The warm-up has the first. Empty: a closed loop.
         timeout: seconds after which a request has failed.
+        drain: seconds to wait for responses after the load; None: until each request has ended or timed out.
         tick: seconds between two reports.
         seed: for the random choice of keys.
         requests: end after this many, including those of the warm-up.
@@ -50,6 +51,7 @@ class Plan:
     warmup: float = 0.0
     paces: tuple[Pace, ...] = ()
     timeout: float = 10.0
+    drain: float | None = None
     tick: float = 1.0
     seed: int = 0
     requests: int | None = None
@@ -82,6 +84,7 @@ class Totals(NamedTuple):
     cpu_s: float
     lag: bytes
     extent: int
+    silences_ns: dict[int, int]  # by the index of the node
 
 
 class Report(NamedTuple):

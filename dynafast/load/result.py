@@ -53,6 +53,7 @@ class Result:
         lag: in an open loop, how late the generator sent requests although a slot was free.
         client_cores: CPU time of the workers per second.
         extent: a number above those of all records that were inserted, or taken in sequence.
+        silences: index of a node -> the longest time in seconds for which it has not responded, even to a PING.
     """
 
     seconds: float = 0.0
@@ -71,6 +72,7 @@ class Result:
     lag: Histogram = field(default_factory=Histogram)
     client_cores: float = 0.0
     extent: int = 0
+    silences: dict[int, float] = field(default_factory=dict)
 
     @property
     def all(self) -> Histogram:
@@ -90,6 +92,8 @@ class Result:
         self.versions = dict(Counter(self.versions) + Counter(totals.versions))
         self.lag.merge(Histogram.unpack(totals.lag))
         self.extent = max(self.extent, totals.extent)
+        for node, silence_ns in totals.silences_ns.items():
+            self.silences[node] = max(self.silences.get(node, 0), silence_ns / 1e9)
         self.seconds = max(self.seconds, seconds)
         if seconds:
             self.rate += totals.done_in_time / seconds

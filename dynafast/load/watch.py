@@ -49,6 +49,7 @@ class Router:
 
     Attributes:
         nodes: the members at the start, and the client's own addresses, which may be all that it can reach.
+        names: the name of each of those, or its address if no member has that.
         routes: the replicas of each partition among those nodes, with slow and dead ones last.
     """
 
@@ -64,6 +65,9 @@ class Router:
                 endpoints[address] = resolve(address)
         self.nodes = tuple(dict.fromkeys(endpoints.values()))
         self._indexes = {address: self.nodes.index(endpoint) for address, endpoint in endpoints.items()}
+        members = {node["address"]: node["name"] for node in described["nodes"]}
+        names = {index: members.get(address, address) for address, index in reversed(self._indexes.items())}
+        self.names = tuple(names[index] for index in range(len(self.nodes)))
         self.routes = self._make_routes()
 
     def refresh(self) -> None:

@@ -103,11 +103,11 @@ class Worker:
             self._parent.send(Report((clock_ns() - begin_ns) / 1e9, driver.take()))
         self._run_until(end_ns)
         ran_s, in_time, cpu_s = max(0, clock_ns() - begin_ns) / 1e9, driver.done, time.process_time() - cpu_before_s
-        driver.drain(clock_ns() + _ns(self._plan.timeout + 1))
+        driver.drain(clock_ns() + _ns(self._plan.timeout + 1 if self._plan.drain is None else self._plan.drain))
         counters = {name: getattr(driver, name) for name in COUNTERS}
         counters["lost_connections"] -= lost_before
         lag, extent = driver.take_lag(), self._keys.extent
-        totals = Totals(counters, driver.errors, driver.version_counts, in_time, cpu_s, lag, extent)
+        totals = Totals(counters, driver.errors, driver.version_counts, in_time, cpu_s, lag, extent, driver.silences_ns)
         self._parent.send(Report(ran_s, driver.take(), totals))
 
     def _run_until(self, end_ns: int) -> None:

@@ -93,6 +93,16 @@ def test_a_missed_sla_names_the_node_that_others_waited_for(bench, cluster, clie
     assert any("n3" in wait["cause"] for wait in json.loads(out)["waits"])
 
 
+def test_a_frozen_node_is_named(bench, cluster, client):
+    with measuring(client, *bench, "--seconds=600", "--sla=p99=100ms") as process:
+        cluster.nodes[1].pause()
+        time.sleep(2)
+        cluster.nodes[1].resume()
+        process.send_signal(signal.SIGINT)
+        out, _ = process.communicate(timeout=60)
+    assert re.search(r"Stopped responding: n2 for [\d.]+ s", out)
+
+
 def test_ctrl_c_prints_what_was_measured_and_deletes_the_records_and_the_inserts(bench, client):
     with measuring(client, *bench, "--workload=d", "--seconds=600", "--sla=p50=60s") as process:
         process.send_signal(signal.SIGINT)

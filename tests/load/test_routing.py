@@ -87,6 +87,14 @@ def test_a_request_of_the_warm_up_does_not_count_although_it_ends_later(server, 
     assert sum(result.errors.values()) == result.failed == (50 - result.unsent if failure else 0)
 
 
+@pytest.mark.parametrize("ignored", [(Op.PUT, Op.PING), (Op.PUT,)])
+def test_a_node_that_only_waits_for_another_has_not_stopped_responding(server, ignored):
+    server[0].rule = lambda item: Twist.IGNORE if item[0] in ignored else None
+    result = run(server, WRITES, timeout=6)
+    assert result.done == 20
+    assert [node for node, seconds in result.silences.items() if seconds > 1.5] == ([0] if Op.PING in ignored else [])
+
+
 def test_an_increment_that_is_lost_is_a_wrong_value(server):
     sums = iter([*range(1, 11), *range(10, 20)])
     respond(server[0], Op.CHANGE, lambda: [next(sums), 1, 0, 1])

@@ -87,6 +87,13 @@ def test_a_busy_or_late_generator_is_named_as_the_bottleneck():
     assert "15.0 ms late" in trial(lag=Histogram([(15 * MS, 2000)])).bottleneck
 
 
+@pytest.mark.parametrize(("failed", "named"), [(0, "n3 for 2.1 s"), (9, "n3 for 2.1 s, n1 for 0.3 s")])
+def test_a_short_silence_is_named_only_if_a_target_was_missed(failed, named):
+    load = trial(failed=failed, silences={0: 0.3, 1: 0.1, 2: 2.14})
+    load.node_names = ("n1", "n2", "n3")
+    assert any(note.startswith(f"Stopped responding: {named}. ") for note in load.notes())
+
+
 def test_the_page_of_a_total_failure_shows_texts_as_text():
     failed = Trial(SETTINGS, Result(offered=9, failed=9, errors={"<img>": 9}), [Point(1, 0, 9, 0, 0, 0)])
     html = page.render(Outcome(SETTINGS, "", [failed]), "<img>")
