@@ -15,7 +15,7 @@ SUBJECTS = {
         "dynamodb": ("bench.dynamodb", "the DynamoDB gateway beside dynalite and moto"),
     },
     "Faults": {
-        "sla": ("bench.sla.command", "p99.9 while nodes die, join or are sick"),
+        "sla": ("bench.sla.command", "p99.9 while nodes die, join, freeze or are sick; goodput under overload"),
         "failover": ("bench.failover.command", "pauses and lost writes when a node fails, beside other stores"),
         "shop": ("bench.shop.command", "what a shop's visitors see while machines fail"),
     },

@@ -104,6 +104,7 @@ def run(
     paces: Sequence[Pace] = (),
     pids: Iterable[int] = (),
     timeout: float = 10.0,
+    drain: float | None = None,
     tick: float = 1.0,
     seed: int = 0,
     on_tick: Callable[[Tick], None] | None = None,
@@ -124,6 +125,7 @@ def run(
             Empty: a closed loop.
         pids: the processes of the servers, to measure their processor time.
         timeout: seconds after which a request has failed.
+        drain: seconds to wait for responses after the load; None: until each request has ended or timed out.
         tick: seconds between two ticks.
         seed: for the random choice of keys.
         on_tick: called with each tick.
@@ -141,6 +143,7 @@ def run(
         warmup=warmup,
         paces=tuple(paces),
         timeout=timeout,
+        drain=drain,
         tick=tick,
         seed=seed,
         requests=requests,

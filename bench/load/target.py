@@ -82,8 +82,11 @@ def nats(addresses: Sequence[str], *, bucket: str) -> Target:
     )
 
 
-def etcd(addresses: Sequence[str]) -> Target:
-    """Return etcd servers as a target, with version 3 of their API. Reads are linearizable."""
+def etcd(addresses: Sequence[str], *, timeout_ms: int | None = None) -> Target:
+    """Return etcd servers as a target, with version 3 of their API. Reads are linearizable.
+
+    *timeout_ms* is the gRPC deadline of each call, after which the server may drop it.
+    """
     window = 0x7FFFFFFF
     # HTTP/2 settings: no server push, and a large window for each stream; then a large window for the connection.
     setting = b"\x00\x02" + (0).to_bytes(4, "big") + b"\x00\x04" + window.to_bytes(4, "big")
@@ -93,12 +96,12 @@ def etcd(addresses: Sequence[str]) -> Target:
         codec=ETCD,
         nodes=_nodes(addresses),
         greeting=greeting,
-        get_tail=_header_block("Range"),
-        put_tail=_header_block("Put"),
+        get_tail=_header_block("Range", timeout_ms),
+        put_tail=_header_block("Put", timeout_ms),
     )
 
 
-def _header_block(method: str) -> bytes:
+def _header_block(method: str, timeout_ms: int | None) -> bytes:
     """Return the HTTP/2 header block (RFC 7541) of a call: fields of the static table, and literals not indexed."""
 
     def literal(name: bytes, value: str) -> bytes:
@@ -107,4 +110,5 @@ def _header_block(method: str) -> bytes:
     post, http = b"\x83", b"\x86"
     path = literal(b"\x04", f"/etcdserverpb.KV/{method}")
     content = literal(b"\x0f\x10", "application/grpc")
-    return post + http + path + literal(b"\x01", "bench") + content + literal(b"\x00\x02te", "trailers")
+    deadline = b"" if timeout_ms is None else literal(b"\x00\x0cgrpc-timeout", f"{timeout_ms}m")
+    return post + http + path + literal(b"\x01", "bench") + content + literal(b"\x00\x02te", "trailers") + deadline

@@ -21,6 +21,7 @@ START_S = 30.0
 STOP_S = 10.0
 POLL_S = 0.05
 BUCKET = "bench"
+QUIET_ETCD = ("--logger", "zap", "--log-level", "error")  # the default logger of 3.4 would log every slow request
 SOON = ("--repl-diskless-sync-delay", "0")  # replicas get the data at once, not after 5 s; matters only at the start
 
 
@@ -51,12 +52,13 @@ class Processes:
         self.pids: list[int] = []
         self._stack = stack
 
-    def start(self, *command: object) -> None:
+    def start(self, *command: object, stop_s: float = STOP_S) -> None:
+        """Start a server. In the end it gets *stop_s* seconds to stop, and is then killed."""
         if shutil.which(str(command[0])) is None:
             raise LoadError(f"{command[0]} is not installed: see bench/peers/README.md")
         with (self.folder / "log").open("ab") as log:
             process = subprocess.Popen([str(word) for word in command], stdout=log, stderr=log, cwd=self.folder)
-        self._stack.callback(_end, process)
+        self._stack.callback(_end, process, stop_s)
         self.pids.append(process.pid)
 
     def wait(self, ready: Callable[[], Any], what: str) -> Any:
@@ -73,10 +75,10 @@ class Processes:
             time.sleep(POLL_S)
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _end(process: subprocess.Popen[bytes], stop_s: float) -> None:
     process.terminate()
     try:
-        process.wait(STOP_S)
+        process.wait(stop_s)
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
@@ -195,9 +197,9 @@ def etcd_nodes(count: int) -> Iterator[Running]:
             where = ["--listen-client-urls", urls[0], "--advertise-client-urls", urls[0], "--listen-peer-urls", urls[1]]
             where += ["--initial-advertise-peer-urls", urls[1], "--initial-cluster", members]
             name = f"n{number}"
-            processes.start(
-                "etcd", "--name", name, "--data-dir", processes.folder / name, "--log-level", "error", *where
-            )
+            where += ["--name", name, "--data-dir", str(processes.folder / name)]
+            # A leader that stops last would try for seconds to hand its role over.
+            processes.start("etcd", *where, *QUIET_ETCD, stop_s=0)
         leader = processes.wait(lambda: _etcd_leader(clients), "etcd")
         yield Running(pids=tuple(processes.pids), target=lambda _: etcd([f"127.0.0.1:{leader}"]))
 

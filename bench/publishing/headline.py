@@ -10,6 +10,7 @@ from bench.output import table
 from bench.peers import command as peers
 from bench.peers import systems
 from bench.peers.targets import Sample
+from bench.sla import frozen
 from bench.sla import results as sla
 from bench.sla.command import NODES, RATE
 from bench.sla.load import KEYS, LIMIT_MS
@@ -48,6 +49,9 @@ def _latency_rows(results: Mapping[str, Found]) -> Iterator[list[object]]:
         _, failed = sla.counts(found)
         title = f"{NODES} nodes, {KEYS:,} keys: kill, restart, join"
         yield _latency_row(title, found.get("rate", RATE), failed, found["latency"]["p99.9_ms"])
+    for row in found.get("frozen", {}).get("rows", ()):
+        if row["calls"] == frozen.PLAIN:
+            yield _latency_row(f"3 nodes, {KEYS:,} keys: node frozen", row["rate"], row["failed"], row["p99.9_ms"])
     for size in results.get("maintenance", {}).get("sizes", ()):
         if replace := size.get("replace"):
             title = f"3 nodes, {size['records']:,} keys: node replaced"
@@ -65,6 +69,16 @@ def latency(results: Mapping[str, Found]) -> Iterator[str]:
         yield table(["gets and puts", "per second", "failed", "p99.9"], rows)
     if "timeline" in results.get("sla", {}):
         yield f"![{sla.PLOT_TITLE}](bench/results/{sla.PLOT})"
+    if "goodput" in results.get("sla", {}):
+        yield _overload(results["sla"]["goodput"])
+
+
+def _overload(found: Found) -> str:
+    """Return a sentence about the highest load that each store was offered."""
+    last = {name: (curve["points"][-1], curve["capacity"]) for name, curve in found["systems"].items()}
+    shares = [f"{name} {100 * point['goodput'] / capacity:.0f} %" for name, (point, capacity) in last.items()]
+    factor = min(point["factor"] for point, _ in last.values())
+    return f"Offered {factor:g} times its capacity, each store serves this much of it in time: {', '.join(shares)}."
 
 
 def pauses(found: Found) -> str:

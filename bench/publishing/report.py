@@ -9,6 +9,7 @@ import argparse
 import json
 import re
 import sys
+from collections import ChainMap
 from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter
 from pathlib import Path
@@ -81,7 +82,7 @@ RENDERERS: Mapping[str, Callable[[Found], str]] = {
 }
 
 
-def _read(name: str, results: Path) -> list[Found]:
+def _read(name: str, results: Path) -> list[dict[str, Any]]:
     paths = [*results.glob(f"{name}.json"), *sorted(results.glob(f"{name}-*.json"))]
     found = [json.loads(path.read_text(encoding="utf-8")) for path in paths]
     return sorted(found, key=lambda one: [list(paper.EXPERIMENTS).index(name) for name in one.get("experiments", ())])
@@ -89,7 +90,9 @@ def _read(name: str, results: Path) -> list[Found]:
 
 def _paragraphs(name: str, results: Path) -> Sequence[str]:
     if name == "headline":
-        return headline.paragraphs({one: files[0] for one in headline.SOURCES if (files := _read(one, results))})
+        return headline.paragraphs(
+            {one: ChainMap(*files) for one in headline.SOURCES if (files := _read(one, results))}
+        )
     paragraphs = []
     for found in _read(name, results):
         paragraphs.append(RENDERERS.get(found["benchmark"], itemgetter("text"))(found))
@@ -104,8 +107,7 @@ def draw(results: Path) -> None:
     for found in _read("paper", results):
         paper.plots(results, "paper", found["experiments"])
     for found in _read("sla", results):
-        if "timeline" in found:
-            sla.draw(results, found)
+        sla.draw(results, found)
 
 
 def fill_in(text: str, results: Path) -> tuple[str, list[str]]:

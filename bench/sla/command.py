@@ -6,6 +6,9 @@ The results have the latency over time, which ``python -m bench report`` plots.
 
 Then one of three nodes is dead, starved of CPU, losing packets or out of disk space, and last all are overloaded.
 The parts "lossy" and "disk-full" need root, iproute2 and nftables.
+
+The part "frozen" freezes nodes under load. The part "goodput" offers up to three times the capacity to dynafast and to
+etcd, which must be installed, and counts the requests that succeed within their timeout.
 """
 
 import argparse
@@ -19,7 +22,7 @@ import trio
 
 from bench.load import LoadError
 from bench.output import save
-from bench.sla import results, sick
+from bench.sla import frozen, goodput, results, sick
 from bench.sla.load import LIMIT_MS, WARMUP_S, fill, get_or_put
 from dynafast import AsyncClient, lww
 from dynafast.load.sla import Sla
@@ -28,8 +31,8 @@ from dynafast.testing import Cluster, LoadResult, run_load_async
 NODES = 5
 RATE = 500
 PROMISE = Sla(99.9, LIMIT_MS)
-CHANGES = "changes"
-PARTS = (CHANGES, *sick.CONDITIONS)
+CHANGES, FROZEN, GOODPUT = "changes", "frozen", "goodput"
+PARTS = (CHANGES, FROZEN, GOODPUT, *sick.CONDITIONS)
 
 
 def measure(seconds: float = 60.0, *, rate: int = RATE, seed: int = 1) -> LoadResult:
@@ -55,11 +58,13 @@ def is_kept(result: LoadResult) -> bool:
 def run(arguments: list[str]) -> int:
     """Run the command. Return 0 if all targets were met, else 1."""
     parser = argparse.ArgumentParser(prog="python -m bench sla", description=__doc__)
-    parser.add_argument("--seconds", type=float, help="length of the first load; default 60. The others take a third")
+    lengths = "length of the first load; default 60. Those of goodput take a twelfth, and the others a third"
+    parser.add_argument("--seconds", type=float, help=lengths)
     parser.add_argument("--rate", type=int, default=RATE, help=f"requests per second; default {RATE}")
     parser.add_argument("--quick", action="store_true", help="a load of 12 seconds")
     parser.add_argument("--json", type=Path, metavar="FILE")
     parser.add_argument("--only", action="append", choices=PARTS, help="run only this part; repeatable")
+    parser.add_argument("--system", action="append", choices=goodput.SYSTEMS, help="for goodput; default: both")
     options = parser.parse_args(arguments)
     seconds, parts = options.seconds or (12.0 if options.quick else 60.0), options.only or PARTS
     found: dict[str, Any] = {}
@@ -71,7 +76,19 @@ def run(arguments: list[str]) -> int:
         found.update(results.summarize(result), rate=options.rate, text=text)
         if not is_kept(result):
             missed.append(f"the promise of {LIMIT_MS:.0f} ms was broken")
-    if conditions := [part for part in parts if part != CHANGES]:
+    if FROZEN in parts:
+        found["frozen"] = frozen.measure(options.rate, seconds / 3)
+        print(f"\n{frozen.text(found['frozen'])}", flush=True)
+        missed += frozen.missed_targets(found["frozen"]["rows"])
+    if GOODPUT in parts:
+        try:
+            found["goodput"] = goodput.measure(options.system or list(goodput.SYSTEMS), goodput.Plan(seconds / 12))
+        except LoadError as error:
+            missed.append(f"the goodput was not measured: {error}")
+        else:
+            print(f"\n{goodput.text(found['goodput'])}", flush=True)
+            missed += goodput.missed_targets(found["goodput"])
+    if conditions := [part for part in parts if part in sick.CONDITIONS]:
         try:
             found["sick"] = sick.measure(conditions, sick.Plan(options.rate, seconds / 3))
         except LoadError as error:

@@ -1,4 +1,4 @@
-"""The saved results of ``python -m bench sla``, as tables, missed targets and a plot."""
+"""The saved results of ``python -m bench sla``, as tables, missed targets and plots."""
 
 from collections.abc import Iterator, Mapping
 from math import nan
@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.output import table
-from bench.sla import sick
+from bench.sla import frozen, goodput, sick
 from bench.sla.load import LIMIT_MS, failures
 from dynafast.testing import LoadResult
 
@@ -46,6 +46,10 @@ def missed_targets(found: Found) -> Iterator[str]:
         if (tail_ms := found["latency"]["p99.9_ms"]) > LIMIT_MS:
             yield f"nodes come and go: p99.9 is {tail_ms:,.0f} ms; the target is at most {LIMIT_MS:.0f} ms"
     yield from sick.missed_targets(found.get("sick", ()))
+    if "frozen" in found:
+        yield from frozen.missed_targets(found["frozen"]["rows"])
+    if "goodput" in found:
+        yield from goodput.missed_targets(found["goodput"])
 
 
 def tables(found: Found) -> str:
@@ -58,10 +62,22 @@ def tables(found: Found) -> str:
         parts.append(f"![{PLOT_TITLE}](../../bench/results/{PLOT})")
     if "sick" in found:
         parts += [sick.LEGEND, sick.as_table(found["sick"])]
+    if "frozen" in found:
+        parts.append(frozen.text(found["frozen"]))
+    if "goodput" in found:
+        parts += [goodput.text(found["goodput"]), f"![{goodput.PLOT_TITLE}](../../bench/results/{goodput.PLOT})"]
     return "\n\n".join(parts)
 
 
 def draw(directory: Path, found: Found) -> None:
+    """Write the plots of the parts that were measured."""
+    if "timeline" in found:
+        _draw_timeline(directory, found)
+    if "goodput" in found:
+        goodput.draw(directory, found["goodput"])
+
+
+def _draw_timeline(directory: Path, found: Found) -> None:
     """Plot the latency over time. A period in which no request succeeded is a gap in the lines."""
     from bench import plot  # matplotlib is slow to import
 
