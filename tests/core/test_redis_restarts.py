@@ -180,6 +180,24 @@ def test_a_script_from_eval_runs_on_any_node_until_a_flush(cluster):
     assert ask(first, f"EVALSHA {DIGEST} 1 key").startswith("NOSCRIPT")
 
 
+def test_no_command_waits_for_a_suspected_peer_which_still_gets_the_changes(cluster, monkeypatch):
+    monkeypatch.setattr(surveys, "UNAWAITED_MAX", 2)
+    near, _, frozen = cluster.members
+    pipe, old = connect(cluster, 0), connect(cluster, 0).ask(b"SCRIPT", b"LOAD", b"return 0")
+    cluster.hold(near, frozen)
+    cluster.hold(frozen, near)
+    cluster.run_until(lambda: near.node.cluster.peers[frozen.node.cluster.own.id].suspected)
+    begun_ns = near.node.runner.now_ns
+    assert ask(pipe, f"EVALSHA {DIGEST} 1 key").startswith("NOSCRIPT")
+    assert (ask(pipe, f"SCRIPT EXISTS {DIGEST}"), ask(pipe, "PUBSUB NUMPAT")) == ([0], 0)
+    assert ask(pipe, "SCRIPT FLUSH") == "OK"
+    loaded, surplus = (pipe.ask(b"SCRIPT", b"LOAD", source) for source in (INCREMENT, b"return 1"))
+    assert near.node.runner.now_ns - begun_ns < surveys.RESPONSE_MS * MS // 10
+    cluster.release(near, frozen)
+    cache = frozen.node.runner.task(script_cache.ScriptCache)
+    assert [cache.source(digest) for digest in (old, loaded, surplus)] == [None, INCREMENT, None]
+
+
 def test_an_earlier_release_is_sent_no_script(cluster):
     pretend_earlier_release(cluster, 1)
     connect(cluster, 0).ask(b"SCRIPT", b"LOAD", INCREMENT)

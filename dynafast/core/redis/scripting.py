@@ -66,7 +66,7 @@ def load(session: Session, args: Words) -> Steps:
     if is_error(reply):
         return reply
     group = _group_of(session, is_loaded=True)
-    yield from session.node.surveys.ask(Op.SCRIPTS, ["add", list(group), args])
+    yield from session.node.surveys.tell(Op.SCRIPTS, ["add", list(group), args])
     return session.node.scripts.add(group, args[0])
 
 
@@ -86,7 +86,7 @@ def flush(session: Session, args: Words) -> Steps:
     if [word.upper() for word in args] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise CommandError("SCRIPT FLUSH only support SYNC|ASYNC option")
     group = _group_of(session)
-    yield from session.node.surveys.ask(Op.SCRIPTS, ["flush", list(group), []])
+    yield from session.node.surveys.tell(Op.SCRIPTS, ["flush", list(group), []])
     session.node.scripts.flush(group.prefix)
     return "OK"
 
