@@ -13,6 +13,7 @@ from dynafast.core.members.health import Health
 from dynafast.core.members.hint_reports import HintReports
 from dynafast.core.members.join_server import JoinServer
 from dynafast.core.members.leave import Leave
+from dynafast.core.members.log_losses import LogLosses
 from dynafast.core.members.plan import Plan
 from dynafast.core.members.standby import Standby
 from dynafast.core.members.starts import Starts
@@ -61,6 +62,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     Doubt,
     Alarms,
     Closures,
+    LogLosses,
     Health,
     HintReports,
     Handover,

@@ -8,6 +8,7 @@ from typing import Any
 import uvicorn
 
 from dynafast.http.listener import STOP_S, Listener
+from dynafast.log_queue import queue_stderr
 
 
 class _Server(uvicorn.Server):
@@ -36,6 +37,7 @@ class AsgiListener(Listener):
         Raises:
             ConfigError: the certificate cannot be read.
         """
+        queue_stderr()  # before uvicorn sets up its logging
         config = uvicorn.Config(
             app, log_level="warning", server_header=False, timeout_graceful_shutdown=STOP_S, **options
         )

@@ -27,11 +27,13 @@ from dynafast.core.cluster import identity
 from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.closures import Closures
+from dynafast.core.members.log_losses import LogLosses
 from dynafast.core.members.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
 from dynafast.keepalive import keep_alive
 from dynafast.limits import TIMEOUT_MAX_MS
+from dynafast.log_queue import lost_lines
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
 from dynafast.net.credentials import Credentials, load_credentials
@@ -434,6 +436,7 @@ class _Server:
         self._store.tick()
         stopped = self._store.fatal is not None or self._duties.tick(time.monotonic_ns())
         self._events.tick(time.monotonic_ns())
+        self._node.runner.task(LogLosses).lines = lost_lines()
         wait_ns = self._sleep.after_tick()
         self._sockets.pump()
         return None if stopped else wait_ns

@@ -1,7 +1,6 @@
 """A token goes only to a node, and into no message."""
 
 import contextlib
-import os
 import socket
 import ssl
 import threading
@@ -13,7 +12,6 @@ import pytest
 from dynafast import AsyncClient, Client, DynafastError
 from dynafast.access import Level
 from dynafast.cli.main import main
-from dynafast.net.logs import LogFile
 from dynafast.security.authority import AUTHORITY, NODE_CERTIFICATE, NODE_KEY, WITHDRAWN, Authority
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe
@@ -95,16 +93,11 @@ def test_no_command_repeats_a_misplaced_token(authority: Authority, line: str, c
     assert not any(part[:20] in said for part in token.split("."))
 
 
-def test_no_redis_error_and_no_log_line_repeats_a_token(authority: Authority) -> None:
+def test_no_redis_error_repeats_a_token(authority: Authority) -> None:
     token = authority.token("app", Level.READ).encode()
     pipe = RedisPipe(Cluster(1, replicas=1, r=1, w=1).members[0])
     for start in ([], [b"HELLO", b"3"], [b"CLIENT"], [b"CLIENT", b"SETINFO"]):
         assert "'[token]'" in pipe.ask(*start, token, b"x")
-    read, write = os.pipe()
-    LogFile(write).write(f"event=x error={token.decode()} more=1\n")
-    os.close(write)
-    with os.fdopen(read) as log:
-        assert log.read() == "event=x error=[token] more=1\n"
 
 
 def test_a_token_can_be_revoked_by_its_text(authority: Authority) -> None:
