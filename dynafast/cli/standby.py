@@ -19,6 +19,7 @@ from dynafast.copies.driver import run
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import Meter
 from dynafast.errors import ConfigError, RefusedError
+from dynafast.log_queue import queue_stderr
 from dynafast.standby import ClusterRole, Phase
 
 
@@ -52,6 +53,7 @@ def mirror(
     """
     if not once:  # there, status 0 means that the standby has caught up
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+        queue_stderr()
     if to[-1].startswith(SCHEME) and to_ca is None:
         raise ConfigError(f"--to-ca must be given for {SCHEME} addresses: the file authority.crt of the standby's CA")
     shown_at = time.monotonic()
