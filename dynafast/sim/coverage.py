@@ -50,20 +50,27 @@ def _replaces_product_function(patch: Patch) -> bool:
     return not module.startswith("dynafast.sim.") and (isfunction(replaced) or isbuiltin(replaced))
 
 
-def _observed(seen: set[str], names: list[str], function: Function) -> Function:
+def _observed(seen: set[str], owner: object, name: str, function: Function, *, once: bool) -> Function:
+    names = _functions()[owner, name]
+
     def call(*given: object, **named: object) -> object:
         seen.update(names)
+        if once and getattr(owner, name) is call:  # otherwise it is gone already, or an injected bug wraps it
+            setattr(owner, name, function)
         return function(*given, **named)
 
     return call
 
 
 @contextmanager
-def watching(seen: set[str]) -> Iterator[None]:
-    """Add to *seen* the rules that are reached during a ``with`` block. Create the nodes inside it."""
+def watching(seen: set[str], *, once: bool = False) -> Iterator[None]:
+    """Add to *seen* the rules that are reached during a ``with`` block. Create the nodes inside it.
+
+    With *once*, a function is watched only until its first call. That is faster, but *seen* must not be cleared.
+    """
     with ExitStack() as stack:
-        for (owner, name), names in _functions().items():
-            stack.enter_context(applied(Patch(owner, name, partial(_observed, seen, names))))
+        for owner, name in _functions():
+            stack.enter_context(applied(Patch(owner, name, partial(_observed, seen, owner, name, once=once))))
         stack.enter_context(injected(()))  # fault points report only to a simulator
         watch(seen)
         stack.callback(watch, None)

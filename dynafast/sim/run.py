@@ -353,7 +353,7 @@ def simulate(
     if film is not None:
         film.watch(sim)
     try:
-        with watching(sim.reached), injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
+        with watching(sim.reached, once=True), injected(bugs), excuses.counting(sim.excused), ExitStack() as stack:
             runs = [stack.enter_context(closing(_workload(name)(sim))) for name in options.workloads]
             for phase in (sim.set_up, sim.safety, sim.liveness, nothing):
                 for run in runs:
