@@ -132,7 +132,8 @@ class MemoryStore:
     ) -> list[tuple[bytes, bytes | CorruptRecordError]]:
         """See `Store`."""
         self._check_open()
-        self._accept(())
+        if self.staged:
+            self._accept(())
         keys = self._keys[family]
         result: list[tuple[bytes, bytes | CorruptRecordError]] = []
         size = 0

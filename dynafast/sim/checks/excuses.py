@@ -13,6 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum, unique
+from functools import cached_property
 from itertools import zip_longest
 
 from dynafast._ext.client.messages import Request
@@ -95,10 +96,12 @@ class Excuse(Enum):
     DELETED_TABLE = "A write with that error may have been visible for the table's last moments", GATEWAY
     STREAM_SWITCH = "A write that overlaps the switch may have no record.", GATEWAY
 
+    __hash__ = object.__hash__  # that of `Enum` is written in Python, and checks hash an excuse for each write
+
     def __init__(self, sentence: str, page: str = GUARANTEES) -> None:
         self.sentence, self.page = sentence, page
 
-    @property
+    @cached_property
     def label(self) -> str:
         """Its name in reports."""
         return self.name.lower().replace("_", "-")
@@ -268,10 +271,10 @@ def for_withholding_write(sim: SimulatedCluster, process: object, in_flight: Ite
     """
     if not isinstance(process, Process):
         return None
-    untold = [host for host in sim.every_host if host.up and _is_removed(sim, host) and host.running.told_ns >= 0]
-    times = [
-        ns for request, ns in (in_flight if untold else ()) if request.op == Op.PUT and _needs_one_host(sim, request)
-    ]
+    untold = [host for host in sim.every_host if _is_removed(sim, host) and host.up and host.running.told_ns >= 0]
+    if not untold:
+        return None
+    times = [ns for request, ns in in_flight if request.op == Op.PUT and _needs_one_host(sim, request)]
     for removed in untold if times else ():
         linked = {peer.id for peer in removed.node.cluster.linked_peers()}
         companions = [host for host in sim.running if host.id in linked]
@@ -336,11 +339,11 @@ def for_absence(history: KeyHistory, missing: int, seen: int, now_ns: int, since
     *seen* is the set of writes that are shown or deleted, with those that they have seen. *since_ns* says which touches
     count, as for `Write.was_extended`.
     """
-    expired = for_expiry(history, now_ns, since_ns)
-    reasons: Reasons = defaultdict(int, {Excuse.EXPIRED: expired[Excuse.EXPIRED]})
+    expired = for_expiry(history, now_ns, since_ns, besides=seen)[Excuse.EXPIRED]
+    reasons: Reasons = defaultdict(int, {Excuse.EXPIRED: expired})
     _add_losers(history, missing, seen, reasons)
     if missing & ~union(reasons):  # rarer excuses come later, so that they count only where they are needed
-        reasons |= expired
+        reasons |= for_expiry(history, now_ns, since_ns)
         _add_losers(history, missing, seen, reasons)
     if missing & ~union(reasons):
         crossed = (write for write in history.writes if for_crossing(history, write))
@@ -356,11 +359,13 @@ def _add_losers(history: KeyHistory, missing: int, seen: int, reasons: Reasons) 
     gone. So two concurrent overwrites do not excuse each other's absence.
     """
     known = seen | union(reasons)
-    writes = [write for write in reversed(history.writes) if write.took_effect]
-    unused = [write for write in writes if write.overwrite]
-    while missing & ~known and (winner := next((write for write in unused if write.bit & known), None)):
+    if not missing & ~known:
+        return
+    unused = [write for write in reversed(history.writes) if write.overwrite]
+    unexplained = [write for write in reversed(history.writes) if not write.bit & known and write.took_effect]
+    while missing & ~known and (winner := next((one for one in unused if one.bit & known and one.took_effect), None)):
         unused.remove(winner)
-        for write in writes:
+        for write in unexplained:
             if not write.bit & known and (excuse := _for_losing(history, write, winner)):
                 reasons[excuse] |= (write.bit | write.seen) & ~known
                 known |= write.bit | write.seen
@@ -400,9 +405,11 @@ def for_ignored_timestamps(history: KeyHistory, later: Write, earlier: Write) ->
     The times of the nodes must have been far apart while one of them was in flight, or far behind its timestamp.
     """
     clocks = history.clocks
-    flights = [(one.sent, (one.started_ns, one.acked_ns if one.is_over else NEVER)) for one in (later, earlier)]
-    is_calm = all(clocks.is_calm(*period) and clocks.is_followed(sent, *period) for sent, period in flights)
-    return None if is_calm else Excuse.CLOCK_ERROR
+    for write in (later, earlier):
+        since_ns, until_ns = write.started_ns, write.acked_ns if write.is_over else NEVER
+        if not (clocks.is_calm(since_ns, until_ns) and clocks.is_followed(write.sent, since_ns, until_ns)):
+            return Excuse.CLOCK_ERROR
+    return None
 
 
 def for_beaten_retry(history: KeyHistory, write: Write, earlier: Write) -> Excuse | None:
@@ -520,10 +527,11 @@ def for_undone_delete(history: KeyHistory, deletion: Deletion, since_ns: int | N
     return reasons
 
 
-def for_expiry(history: KeyHistory, now_ns: int, since_ns: int | None = 0) -> Reasons:
+def for_expiry(history: KeyHistory, now_ns: int, since_ns: int | None = 0, *, besides: int = 0) -> Reasons:
     """Say which writes may have expired for some node. The writes that these have seen are gone with them.
 
-    *since_ns* says which touches count, as for `Write.was_extended`.
+    *since_ns* says which touches count, as for `Write.was_extended`. The caller needs no reason for the set *besides*,
+    so a write is skipped if it could add only to that set.
     """
     clocks = history.clocks
     clocks.refresh()
@@ -531,6 +539,8 @@ def for_expiry(history: KeyHistory, now_ns: int, since_ns: int | None = 0) -> Re
     has_fallen = clocks.highest_since(history.now) < highest_ns  # an earlier lead excuses only the writes of its time
     reasons: Reasons = defaultdict(int)
     for write in history.writes:
+        if not ((write.ttl_ns or write.touched) and (write.bit | write.seen) & ~besides):
+            continue
         latest_ns = now_ns + (clocks.highest_since(write.started_ns) if has_fallen else highest_ns)
         if excuse := _for_expiry_of(history, write, latest_ns, since_ns):
             reasons[excuse] |= write.bit | write.seen
@@ -550,7 +560,7 @@ def _for_expiry_of(history: KeyHistory, write: Write, latest_ns: int, since_ns: 
     if not all(write.was_extended(end, since_ns) for end in passed):
         return Excuse.EXPIRED
     # A read can find the value expired before the touch arrives. A write with its context replaces the value unseen.
-    if any(other.took_effect and other.replaces(write) and not other.seen & write.bit for other in history.writes):
+    if any(not other.seen & write.bit and other.replaces(write) and other.took_effect for other in history.writes):
         return Excuse.WRITE_BEATS_TOUCH
     return next(filter(None, (for_lost_touch(history, write, end) for end in passed)), None)
 
