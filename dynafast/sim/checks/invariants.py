@@ -214,26 +214,36 @@ def check_histories(sim: SimulatedCluster) -> None:
 def check_atomic(sim: SimulatedCluster) -> None:
     """Check that the answers about each atomic key are linearizable, and what the replicas have at the end too."""
     for history in sim.atomics:
-        key, now = ATOMIC_PREFIX + history.key, sim.world.now
-        if excuses.granted(excuses.for_restored_key(sim, key)):
+        if excuses.granted(excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key)):
             _check_until_restored(sim, history)
-            continue
-        record = merged_record(sim, key)
-        register = Register() if record is None else register_of(record)
-        if not register.end:
-            value = members_of(register.value) if register.collection else register.value
-            history.begin(Operation("get", now, value, ended_ns=now, outcome="ok"))
-        if not history.check(now):
-            sim.unchecked.append(f"atomic key {history.key!r}, {len(history.operations)} operations")
+        else:
+            check_with_last_read(sim, history)
+
+
+def check_with_last_read(sim: SimulatedCluster, history: AtomicHistory) -> None:
+    """Add what the replicas have of an atomic key to its history as a read, and check that this is linearizable.
+
+    A value that a user has given a TTL is not read, since it may have expired.
+    """
+    now_ns, record = sim.world.now, merged_record(sim, ATOMIC_PREFIX + history.key)
+    register = Register() if record is None else register_of(record)
+    if not (register.end and any(operation.ttl_ns for operation in history.operations)):
+        value = members_of(register.value) if register.collection else register.value
+        history.begin(Operation("get", now_ns, value, ended_ns=now_ns, outcome="ok"))
+    _search(sim, history, now_ns)
 
 
 def _check_until_restored(sim: SimulatedCluster, history: AtomicHistory) -> None:
     """Check the responses that came before a restored directory took back a node's votes on an atomic key."""
     times = (restore.at_ns for restore in sim.restores)
     until_ns = next((ns for ns in times if excuses.for_restored_key(sim, ATOMIC_PREFIX + history.key, ns)), 0)
-    operations = known_at(history.operations, until_ns - 1)
-    if not replace(history, operations=operations).check(until_ns):
-        sim.unchecked.append(f"atomic key {history.key!r}, {len(operations)} operations")
+    _search(sim, replace(history, operations=known_at(history.operations, until_ns - 1)), until_ns)
+
+
+def _search(sim: SimulatedCluster, history: AtomicHistory, until_ns: int) -> None:
+    """Check that a history is linearizable, and note it as unchecked if the search gives up."""
+    if not history.check(until_ns):
+        sim.unchecked.append(f"atomic key {history.key!r}, {len(history.operations)} operations")
 
 
 def _covers(data: bytes, dots: list[Dot]) -> bool:

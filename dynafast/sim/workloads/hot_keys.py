@@ -7,13 +7,12 @@ of some node, so several nodes compete to lead. They work in bursts, and move to
 from contextlib import suppress
 from random import Random
 
-from dynafast._ext.data.atomic import register_of
 from dynafast.client.calls import Call
 from dynafast.errors import DynafastError, RequestError, WriteUncertainError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.atomic import AtomicHistory, Operation
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.checks.invariants import merged_record
+from dynafast.sim.checks.invariants import check_with_last_read
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS
 from dynafast.sim.workloads.programs import Program, Script, Sleep, Task, waits
@@ -45,13 +44,8 @@ class HotKeys:
 
     def check(self) -> None:
         """Read each key a last time, and check that its history is linearizable."""
-        sim = self._sim
         for history in self._histories:
-            now_ns, record = sim.world.now, merged_record(sim, ATOMIC_PREFIX + history.key)
-            value = None if record is None else register_of(record).value
-            history.begin(Operation("get", now_ns, value, ended_ns=now_ns, outcome="ok"))
-            if not history.check(now_ns):
-                sim.unchecked.append(f"atomic key {history.key!r}, {len(history.operations)} operations")
+            check_with_last_read(self._sim, history)
 
     def _history(self) -> AtomicHistory:
         if not self._histories or len(self._histories[-1].operations) >= OPERATIONS_MAX:
