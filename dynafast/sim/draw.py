@@ -4,9 +4,7 @@ Each fault has a weight. About half of the faults have none: a run with two faul
 would hide.
 
 Rare options are drawn from random streams of their own, so that they change nothing in other runs. These are: nodes
-that build their trees slowly, `SELDOM` faults, requests with particular wishes, a *tour*, and the kinds of runs in
-`RARE` and `APART`. On a tour, clients write and delete a few keys, then move on to others, and little else happens. So
-keys rest long enough for tombstone collection while old frames wait in clogged links.
+that build their trees slowly, faults that are `Frequency.SELDOM`, requests with particular wishes, and the `PROFILES`.
 """
 
 from collections.abc import Collection, Iterable
@@ -21,157 +19,19 @@ from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
 from dynafast.shell.flushing import INTERVAL_BYTES
 from dynafast.sim.faults import clock_faults, domains, failures, files, operators, restarts, sickness
-from dynafast.sim.faults.registry import FAULTS, GROUPS
+from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, GROUPS, Frequency
 from dynafast.sim.machines.world import World
 from dynafast.sim.options import ITEMS_FORMAT, Habits, Options
+from dynafast.sim.profiles import PROFILES, Profile
 from dynafast.sim.registry import HAS_GATEWAY
 from dynafast.storage.interface import NEW_FORMAT
 
-TOURS = ({"clog": 5}, {"clog": 2, "mute": 5})  # the faults of a tour, with their weights
-SELDOM = frozenset({"mute", "bad_flush", "reweigh"})
-# Faults that strike only in rare kinds of runs, or when they are named.
-ALONE = frozenset({"swap", "stop_reading", "drop_answers", "full_most", "step_few", "step_many", *GROUPS["sickness"]})
-ALONE |= {*GROUPS["domains"], *GROUPS["files"], *GROUPS["restarts"], "leap_alone"}
 DISTANCES_MS = (12, 50, 100, 150)  # one way, between regions
 DISTANT_ONE_IN = 8
 SWITCH_ONE_IN = 6  # seeds whose cluster begins with an earlier format
 EARLIER_FORMATS = (2, 2, 3, 4, 4)
 GC_WAITS_ONE_IN = 12  # seeds in which GC waits as long as on a server
-# A kind of run: its faults with their weights, its options, and the habits of its clients; the rest is drawn.
-Kind = tuple[dict[str, int], dict[str, Any], dict[str, Any]]
-BUSY = {"replicas": 3, "r": 2, "w": 2, "clients": 10, "fault_ms": 300}  # what most kinds have in common
-STALLS = {"kill": 2, "stop": 2, "clog": 2, "one_way": 2, "partition": 2}
-OUTAGES = BUSY | {"partitions": 16, "keys": 40, "fault_ms": 1000, "most_faults": 4}  # of whole hosts or zones
-RARE: tuple[Kind, ...] = (
-    (  # detours: a fallback reaches a node that the coordinator cannot reach
-        {"one_way": 5, "slow_flush": 2},
-        BUSY | {"r": 1, "w": 3, "group": True, "clients": 16, "keys": 3, "blind": True, "most_faults": 4},
-        {"think_ms": 10},
-    ),
-    (  # single copies: a record kept as a hint is the only one
-        {"power": 5, "clog": 5, "slow_flush": 5},
-        BUSY
-        | {"replicas": 1, "r": 1, "w": 1, "group": True, "keys": 40, "fault_ms": 200, "most_faults": 6, "most_down": 2},
-        {"think_ms": 30},
-    ),
-    ({"full": 5}, {"blind": True, "keys": 12, "fault_ms": 100}, {"think_ms": 10}),
-    ({"backup": 5, "stop": 5}, {"blind": True, "keys": 40, "cold_copies": True, "fault_ms": 300}, {"think_ms": 60}),
-    (  # seats move while reads wait
-        {"reweigh": 5},
-        BUSY
-        | {"partitions": 8, "replicas": 2, "w": 1, "keys": 12, "fault_ms": 500, "most_faults": 12, "most_changes": 8},
-        {"think_ms": 60, "timeout_ms": 5000, "particular": 0.8},
-    ),
-)
-RARELY = 15  # usual runs for each run of one of these kinds
-# More such kinds, each drawn from a stream of its own: so a new kind changes only the runs that are of that kind.
-APART: dict[str, Kind] = {
-    "swap": (  # a tour in which machines are away while another answers at their address
-        {"swap": 5},
-        BUSY | {"clients": 6, "keys": 120, "tour": 3, "most_faults": 3, "most_down": 1},
-        {"think_ms": 150, "timeout_ms": 1000},
-    ),
-    "stop_reading": (  # requests are executed after their clients have repeated them elsewhere
-        {"stop_reading": 5, "reset": 1},
-        BUSY | {"keys": 12, "most_faults": 4},
-        {"think_ms": 10},
-    ),
-    "drop_answers": (  # clients do not know what they have written
-        {"drop_answers": 5, "mute": 1, "kill": 1},
-        {"replicas": 3, "clients": 10, "keys": 12, "fault_ms": 100, "most_faults": 12},
-        {"think_ms": 10},
-    ),
-    "full_most": (  # writes fail although some of their replicas have them already
-        {"full_most": 5, "kill": 1},
-        {"replicas": 3, "clients": 10, "keys": 12, "fault_ms": 300, "most_faults": 6},
-        {"think_ms": 10},
-    ),
-    "brief": (  # values end within the run, also while nodes are away, and each node deletes them by itself
-        STALLS | {"stop_reading": 5, "drop_answers": 5, "skew": 2, "join": 1, "leave": 1},
-        BUSY | {"keys": 40, "fault_ms": 1000, "most_faults": 3, "skew_ms": 1000},
-        {"think_ms": 300, "timeout_ms": 2000, "brief": True},
-    ),
-    "listing": (  # clients list all keys while nodes come and go
-        STALLS | {"join": 2, "leave": 2, "replace": 2},
-        BUSY | {"keys": 120, "most_faults": 3},
-        {"think_ms": 60, "timeout_ms": 2000, "listing": 0.1},
-    ),
-    "atomic": (  # clients read and change atomic keys
-        {"kill": 2, "power": 2, **STALLS, "stop_reading": 3, "drop_answers": 3, "slow_flush": 2, "corrupt": 2}
-        | {"join": 1, "leave": 1, "remove": 1, "replace": 1},
-        BUSY | {"clients": 6, "keys": 12, "most_faults": 3, "skew_ms": 1000},
-        {"think_ms": 30, "timeout_ms": 2000, "atomic": 0.9},
-    ),
-    "importing": (  # clients import old exports, also of keys whose tombstones have been collected
-        {"kill": 1, "clog": 2, "one_way": 1, "join": 1, "leave": 1},
-        BUSY | {"clients": 6, "keys": 120, "tour": 3, "fault_ms": 1000, "most_faults": 2},
-        {"think_ms": 150, "timeout_ms": 2000, "importing": 0.05},
-    ),
-    "few-clocks": (  # large steps of clocks, which most hosts never take forward: nothing may expire early
-        {"step_few": 6, "kill": 1, "stop": 1, "partition": 1, "one_way": 1, "pause": 1, "replace": 1},
-        BUSY | {"keys": 40, "fault_ms": 1000, "most_faults": 4},
-        {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
-    ),
-    "many-clocks": (  # large steps of any clocks
-        {"step_many": 5, "leap_alone": 3, "kill": 1, "stop": 1, "partition": 1, "one_way": 1, "pause": 1, "join": 1},
-        BUSY | {"keys": 40, "fault_ms": 1000, "most_faults": 4},
-        {"think_ms": 200, "timeout_ms": 2000, "brief": True, "atomic": 0.4},
-    ),
-    "healthy": ({}, {"keys": 120}, {"think_ms": 60, "timeout_ms": 5000}),  # no faults, so no request may fail
-    "sessions": (  # logins, logouts and touches during and just after outages of several machines
-        {"kill": 4, "partition": 3, "pause": 1, "one_way": 1, "mute": 1, "starve": 1, "narrow": 1},
-        BUSY | {"keys": 40, "sessions": True, "fault_ms": 500, "most_faults": 4, "most_down": 3} | {"visitors": 4},
-        {"think_ms": 400, "timeout_ms": 2000, "atomic": 0.0},
-    ),
-    "sick": ({"sick": 1}, BUSY | {"keys": 40}, {"think_ms": 300, "timeout_ms": 5000}),  # one machine, all the time
-    "overload": (  # a batch job keeps one node busy, and no request may fail
-        {"overload": 1},
-        BUSY | {"keys": 120, "only_busy": True},
-        # Only the job has atomic keys. On a shared one, the busy node can lose races until its outcome is unknown.
-        {"think_ms": 300, "timeout_ms": 5000, "odd_quorum": 0.0, "particular": 0.0, "atomic": 0.0},
-    ),
-    "hosts": (  # hosts have two workers, which fail together
-        {"lose_host": 6, "kill": 1, "clog": 1, "one_way": 1},
-        OUTAGES,
-        {"think_ms": 100, "timeout_ms": 2000},
-    ),
-    "zones": (  # the hosts of one zone of three fail together
-        {"lose_zone": 6, "kill": 1, "clog": 1, "one_way": 1},
-        OUTAGES,
-        {"think_ms": 100, "timeout_ms": 2000},
-    ),
-    "hot": (  # an atomic key is busy at several nodes, which stall
-        STALLS | {"pause": 5, "reset": 2, "stop_reading": 3, "drop_answers": 3, "slow_flush": 1},
-        BUSY | {"clients": 2, "keys": 12, "hot_users": 16, "most_faults": 3},
-        {"think_ms": 200},
-    ),
-    "restarts": (  # Redis clients meet nodes that lack the key's replicas, or a verified clock
-        {"lose_replicas": 1, "restart_apart": 1},
-        BUSY | {"partitions": 8, "clients": 3, "keys": 12, "redis_users": 12, "fault_ms": 1000},
-        {"think_ms": 300, "timeout_ms": 2000},
-    ),
-    "files": (  # nodes heal corrupt files
-        {"corrupt_file": 4, "kill": 1, "clog": 1, "one_way": 1},
-        BUSY | {"partitions": 8, "keys": 40, "fault_ms": 1000, "most_faults": 3},
-        {"think_ms": 100, "timeout_ms": 2000},
-    ),
-}
-# One run in ten is of each of these kinds, or else one in so many.
-ONE_IN = {
-    "sessions": 6,
-    "sick": 6,
-    "swap": RARELY + len(RARE),
-    "listing": 15,
-    "importing": 20,
-    "few-clocks": 8,
-    "many-clocks": 8,
-    "healthy": 20,
-    "hosts": 6,
-    "zones": 5,
-    "hot": 3,
-    "restarts": 3,
-    "files": 5,
-}
+TOUR_CLIENTS_MAX = 6
 WORKLOADS = ("feed", "standby", "dynamodb", "backup")  # the last one backs up what the others have left
 COMBINED_ONE_IN = 10  # seeds that draw workloads, unless flags name them
 AMPLE = FeedLimits(retention_ms=365 * 86_400_000, size=1 << 30)
@@ -202,16 +62,28 @@ def named_faults(text: str) -> frozenset[str] | None:
     return frozenset(result)
 
 
-def _draw_kind(world: World) -> Kind | None:
-    """Return the rare kind of a run, or None.
+def _draw_profile(world: World, workloads: Collection[str]) -> Profile | None:
+    """Return the first profile that a seed draws by its chance, or None."""
+    for name, profile in PROFILES.items():
+        chance = profile.chance
+        if chance and world.random(chance.stream or f"rare/{name}").randrange(chance.one_in) == chance.number:
+            return profile if profile.beside_workloads or not workloads else None
+    return None
 
-    If several are drawn, the kind that was added first wins, so that a new kind does not change older rare runs.
-    """
-    usual = world.random("rare").choice([None] * RARELY + list(RARE))
-    apart = [kind for name, kind in APART.items() if not world.random(f"rare/{name}").randrange(ONE_IN.get(name, 10))]
-    if usual is not None and APART["swap"] not in apart:
-        return usual
-    return apart[0] if apart else None
+
+def _draw_weights(world: World, rng: Random, swarm: Random, faults: Iterable[str] | None) -> dict[str, int]:
+    """Return the faults of a run without a profile, with their weights."""
+    weights = {}
+    for name, frequency in FREQUENCIES.items():
+        if frequency is Frequency.OFTEN:
+            weight = rng.choice([0, 0, 0, 1, 2, 5])
+        elif frequency is Frequency.SELDOM:
+            weight = (swarm if name == "mute" else world.random(name)).choice([0] * 5 + [5])
+        else:
+            weight = 0
+        if weight if faults is None else name in faults:
+            weights[name] = max(1, weight)
+    return weights
 
 
 def draw_workloads(seed: int, *, always: bool) -> tuple[str, ...]:
@@ -230,24 +102,15 @@ def draw(
     rng, swarm = world.random("options"), world.random("swarm")
     build_count = swarm.choice([BUILD_COUNT] * 5 + [2])
     tour = swarm.choice([0] * 5 + [3])
-    rare = _draw_kind(world) if faults is None and nodes > 2 else None
-    if rare is APART["overload"] and workloads:  # that fault does not strike beside them
-        rare = None
     if "dynamodb" in workloads:
-        rare = _for_gateways(nodes, faults, is_alone=len(workloads) == 1)
-    seldom = {"mute": swarm, **{name: world.random(name) for name in SELDOM - {"mute"}}}
+        profile: Profile | None = _for_gateways(nodes, faults, is_alone=len(workloads) == 1)
+    else:
+        profile = _draw_profile(world, workloads) if faults is None and nodes > 2 else None
     replicas = min(nodes, rng.choices([1, 2, 3], [1, 2, 12])[0])
     majority = replicas // 2 + 1
     quorums = [(majority, majority), (majority, majority), (1, replicas), (replicas, 1), (1, 1)]
     r, w = rng.choices(quorums, [6, 6, 1, 1, 1])[0]
-    on = {}
-    for name in FAULTS:
-        if name in ALONE:
-            weight = 0
-        else:
-            weight = seldom[name].choice([0] * 5 + [5]) if name in SELDOM else rng.choice([0, 0, 0, 1, 2, 5])
-        if weight if faults is None else name in faults:
-            on[name] = max(1, weight)
+    weights = _draw_weights(world, rng, swarm, faults)
     habits = Habits(
         think_ms=rng.choice([2, 10, 10, 30, 60]),
         timeout_ms=rng.choice([500, 1000, 2000, 5000]),
@@ -285,15 +148,15 @@ def draw(
         digest_bytes=world.random("digests").choice([128, 1024, 1 << 20]),
         cold=world.random("cold").choice([0.0, 0.0, 0.3, 1.0]),
         read_us=world.random("reads").choice([100, 1000, 20_000]),
-        tour=0 if rare else tour,
-        weights=on,
+        tour=0 if profile else tour,
+        weights=weights,
     )
-    if options.tour:  # few links hang at a time: a GC epoch needs every member
-        shape = {"clients": min(6, options.clients), "keys": 120, "fault_ms": 300, "most_faults": 3}
-        rare = swarm.choice(TOURS), shape, {"think_ms": 150, "timeout_ms": 1000}
-    if rare is not None:
-        on = {name: weight for name, weight in rare[0].items() if faults is None or name in faults}
-        options = replace(options, weights=on, habits=replace(habits, **rare[2]), **rare[1])
+    if options.tour:
+        profile = swarm.choice([one for one in PROFILES.values() if one.chance is None])
+        options.clients = min(TOUR_CLIENTS_MAX, options.clients)
+    if profile is not None:
+        weights = {name: weight for name, weight in profile.faults.items() if faults is None or name in faults}
+        options = replace(options, weights=weights, habits=replace(habits, **profile.habits), **profile.options)
     if "lose_host" in options.weights and nodes >= 5:  # that leaves three hosts
         options.workers = 2
     if "lose_zone" in options.weights:
@@ -335,9 +198,12 @@ def draw_quorums(rng: Random, nodes: int) -> dict[str, Any]:
     return quorums if rng.randrange(3) else {}
 
 
-def _for_gateways(nodes: int, faults: Iterable[str] | None, *, is_alone: bool) -> Kind:
-    """Return the kind of a run with gateways. Their requests are slow, so few other clients share the operations."""
-    weights, options, habits = APART["atomic"]
-    weights = {name: weights.get(name, 1) for name in FAULTS if name in (weights if faults is None else faults)}
-    shape = {"replicas": min(nodes, 3), "r": min(nodes, 2), "w": min(nodes, 2), "clients": 0 if is_alone else 2}
-    return weights, {**options, **shape, "group": True, "fault_ms": 1000}, habits
+def _for_gateways(nodes: int, faults: Iterable[str] | None, *, is_alone: bool) -> Profile:
+    """Return the profile of a run with gateways. Their requests are slow, so few other clients share the operations."""
+    atomic = PROFILES["atomic"]
+    named = atomic.faults if faults is None else faults
+    options = atomic.options | {"replicas": min(nodes, 3), "r": min(nodes, 2), "w": min(nodes, 2)}
+    options |= {"clients": 0 if is_alone else 2, "group": True, "fault_ms": 1000}
+    return replace(
+        atomic, faults={name: atomic.faults.get(name, 1) for name in FAULTS if name in named}, options=options
+    )

@@ -8,10 +8,11 @@ import pytest
 from dynafast._ext.codec import frame
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
-from dynafast.sim.draw import APART, draw
+from dynafast.sim.draw import draw
 from dynafast.sim.faults import domains
-from dynafast.sim.faults.registry import FAULTS
+from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, Frequency
 from dynafast.sim.machines.world import World
+from dynafast.sim.profiles import PROFILES
 from dynafast.sim.run import simulate
 from dynafast.sim.scenarios.stage import Stage
 from tests.sim.seeds import seeds_that_draw
@@ -105,14 +106,19 @@ def test_two_of_three_disks_are_full_for_a_while() -> None:
     stage.finish()
 
 
+def test_profiles_name_only_faults_that_exist() -> None:
+    assert {name for profile in PROFILES.values() for name in profile.faults} <= FAULTS.keys()
+
+
+def test_seeds_can_draw_every_fault() -> None:
+    in_profiles = {name for profile in PROFILES.values() for name in profile.faults}
+    assert {name for name, frequency in FREQUENCIES.items() if frequency is Frequency.ONLY_NAMED} <= in_profiles
+
+
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
 def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
     drawn = [draw(World(seed), nodes=5, ops=1, faults=None).weights for seed in range(1, 201)]
-    several = [
-        APART["brief"][0],
-        APART["atomic"][0],
-        APART["hot"][0],
-    ]  # kinds of runs that have several of these faults
+    several = [PROFILES[one].faults for one in ("brief", "atomic", "hot")]  # they have several of these faults
     kind = [weights for weights in drawn if name in weights and weights not in several]
     assert 10 <= len(kind) <= 30
     assert all(weights == kind[0] for weights in kind)
@@ -121,7 +127,7 @@ def test_fault_has_runs_of_its_own_and_strikes_nowhere_else(name: str) -> None:
 @pytest.mark.parametrize("name", ["stop_reading", "drop_answers", "full_most"])
 def test_run_of_its_kind_holds(name: str) -> None:
     strikes = 0
-    for seed in islice(seeds_that_draw(lambda options: options.weights == APART[name][0]), 10):
+    for seed in islice(seeds_that_draw(lambda options: options.weights == PROFILES[name].faults), 10):
         result = simulate(seed, ops=500)
         assert result.violation is None, f"simulate({seed}, ops=500): {result.violation}"
         strikes += result.faults.get(name, 0)

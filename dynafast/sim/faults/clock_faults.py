@@ -10,7 +10,7 @@ from dynafast.protocol import Op
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.faults import failures
 from dynafast.sim.faults.operators import ask
-from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
@@ -21,7 +21,7 @@ LOOK_NS = 10 * SECOND  # how often an operator looks for nodes that are ahead
 TTL_MS = 3000  # of the values that `check_recovered` writes
 
 
-@fault("clocks")
+@fault("clocks", Frequency.ONLY_NAMED)
 def step_few(sim: SimulatedCluster, rng: Random) -> str:
     """Step clocks for a while: any of them back, but forward only those of a fixed minority."""
     if rng.random() < 0.4:
@@ -29,7 +29,7 @@ def step_few(sim: SimulatedCluster, rng: Random) -> str:
     return _step(sim, rng, sim.every_host[: (sim.options.nodes - 1) // 2], rng.choice(STEPS_MS))
 
 
-@fault("clocks")
+@fault("clocks", Frequency.ONLY_NAMED)
 def step_many(sim: SimulatedCluster, rng: Random) -> str:
     """Step one clock, some or all of them for a while, in either direction."""
     return _step(sim, rng, sim.hosts, rng.choice((-1, 1)) * rng.choice(STEPS_MS))

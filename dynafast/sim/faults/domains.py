@@ -6,7 +6,7 @@ from random import Random
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.failures import a_host, a_while
 from dynafast.sim.faults.operators import enter
-from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.joining import Joiner
@@ -15,14 +15,14 @@ RETURNING = 0.4  # share of the domains that come back with their disks
 AS_A_WHOLE = 0.5  # share of the destroyed hosts that one request replaces with all their workers
 
 
-@fault("domains")
+@fault("domains", Frequency.ONLY_NAMED)
 def lose_host(sim: SimulatedCluster, rng: Random) -> str:
     """Take down all workers of a host. They come back later, or are replaced."""
     label = a_host(sim, rng).label
     return _lose(sim, rng, [node for node in sim.hosts if node.label == label])
 
 
-@fault("domains")
+@fault("domains", Frequency.ONLY_NAMED)
 def lose_zone(sim: SimulatedCluster, rng: Random) -> str:
     """Take down all hosts of a zone. They come back later, or are replaced."""
     zone = a_host(sim, rng).zone

@@ -10,7 +10,7 @@ from random import Random
 
 from dynafast._ext.sim.wires import End
 from dynafast.sim.faults.budget import Budget
-from dynafast.sim.faults.registry import CannotStrike, assume, fault
+from dynafast.sim.faults.registry import CannotStrike, Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host
@@ -86,13 +86,13 @@ def clog(sim: SimulatedCluster, rng: Random) -> str:
     return _stall(sim, rng, ends, sim.network.unclog, _longer(sim))
 
 
-@fault("network")
+@fault("network", Frequency.SELDOM)
 def mute(sim: SimulatedCluster, rng: Random) -> str:
     """Hold up the answers to some clients, which then do not know what has become of their requests."""
     return _stall(sim, rng, _to_clients(sim, rng), sim.network.unclog)
 
 
-@fault("network")
+@fault("network", Frequency.ONLY_NAMED)
 def drop_answers(sim: SimulatedCluster, rng: Random) -> str:
     """Lose the answers to some clients while requests still arrive; then cut the wires, as TCP does in the end."""
     return _stall(sim, rng, _to_clients(sim, rng), sim.network.reset)
@@ -182,7 +182,7 @@ def stop(sim: SimulatedCluster, rng: Random) -> str:
     return host.name
 
 
-@fault("nodes")
+@fault("nodes", Frequency.ONLY_NAMED)
 def swap(sim: SimulatedCluster, rng: Random) -> str:
     """Restart two machines, each at the address of the other: one at once, and the other later."""
     late, soon = a_host(sim, rng) if _may_go_down(sim) else None, a_host(sim, rng)
@@ -205,7 +205,7 @@ def pause(sim: SimulatedCluster, rng: Random) -> str:
     return process.place
 
 
-@fault("nodes")
+@fault("nodes", Frequency.ONLY_NAMED)
 def stop_reading(sim: SimulatedCluster, rng: Random) -> str:
     """Pause a process while clients keep sending it requests, and cut their wires before it goes on.
 
@@ -263,7 +263,7 @@ def slow_flush(sim: SimulatedCluster, rng: Random) -> str:
     return f"{host.name} {host.slow} times"
 
 
-@fault("disks")
+@fault("disks", Frequency.SELDOM)
 def bad_flush(sim: SimulatedCluster, rng: Random) -> str:
     """Let the next flush of a disk fail. That ends the process, which starts again later."""
     host = _victim(sim, rng)
@@ -300,7 +300,7 @@ def full(sim: SimulatedCluster, rng: Random) -> str:
     return _spoil(sim, rng, "full")
 
 
-@fault("disks")
+@fault("disks", Frequency.ONLY_NAMED)
 def full_most(sim: SimulatedCluster, rng: Random) -> str:
     """Fill about two of three disks at once; each has room again at a time of its own."""
     hosts = rng.sample(sim.hosts, min(len(sim.hosts) - 1, 2 * len(sim.hosts) // 3 + rng.randrange(2)))

@@ -3,11 +3,11 @@
 from random import Random
 
 from dynafast.sim.faults.failures import a_host, a_while
-from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 
 
-@fault("files")
+@fault("files", Frequency.ONLY_NAMED)
 def corrupt_file(sim: SimulatedCluster, rng: Random) -> str:
     """Let a machine find that the file with its latest changes of some keys is corrupt. Older files are beneath it."""
     host = a_host(sim, rng)

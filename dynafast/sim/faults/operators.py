@@ -13,7 +13,7 @@ from dynafast.protocol import Op, meaning
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.faults.budget import Budget
 from dynafast.sim.faults.failures import a_host, a_while
-from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.joining import Joiner
@@ -137,7 +137,7 @@ def weight(sim: SimulatedCluster, rng: Random) -> str:
     return f"{host.name} {value} at {at.name}"
 
 
-@fault("operators")
+@fault("operators", Frequency.SELDOM)
 def reweigh(sim: SimulatedCluster, rng: Random) -> str:
     """Give all nodes new weights at once, while a link hangs between the two nodes that get the smallest weights."""
     running = [host for host in sim.hosts if host.awake]

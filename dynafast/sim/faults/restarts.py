@@ -4,7 +4,7 @@ from functools import partial
 from random import Random
 
 from dynafast.sim.faults.failures import a_host, a_while
-from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
@@ -22,7 +22,7 @@ def _replicas(sim: SimulatedCluster, rng: Random) -> list[Host]:
     return replicas
 
 
-@fault("restarts")
+@fault("restarts", Frequency.ONLY_NAMED)
 def lose_replicas(sim: SimulatedCluster, rng: Random) -> str:
     """Kill all replicas of a partition for a while, so that only fallbacks serve it."""
     replicas = _replicas(sim, rng)
@@ -32,7 +32,7 @@ def lose_replicas(sim: SimulatedCluster, rng: Random) -> str:
     return " ".join(host.name for host in replicas)
 
 
-@fault("restarts")
+@fault("restarts", Frequency.ONLY_NAMED)
 def restart_apart(sim: SimulatedCluster, rng: Random) -> str:
     """Restart two replicas of a partition where they reach only each other. They cannot verify their clocks."""
     apart, away_ns = _replicas(sim, rng)[:2], AWAY_NS + a_while(rng)
@@ -47,7 +47,7 @@ def restart_apart(sim: SimulatedCluster, rng: Random) -> str:
     return " ".join(host.name for host in apart)
 
 
-@fault("clocks")
+@fault("clocks", Frequency.ONLY_NAMED)
 def leap_alone(sim: SimulatedCluster, rng: Random) -> str:
     """Step all clocks forward, and back as soon as one node has followed. It stops with a time that is ahead."""
     assume(all(host.awake and not host.skew_ms for host in sim.hosts))

@@ -7,7 +7,7 @@ from random import Random
 
 from dynafast.sim.checks.clocks import NEVER
 from dynafast.sim.faults.failures import a_host, a_while
-from dynafast.sim.faults.registry import assume, fault
+from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.world import MS
@@ -61,19 +61,19 @@ def _for_a_while(sim: SimulatedCluster, rng: Random, sickness: Sickness) -> str:
     return host.name
 
 
-@fault("sickness")
+@fault("sickness", Frequency.ONLY_NAMED)
 def starve(sim: SimulatedCluster, rng: Random) -> str:
     """Starve a process of CPU for a while."""
     return _for_a_while(sim, rng, starved)
 
 
-@fault("sickness")
+@fault("sickness", Frequency.ONLY_NAMED)
 def narrow(sim: SimulatedCluster, rng: Random) -> str:
     """Give a machine a narrow link for a while."""
     return _for_a_while(sim, rng, narrowed)
 
 
-@fault("sickness")
+@fault("sickness", Frequency.ONLY_NAMED)
 def sick(sim: SimulatedCluster, rng: Random) -> str:
     """Make one machine sick until all faults end. If that is the only fault, check that the cluster serves on."""
     assume(not sim.faults["sick"])
@@ -87,7 +87,7 @@ def sick(sim: SimulatedCluster, rng: Random) -> str:
     return f"{host.name} {sickness.__name__}"
 
 
-@fault("sickness")
+@fault("sickness", Frequency.ONLY_NAMED)
 def overload(sim: SimulatedCluster, rng: Random) -> str:
     """Overload one machine with a batch job, which looks like a sickness from outside."""
     assume(not sim.faults["overload"] and not sim.options.workloads)  # workloads would not know the job's keys
