@@ -247,7 +247,7 @@ def _check_replay(period: Period, table: dict[Key, str] | None) -> None:
 def check_promoted(source: Simulation, standby: Simulation, warnings: list[str]) -> None:
     """Check that the promotion of a *standby* without the change feed has ended the table's stream, with a warning."""
     had, has = (complete(site, "look at the table", loaded).stream is not None for site in (source, standby))
-    if has or had != any("loses its stream" in text for text in warnings):
+    if has or had != any(f"table {TABLE} loses its stream" in text for text in warnings):
         message = f"the table has a stream at the source: {had}, and at the standby: {has}. The warnings are {warnings}"
         raise ViolationError("promotion-works", message)
 
