@@ -200,6 +200,11 @@ class Op(IntEnum):
     STANDBY = 60, "step role", Role.CLIENT | Role.PEER, Level.ADMIN, Scope.ALL_KEYS
 
 
+# The requests of clients that wait for a node's budget. The others are cheap, wait on purpose, or are an operator's.
+BUDGETED = frozenset({Op.GET, Op.PUT, Op.CHANGE, Op.GET_FOR_UPDATE, Op.RANGE, Op.SLOPPY_RANGE, Op.SCAN, Op.STATES})
+BUDGETED |= {Op.PAGE, Op.APPLY, Op.APPLY_PAGE, Op.FENCE, Op.USAGE}
+
+
 class Status(StrEnum):
     """Status of a member. Each member states its own, but for `REMOVED`, which an administrator sets."""
 

@@ -73,6 +73,7 @@ from dynafast._ext.wire.connection cimport DEFAULT_TIMEOUT_MS, ERROR, OK, Connec
 
 cdef enum:
     PENDING_MAX = 32768             # requests in flight at one node; more are refused at once
+    SATURATED_NS = 50_000_000
 
 cdef bytes _ATOMIC = ATOMIC_PREFIX
 cdef bytes _RESERVED = RESERVED_PREFIX
@@ -329,6 +330,8 @@ cdef class Coordinator(RequestTable):
 
     def sweep(self):
         """Fire the timers that are due, and retry what waits for the store, memory, a GC epoch or a home."""
+        self.budget.tick(self.now_ns)
+        self.wake_inboxes()
         self.sampler.tick(self.now_ns)
         self.slow_log.tick(self.now_ns)
         self.pending.expire(self.now_ns)
@@ -342,6 +345,20 @@ cdef class Coordinator(RequestTable):
             self.writer.retry_stale()
         if self.writer.router.waiting:
             self.writer.router.resume()
+
+    @property
+    def requests_wait(self):
+        """Whether requests of clients wait for `next_round`."""
+        return self.budget.has_work()
+
+    @property
+    def saturated(self):
+        """Whether requests have been waiting for the budget without a break for `SATURATED_NS`."""
+        return self.budget.surge_ns != 0 and self.now_ns - self.budget.surge_ns >= SATURATED_NS
+
+    def next_round(self):
+        """Tell that the events that had arrived are handled, so that more requests may begin."""
+        self.budget.next_round(self.now_ns)
 
     cpdef int commit(self) except -1:
         """Have the store accept all staged writes."""
@@ -488,7 +505,7 @@ cdef class Coordinator(RequestTable):
 
     def shown_figures(self):
         """Return what STATUS shows of the requests that clients have sent to this node."""
-        return self.stats.shown()
+        return {**self.stats.shown(), "budget": self.budget.shown(self.now_ns)}
 
     def scanned(self, Connection client not None, int64_t arrived_ns):
         """Tell that a scan has its answer, which is made elsewhere."""

@@ -189,7 +189,6 @@ cdef class RequestTable(Handler):
     cdef bint awaited_record        # that request has waited for the disk, not for memory or a write stall
     cdef list dirty                 # connections with new output
     cdef Buffer scratch
-    cdef readonly int64_t now_ns
     cdef Clock clock
     cdef int64_t arrival(self) noexcept
     cdef int note_long_turn(self, int64_t end_ns) except -1

@@ -32,7 +32,7 @@ cdef class Peer:
     cdef bint reachable(self) noexcept:
         return self.me or (
             self.link is not None and not self.suspected and not self.link.lost
-            and self.link.out.size < LINK_BACKLOG_MAX
+            and self.link.queued_bytes() < LINK_BACKLOG_MAX
         )
 
     cdef int answered(self, int64_t took_ns) noexcept:

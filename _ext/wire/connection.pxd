@@ -2,6 +2,8 @@
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+cimport cython
+
 from dynafast._ext.data.change cimport Change
 from dynafast._ext.data.record cimport Record
 from dynafast._ext.codec cimport Buffer, Cursor, FrameSplitter, PartJoiner
@@ -11,6 +13,7 @@ cdef enum:
     READ_BELOW = 4 * 1024 * 1024    # a connection with more bytes of unsent output is not read from
     LARGE = 16 * 1024               # values of so many bytes and more count against the limits on memory
     DEFAULT_TIMEOUT_MS = 5000       # of a request without the option timeout
+    INBOXES_MAX = 128 * 1024 * 1024 # bytes of input that a node reads ahead, on all connections
 
 
 cdef enum Op:                       # the rows of `dynafast.protocol.Op` that compiled code names; a test compares them
@@ -79,7 +82,50 @@ cdef class Handler
 cdef class MemoryAccount
 
 
+@cython.final
+cdef class RequestBudget:
+    cdef public Py_ssize_t allowance, allowance_min, in_flight_min
+    cdef readonly Py_ssize_t in_flight
+    cdef readonly uint64_t begun
+    cdef Py_ssize_t left            # of this round's allowance
+    cdef int64_t round_ns           # when this round began its first request; 0: it has begun none
+    cdef list waiting               # a heap of (`served`, ticket, connection): those that wait for their turn
+    cdef list parked                # likewise, those that wait until less is in flight
+    cdef uint64_t tickets
+    cdef uint64_t virtual           # the `served` of the connection whose turn it is
+    cdef int64_t surge_ns           # since when some connection has always been waiting; 0: none is
+    cdef Py_ssize_t freed           # units that have finished since the parked connections last had a look
+    cdef double rate                # units that finish in a nanosecond
+    cdef int64_t rated_ns           # when that was last updated
+    cdef Py_ssize_t finished        # units since then
+    cdef bint admits(self, Connection conn, int64_t timeout_ms) except -1
+    cdef bint hold_back(self, Connection conn, list queue) except -1
+    cdef bint is_too_late(self, int64_t waited_ns, int64_t timeout_ms, int64_t now_ns) noexcept
+    cdef void charge(self, MemoryAccount conn, Py_ssize_t units) noexcept
+    cdef void release(self, Py_ssize_t units) noexcept
+    cdef bint has_work(self) noexcept
+    cdef bint may_unpark(self) noexcept
+    cdef int next_round(self, int64_t now_ns) except -1
+    cdef void adapt(self, int64_t took_ns) noexcept
+    cdef void tick(self, int64_t now_ns) noexcept
+    cdef dict shown(self, int64_t now_ns)
+
+
+@cython.final
+cdef class BulkLane:
+    cdef object messages            # deque of (id, encoded message)
+    cdef Py_ssize_t sent            # bytes of the first that have left
+    cdef Py_ssize_t size            # bytes of all that have not
+    cdef int add(self, uint64_t id, const uint8_t *item, Py_ssize_t size) except -1
+    cdef int emit(self, Buffer out, Py_ssize_t part_size) except -1
+
+
 cdef class MemoryBudget:
+    cdef readonly RequestBudget budget
+    cdef readonly int64_t now_ns
+    cdef public Py_ssize_t part_size    # a larger message for another node takes the `BulkLane`
+    cdef readonly Py_ssize_t inbox_bytes    # of all connections
+    cdef dict inboxes               # as keys: the connections that have input in their inbox
     cdef readonly Py_ssize_t held   # bytes of large values that requests hold and of unsent output, of all connections
     cdef Py_ssize_t output_max      # a connection with more bytes of unsent output has no request handled
     cdef Py_ssize_t partial_bytes   # bytes of large messages that have arrived in part, on all connections
@@ -88,12 +134,14 @@ cdef class MemoryBudget:
     cdef list queue                 # the clients that wait until they may
     cdef int admit_queued(self) except -1
     cdef void count(self, Py_ssize_t change) noexcept
+    cdef int wake_inboxes(self) except -1
 
 
 cdef class Held:
     cdef MemoryAccount account
     cdef MemoryBudget budget
     cdef readonly Py_ssize_t size
+    cdef Py_ssize_t units           # that it has charged to the `RequestBudget`
 
 
 cdef class Outcome:
@@ -148,6 +196,18 @@ cdef class MemoryAccount:
     cdef Py_ssize_t partial_bytes   # bytes of a large message that has arrived in part; the budget includes them
     cdef bint queued                # in the budget's `queue`
     cdef list deferred              # requests that wait for memory: objects of the handler; None: there are none
+    cdef BulkLane lane              # None: it is empty
+    cdef bint waits                 # the `RequestBudget` holds its next request back
+    cdef uint64_t served            # its place in that budget's order of turns
+    cdef object inbox               # deque of (input that arrived while it was `full`, when); None: it never had any
+    cdef readonly Py_ssize_t inbox_bytes
+    cdef int64_t arrived_ns         # of the input that is being handled, if it has waited; else 0
+    cdef bint input_ended           # the other side sends no more
+    cdef bint reads_ahead(self) noexcept
+    cdef int keep(self, const uint8_t *data, Py_ssize_t size) except -1
+    cdef bytes next_input(self)
+    cdef Py_ssize_t queued_bytes(self) noexcept
+    cdef int next_part(self) except -1
     cdef int touch(self) except -1
     cpdef bint may_read(self) noexcept
     cpdef void left(self, Py_ssize_t stuck) noexcept
@@ -175,6 +235,7 @@ cdef class Connection(MemoryAccount):
     cdef readonly bint closing      # the shell closes the socket once the output is sent
     cdef bint ending                # no more input is handled
     cdef readonly int outstanding   # requests of the other side that are in flight
+    cdef int admitted               # those of them that the `RequestBudget` counts
     cdef public object peer         # of a link, the `Peer` at the other end; of a connection from a peer, its id
     cdef public int level           # what the caller may do: 0 to `MAY_ALL`
     cdef public bytes prefix        # the caller may use only keys that begin with this; None: all keys
@@ -182,7 +243,13 @@ cdef class Connection(MemoryAccount):
     cdef public object caller       # the `Pass` of the certificate at the other end; None: the connection is plain
     cdef readonly Origin origin
     cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1
+    cdef int parse(self, const uint8_t *data, Py_ssize_t size) except -1
     cpdef int resume(self) except -1
+    cdef int parse_rest(self) except -1
+    cpdef bint end_input(self) noexcept
+    cdef void begin_request(self) noexcept
+    cdef int send_in_order(self, uint64_t id, Buffer message) except -1
+    cdef int send_in_lane(self, uint64_t id, const uint8_t *item, Py_ssize_t size) except -1
     cdef Py_ssize_t begin_message(self, int fields, int op, uint64_t id) except -1
     cdef int end_request(self, Py_ssize_t start) except -1
     cdef int send_message(self, uint64_t id, const uint8_t *item, Py_ssize_t size) except -1

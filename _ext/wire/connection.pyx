@@ -11,6 +11,7 @@ May not: touch a socket, a clock or a store, or know what a record means.
 """
 
 from dynafast.errors import PeerProtocolError, RequestError
+from dynafast.protocol import BUDGETED
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 
@@ -34,6 +35,7 @@ cdef enum:
     OUTSTANDING_MAX = 1024          # requests in flight on a client's connection
     PEER_OUTSTANDING_MAX = 65536    # on a peer's connection: it carries the requests of many clients, and bounds them
     RETRY_AFTER_MS = 50
+    LENGTH_SIZE = 4                 # of the prefix of a frame
 
 cdef struct Problem:                # why a message is refused
     const char *code
@@ -41,8 +43,12 @@ cdef struct Problem:                # why a message is refused
 
 cdef tuple _ROLE_NAMES = ("new", "client", "peer", "dialling", "link", "joiner")     # by `Role`
 
-__all__ = ["Connection", "Handler", "Held", "MemoryAccount", "MemoryBudget", "Origin", "Outcome"]
+__all__ = [
+    "BulkLane", "Connection", "Handler", "Held", "MemoryAccount", "MemoryBudget", "Origin", "Outcome", "RequestBudget",
+]
 
+include "connection_budget.pxi"     # when a client's request begins
+include "connection_lanes.pxi"      # small messages pass large ones
 include "connection_memory.pxi"     # backpressure
 include "connection_handler.pxi"    # the interface to the request path
 include "connection_hello.pxi"      # the handshake
@@ -64,10 +70,11 @@ cdef class Connection(MemoryAccount):
 
     Duties of the shell:
 
-    * It calls `feed` with the bytes that it received, and sends what `take` returns.
+    * It calls `feed` with the bytes that it received, and sends what `take` returns, until nothing is `unsent`.
     * It calls `left` to say how much of that the socket has not taken.
     * It reads from the socket only while `may_read` is true.
     * It calls `resume` when all output is sent and `full` is set.
+    * When the other side sends no more, it calls `end_input`.
     * It closes the socket when `closing` is set and all output is sent, and calls `drop` when the transport ends.
 
     ``node`` has a method for each rare event:
@@ -77,6 +84,7 @@ cdef class Connection(MemoryAccount):
     * ``linked(connection, fields)`` or ``refused(connection, code, message, details)`` gets the response to this
       node's own HELLO.
     * ``progressed(connection)`` gets a peer's notice that more of a long request has arrived there.
+    * ``lost_framing(connection)`` reports that the length of a message closes the connection.
     * ``dropped(connection)`` reports that the transport has ended.
 
     The node sets ``level`` and ``prefix``, the rights of the caller. Without access control everybody has all rights.
@@ -106,7 +114,7 @@ cdef class Connection(MemoryAccount):
     @property
     def unsent(self):
         """Number of bytes of output that wait for `take`."""
-        return self.out.size
+        return self.queued_bytes()
 
     @property
     def fails_over(self):
@@ -135,24 +143,27 @@ cdef class Connection(MemoryAccount):
 
     cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1:
         """Do as `feed`; *data* is not used any more after the return."""
-        cdef Cursor body
         if self.closing or self.lost or self.ending:
             return 0
+        return self.keep(data, size) if self.full and self.role_code == CLIENT else self.parse(data, size)
+
+    cdef int parse(self, const uint8_t *data, Py_ssize_t size) except -1:
+        """Handle input until the connection is `full`, and keep the rest of it."""
+        cdef Cursor body
         if self.role_code == NEW and _hello_is_too_long(self.splitter.rest, data, size):
-            self.refuse(0, "too-large", f"a HELLO must have at most {HELLO_MAX} bytes", {})
-            self.close()
-            return 0
+            return _lose_framing(self, "too-large", f"a HELLO must have at most {HELLO_MAX} bytes")
         try:
             self.splitter.begin(data, size)
             while not self.closing and not self.full and self.splitter.next(&body):
                 _receive(self, &body)
-                self.full = self.crowded()
+                self.full = self.waits or self.crowded()
+                if self.waits:
+                    self.splitter.at = body.at - LENGTH_SIZE    # the request is parsed again in its turn
             self.splitter.finish()
             if self.splitter.rest.size >= LARGE or self.partial_bytes:
                 self.count_input(self.splitter.rest.size)
         except PeerProtocolError as error:
-            self.refuse(0, "bad-request", str(error), {})
-            self.close()
+            _lose_framing(self, "bad-request", str(error))
         return 0
 
     cpdef int resume(self) except -1:
@@ -160,10 +171,32 @@ cdef class Connection(MemoryAccount):
 
         The connection can stay `full`, because its requests wait. Then call this again when it is dirty again.
         """
-        if self.deferred and not self.closing:
+        cdef bytes data
+        if self.closing or not self.full:
+            return 0
+        if self.deferred:
             self.handler.proceed(self)
+        if not self.waits:
+            self.parse_rest()
+        while self.inbox_bytes and not self.full:
+            data = self.next_input()
+            self.feed_raw(<const uint8_t *>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
+        if not self.full:
+            self.arrived_ns = 0
+        return 0
+
+    cdef int parse_rest(self) except -1:
+        """Continue with the input that `parse` has kept."""
         self.full = self.crowded()
-        return self.feed_raw(<const uint8_t *>b"", 0)
+        return 0 if self.ending else self.parse(<const uint8_t *>b"", 0)
+
+    cpdef bint end_input(self) noexcept:
+        """Tell that the other side sends no more. Return whether the transport may end: no input is left to handle.
+
+        Otherwise `may_read` is false until that is so, and the shell then finds the end of the input again.
+        """
+        self.input_ended = True
+        return not self.full
 
     def close(self):
         """Let the shell close the connection after the output is sent; no more input is handled."""
@@ -193,7 +226,11 @@ cdef class Connection(MemoryAccount):
             self.lost = True
             self.closing = True
             self.out = Buffer()
-            self.deferred = None
+            self.deferred = self.lane = None
+            while self.inbox_bytes:
+                self.next_input()
+            self.handler.budget.release(self.admitted)
+            self.admitted = 0
             self.stuck = self.ready_bytes = 0
             self.count_output()
             self.count_input(0)
@@ -203,13 +240,13 @@ cdef class Connection(MemoryAccount):
         """Send ``[op, id, *fields]`` to the other node."""
         cdef Buffer body = Buffer()
         encode_item(body, [op, id, *fields], 0)
-        self.send_message(id, body.data, body.size)
+        self.send_in_order(id, body)
 
     def reply(self, uint64_t id, result):
         """Respond to a request with OK."""
         cdef Buffer body = Buffer()
         encode_item(body, [<int>OK, id, result], 0)
-        self.send_message(id, body.data, body.size)
+        self.send_in_order(id, body)
         self.settle()
 
     def fail(self, uint64_t id, str code not None, str message not None, details=None):
@@ -233,17 +270,43 @@ cdef class Connection(MemoryAccount):
         return self.touch()
 
     cdef int send_message(self, uint64_t id, const uint8_t *item, Py_ssize_t size) except -1:
+        """Send an encoded message. Between nodes, a small one passes the large ones that were sent before it."""
         if self.lost:
             return 0
+        if size > self.handler.part_size and (self.role_code == LINK or self.role_code == PEER):
+            return self.send_in_lane(id, item, size)
         emit_message(self.out, id, item, size)
         if size >= LARGE:
             self.count_output()
         return self.touch()
 
+    cdef int send_in_order(self, uint64_t id, Buffer message) except -1:
+        """Send a message that passes none."""
+        if self.lane is None:
+            return self.send_message(id, message.data, message.size)
+        return self.send_in_lane(id, message.data, message.size)
+
+    cdef int send_in_lane(self, uint64_t id, const uint8_t *item, Py_ssize_t size) except -1:
+        if self.lane is None:
+            self.lane = BulkLane()
+        self.lane.add(id, item, size)
+        self.count_output()
+        return self.touch()
+
+    cdef void begin_request(self) noexcept:
+        """Note that a request of a client begins, and charge it to the budget."""
+        self.outstanding += 1
+        if not self.lost:
+            self.admitted += 1
+            self.handler.budget.charge(self, 1)
+
     cdef int settle(self) except -1:
         """Note that one request of the other side has its response."""
         if self.outstanding > 0:
             self.outstanding -= 1
+        if self.admitted:                   # if this one needed no budget, the next that did is released early
+            self.admitted -= 1
+            self.handler.budget.release(1)
         return 0
 
     cdef int found(self, uint64_t id, Outcome outcome, bint large) except -1:
@@ -257,12 +320,16 @@ cdef class Connection(MemoryAccount):
     cdef int _respond(self, uint64_t id, int fields, int op, Outcome outcome, bint large) except -1:
         """Write a response straight into the output, or, if it may need PART frames, into a buffer of its own first."""
         cdef Buffer out
-        cdef Py_ssize_t start
+        cdef Py_ssize_t start, size
         if not large:
             start = self.begin_message(fields, op, id)
             outcome.fields(self.out)
             close_frame(self.out, start)
-            if self.out.size - start >= LARGE:
+            size = self.out.size - start - LENGTH_SIZE
+            if size > self.handler.part_size and self.role_code == PEER and not self.lost:
+                self.out.size = start
+                self.send_in_lane(id, self.out.data + start + LENGTH_SIZE, size)
+            elif size >= LARGE:
                 self.count_output()
             self.settle()
             return self.touch()
@@ -291,7 +358,7 @@ cdef class Connection(MemoryAccount):
     cdef int refuse(self, uint64_t id, object code, object message, object details) except -1:
         cdef Buffer body = Buffer()
         encode_item(body, [<int>ERROR, id, code, message, details or {}], 0)
-        return self.send_message(id, body.data, body.size)
+        return self.send_in_order(id, body)
 
     cdef bint _pass_to_node(self, Cursor *body, int op, uint64_t id) except -1:
         """Decode a rare request and hand it to the node."""
@@ -300,7 +367,7 @@ cdef class Connection(MemoryAccount):
             fields = decode_item(body.at, body.end - body.at)
         except ValueError:
             return False
-        if _admit(self, id):
+        if _admit_within(self, id, _timeout_of(fields)) if op in BUDGETED else _admit(self, id):
             try:
                 self.node.answer_request(self, op, id, fields[2:])
             except RequestError as error:
@@ -309,6 +376,14 @@ cdef class Connection(MemoryAccount):
 
 
 # ---- input
+
+cdef int _lose_framing(Connection conn, str code, str why) except -1:
+    """Close a connection on which the length of a message is beyond the limits."""
+    conn.node.lost_framing(conn)
+    conn.refuse(0, code, why, {})
+    conn.close()
+    return 0
+
 
 cdef int _receive(Connection conn, Cursor *body) except -1:
     """Handle one message, or respond with the reason why it is refused."""
@@ -368,15 +443,11 @@ cdef bint _dispatch(Connection conn, Cursor *body, uint64_t *id, Problem *why) e
     return conn._pass_to_node(body, <int>op, id[0])
 
 
-cdef bint _admit(Connection conn, uint64_t id) except -1:
-    """Count a request of the other side. If too many wait already, respond `overloaded` and return False."""
-    cdef int most = PEER_OUTSTANDING_MAX if conn.role_code == PEER else OUTSTANDING_MAX
-    conn.outstanding += 1
-    if conn.outstanding <= most:
-        return True
-    conn.fail(id, "overloaded", f"more than {most} requests of this connection are waiting",
-              {"retry_after_ms": RETRY_AFTER_MS})
-    return False
+cdef int64_t _timeout_of(list message) except -1:
+    """Return the timeout of a rare request. Its handler refuses an invalid one."""
+    options = message[len(message) - 1]
+    timeout = options.get("timeout") if isinstance(options, dict) else None
+    return timeout if isinstance(timeout, int) and 0 < timeout <= _TIMEOUT_MAX_MS else DEFAULT_TIMEOUT_MS
 
 
 cdef bint _parse_part(Connection conn, Cursor *c, uint64_t id, uint64_t fields, Problem *why) except -1:

@@ -7,6 +7,12 @@
 #
 # The same goes for large messages that have arrived in part. If together they exceed a limit, clients send the rest of
 # theirs one at a time. Small requests of other clients are served meanwhile.
+#
+# A connection whose input must wait is `full`, and the input stays in its socket. In two cases the node reads ahead
+# into the connection's *inbox*: to see how long requests wait for the `RequestBudget`, and for a Redis client that
+# reads no reply before it has sent its whole pipeline.
+
+from collections import deque
 
 cimport cython
 
@@ -15,12 +21,18 @@ cdef enum:
     NODE_SOFT_MAX = 64 * 1024 * 1024    # the same for all connections; above it, each has one large response at a time
     NODE_HARD_MAX = 256 * 1024 * 1024   # above this, no large response is started
     PARTIAL_MAX = 64 * 1024 * 1024      # bytes of large messages that have arrived in part, on all connections
+    INBOX_MAX = 4 * 1024 * 1024         # bytes of one connection that are read ahead while it waits for the budget
+    INPUT_OVERHEAD = 128                # memory of a piece of input in an inbox, besides its bytes
+    PART_BYTES = 64 * 1024              # of one part of a large message between nodes
 
 
 cdef class MemoryBudget:
     """What all connections of a node hold."""
 
     def __cinit__(self):
+        self.budget = RequestBudget()
+        self.part_size = PART_BYTES
+        self.inboxes = {}
         self.queue = []
         self.count(0)
 
@@ -44,6 +56,12 @@ cdef class MemoryBudget:
             self.receiving = next
         return 0
 
+    cdef int wake_inboxes(self) except -1:
+        """Have the shell look at the connections that read ahead: others may have freed memory for them."""
+        for conn in self.inboxes:
+            (<MemoryAccount>conn).touch()
+        return 0
+
 
 cdef class MemoryAccount:
     """What one connection holds, and whether its input must wait because of that. The base of `Connection`."""
@@ -56,11 +74,24 @@ cdef class MemoryAccount:
         return 0
 
     def take(self):
-        """Return all output so far, and empty it."""
+        """Return the output so far, with at most one part of a large message. While `unsent` remains, call it again."""
+        self.next_part()
         cdef bytes output = self.out.take()
         self.dirty = False
         self.count_output()
         return output
+
+    cdef int next_part(self) except -1:
+        """Move the next part of the `BulkLane`, if there is one, into the output."""
+        if self.lane is not None:
+            self.lane.emit(self.out, self.handler.part_size)
+            if not self.lane.size:
+                self.lane = None
+        return 0
+
+    cdef Py_ssize_t queued_bytes(self) noexcept:
+        """Return how many bytes of output the shell has not taken."""
+        return self.out.size if self.lane is None else self.out.size + self.lane.size
 
     cpdef void left(self, Py_ssize_t stuck) noexcept:
         """Record that *stuck* bytes of the output that the shell took are still waiting for the socket."""
@@ -73,23 +104,54 @@ cdef class MemoryAccount:
         It always may from a link, which brings the responses to this node's requests. Otherwise two nodes that both
         have much to send would wait for each other.
         """
-        return self.role_code == LINK or (not self.full and self.stuck + self.out.size <= self.handler.output_max)
+        if self.role_code == LINK or (not self.full and self.stuck + self.out.size <= self.handler.output_max):
+            return True
+        if self.input_ended or (self.inbox_bytes and self.handler.inbox_bytes >= INBOXES_MAX):
+            return False
+        return self.reads_ahead()
+
+    cdef bint reads_ahead(self) noexcept:
+        """Whether to read although the input cannot be handled now."""
+        return self.waits and self.inbox_bytes < INBOX_MAX and self.stuck + self.out.size <= self.handler.output_max
+
+    cdef int keep(self, const uint8_t *data, Py_ssize_t size) except -1:
+        """Add input to the inbox."""
+        if self.inbox is None:
+            self.inbox = deque()
+        self.inbox.append((_copy(data, size), self.handler.now_ns))
+        self.inbox_bytes += size + INPUT_OVERHEAD
+        self.handler.inbox_bytes += size + INPUT_OVERHEAD
+        self.handler.inboxes[self] = None
+        return 0
+
+    cdef bytes next_input(self):
+        """Take the oldest input from the inbox."""
+        cdef bytes data
+        data, self.arrived_ns = self.inbox.popleft()
+        self.inbox_bytes -= len(data) + INPUT_OVERHEAD
+        self.handler.inbox_bytes -= len(data) + INPUT_OVERHEAD
+        if not self.inbox_bytes:
+            del self.handler.inboxes[self]
+        return data
 
     @cython.final
     cdef bint crowded(self) noexcept:
         """Whether the rest of the input must wait."""
-        if self.out.size <= self.handler.output_max and self.held == 0 and self.deferred is None and not self.queued:
+        if (
+            self.out.size <= self.handler.output_max and self.held == 0 and self.deferred is None and not self.queued
+            and self.lane is None
+        ):
             return False                    # the usual case
         if self.role_code == LINK:
             return False
         return (
-            self.out.size > self.handler.output_max or bool(self.deferred) or self.queued
+            self.queued_bytes() > self.handler.output_max or bool(self.deferred) or self.queued
             or self.held >= (HELD_MAX if self.handler.held <= NODE_SOFT_MAX else LARGE)
         )
 
     cdef void count_output(self) noexcept:
         """Charge the unsent output to the budget, except on links, whose output `Peer.reachable` bounds."""
-        cdef Py_ssize_t unsent = self.stuck + self.out.size + self.ready_bytes
+        cdef Py_ssize_t unsent = self.stuck + self.queued_bytes() + self.ready_bytes
         if unsent != self.counted and self.role_code != LINK:
             self.handler.count(unsent - self.counted)
             self.counted = unsent
@@ -140,6 +202,9 @@ cdef class MemoryAccount:
         held.size = size
         self.held += size
         self.handler.count(size)
+        if self.role_code == CLIENT:
+            held.units = size >> UNIT_SHIFT
+            self.handler.budget.charge(self, held.units)
         return held
 
     cdef int defer(self, object request) except -1:
@@ -162,5 +227,7 @@ cdef class Held:
             return
         self.account.held -= self.size
         self.budget.count(-self.size)
+        if self.units and self.budget.budget is not None:
+            self.budget.budget.release(self.units)
         if self.account.full and self.account.handler is not None:      # a deferred request may fit now
             self.account.touch()

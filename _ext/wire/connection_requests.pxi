@@ -32,7 +32,8 @@ cdef bint _parse_get(Connection conn, Cursor *c, uint64_t id, Problem *why) exce
     cdef Options options
     if not _read_key(c, &key, &size, why) or not _read_options(c, GET, &options, why):
         return False
-    if _admit(conn, id):
+    options.timeout_ms = _admit_within(conn, id, options.timeout_ms)
+    if options.timeout_ms:
         conn.handler.get(conn, id, _copy(key, size), &options)
     return True
 
@@ -62,7 +63,8 @@ cdef bint _parse_put(Connection conn, Cursor *c, uint64_t id, Problem *why) exce
         return _bad(why, b"a delete needs the context of a get")
     if options.touch and (value == NULL or context == NULL):
         return _bad(why, b"option touch needs the value and the context of a get")
-    if _admit(conn, id):
+    options.timeout_ms = _admit_within(conn, id, options.timeout_ms)
+    if options.timeout_ms:
         conn.handler.put(
             conn, id, _copy(key, key_size),
             None if value == NULL else _copy(value, size),
@@ -133,7 +135,8 @@ cdef bint _parse_change(Connection conn, Cursor *c, int op, uint64_t id, Problem
     why.code = b"bad-request"
     if not (change.read(c, &why.text) if op == CHANGE else change.read_for_update(c, &why.text)):
         return False
-    if _admit(conn, id):
+    change.timeout_ms = _admit_within(conn, id, change.timeout_ms or DEFAULT_TIMEOUT_MS)
+    if change.timeout_ms:
         conn.handler.change(conn, id, _copy(key, size), change)
     return True
 

@@ -38,10 +38,13 @@ cdef class Channel(Watched):
     cdef int64_t read_ns            # when the last bytes arrived
     cdef int64_t sent_ns            # when the socket last took bytes
     cdef int64_t delayed_ns         # until when the throttle keeps it from being read; 0: it does not
+    cdef bint is_paced              # whether the socket takes only little that it cannot send yet
+    cdef bint wants_input(self) noexcept
     cdef int receive(self) except -1
     cdef int receive_throttled(self) except -1
     cdef bint feed_filtered(self, bytes data) except -1
     cdef int push(self) except -1
+    cdef int next_part(self) except -1
     cdef bint seal(self, Buffer out) except -1
     cdef Py_ssize_t send(self, const uint8_t *data, Py_ssize_t size) noexcept
     cdef int end(self) except -1
@@ -76,6 +79,7 @@ cdef class Reactor:
     cdef public bint patient        # whether `turn` may take its time
     cdef int watch(self, Watched what, uint32_t events) except -1
     cdef int tell_time(self) except -1
+    cdef int next_round(self) except -1
     cdef int send_all(self) except -1
     cdef int end_delays(self, int64_t now_ns) except -1
     cdef int end_gap(self) except -1

@@ -7,10 +7,14 @@ readable, and then calls `turn`. While there is traffic, `turn` waits in its epo
 because a round through the shell's scheduler costs more than most requests.
 
 In each wake-up, each connection gets one recv and one send. So no connection can starve others, and all messages for a
-peer are sent together. Requests for large values take milliseconds each. After a few of them, the reactor asks epoll
-anew for the events that are left, and every other time it begins with the last event. So a small request waits for only
-a few large ones. The reactor does not read from a connection that does not take its output: this is the back-pressure.
-While compaction is behind, it also delays the next read of a connection that has written (`dynafast.storage.throttle`).
+peer are sent together. Only peers are read further, since finishing work comes before beginning more. Then the core's
+budget gets its next round of the requests that wait for it.
+
+Requests for large values take milliseconds each. After a few of them, the reactor asks epoll again for the events that
+are left, and every other time it begins with the last event. So a small request waits for only a few large ones.
+
+The reactor reads from a connection only while the core allows it: this is the backpressure. While compaction is behind,
+it also delays the next read of a connection that has written (`dynafast.storage.throttle`).
 
 Owns the sockets given to `add`. May not: look into the bytes, or touch a file.
 """
@@ -22,7 +26,7 @@ from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from libc.errno cimport EAGAIN, ECONNABORTED, ECONNRESET, EINTR, EPIPE, errno
 from libc.string cimport strerror
 
-from dynafast._ext.wire.connection cimport LINK
+from dynafast._ext.wire.connection cimport LINK, PEER, RequestBudget
 
 
 cdef extern from "<sys/epoll.h>" nogil:
@@ -68,6 +72,7 @@ cdef extern from "<netinet/in.h>" nogil:
 cdef extern from "<netinet/tcp.h>" nogil:
     enum:
         TCP_NODELAY
+        TCP_NOTSENT_LOWAT
 
 
 cdef extern from "<unistd.h>" nogil:
@@ -89,6 +94,8 @@ cdef extern from "<time.h>" nogil:
 cdef enum:
     EVENTS = 256                    # of one wake-up
     READ_SIZE = 64 * 1024           # bytes of one recv: some hundred small requests, a few milliseconds of work
+    PEER_READS = 16                 # of one wake-up, from each connection with a peer
+    NOT_SENT_MAX = 256 * 1024       # bytes of large messages that a small one may find ahead of it in a peer's socket
     ACCEPTS = 64                    # new connections of one wake-up, for each listener
     LARGE_BYTES = 8 * 1024 * 1024   # of large values that one wake-up handles
     HURRY_NS = 1_000_000            # the longest turn while another task waits for something
@@ -179,19 +186,30 @@ cdef class Channel(Watched):
                 self.end()
         return 0
 
+    cdef bint wants_input(self) noexcept:
+        """Whether to read. The throttle can charge a connection only for input that is handled at once."""
+        return self.connection.may_read() and not (self.delayed_ns or (self.home.throttled and self.connection.full))
+
     cdef int receive(self) except -1:
-        cdef Py_ssize_t size = recv(self.fd, self.home.input, READ_SIZE, 0)
-        if size > 0:
+        cdef Connection connection = self.connection
+        cdef bint is_peer = connection.role_code == LINK or connection.role_code == PEER
+        cdef Py_ssize_t size
+        for _ in range(PEER_READS if is_peer and not self.home.throttled else 1):
+            size = recv(self.fd, self.home.input, READ_SIZE, 0)
+            if size < 0:
+                return 0 if errno in (EAGAIN, EINTR) else self.end()
+            if size == 0:
+                return self.end() if connection.end_input() else self.arm(self.armed & ~<uint32_t>EPOLLIN)
             self.home.tell_time()           # the bytes may be younger than the last reading, see `Clock.turn`
             self.read_ns = self.home.now_ns
-            if self.connection.filter is None:
-                self.connection.feed_raw(self.home.input, size)
+            if connection.filter is None:
+                connection.feed_raw(self.home.input, size)
             elif not self.feed_filtered(PyBytes_FromStringAndSize(<const char *>self.home.input, size)):
                 return 0
-            if self.connection.full and not self.connection.dirty:  # later, `push` watches for input again
-                return self.arm(self.armed & ~<uint32_t>EPOLLIN)
-        elif size == 0 or errno not in (EAGAIN, EINTR):
-            self.end()
+            if connection.full and not connection.dirty and not self.wants_input():
+                return self.arm(self.armed & ~<uint32_t>EPOLLIN)    # later, `push` watches for input again
+            if size < READ_SIZE or connection.full or connection.closing:
+                break
         return 0
 
     cdef int receive_throttled(self) except -1:
@@ -220,6 +238,14 @@ cdef class Channel(Watched):
         if filter.waiting and not self.connection.dirty:
             self.push()
         return self.fd >= 0
+
+    cdef int next_part(self) except -1:
+        """Add a part of a large message to the output. Small messages can pass only what the socket has not taken."""
+        cdef int most = NOT_SENT_MAX
+        if not self.is_paced:
+            self.is_paced = True
+            setsockopt(self.fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &most, sizeof(most))
+        return self.connection.next_part()
 
     cdef bint seal(self, Buffer out) except -1:
         """Replace the output of a connection with TLS by its encrypted form. Return False if that is not possible."""
@@ -254,11 +280,15 @@ cdef class Channel(Watched):
         while True:
             if self.rest is None:
                 out = connection.out
+                if connection.lane is not None:
+                    self.next_part()
                 if out.size == 0 and (connection.filter is None or not connection.filter.waiting):
                     if not connection.full:
                         break
                     connection.resume()
                     connection.dirty = False
+                    if connection.lane is not None:
+                        continue
                     if out.size == 0:
                         break
                 if connection.filter is not None and not self.seal(out):
@@ -284,7 +314,7 @@ cdef class Channel(Watched):
         if connection.closing:
             return self.arm(EPOLLOUT) if unsent else self.end()
         connection.left(unsent - connection.out.size)
-        return self.arm((EPOLLIN if connection.may_read() and not self.delayed_ns else 0) | (EPOLLOUT if unsent else 0))
+        return self.arm((EPOLLIN if self.wants_input() else 0) | (EPOLLOUT if unsent else 0))
 
     cdef int end(self) except -1:
         """Close the socket and tell the connection."""
@@ -417,7 +447,9 @@ cdef class Reactor:
                     count = epoll_wait(self.epoll, events, EVENTS, wait_ms)
             if count < 0 and errno != EINTR:
                 raise _os_error("epoll_wait")
-            if count <= 0 and self.eager and self.gap_ns:
+            if count <= 0 and self.handler.budget.has_work():
+                pass
+            elif count <= 0 and self.eager and self.gap_ns:
                 self.hand_over()
             elif count <= 0 and not (wait_ms and (self.delayed or self.handler.awaits_gap())):
                 if wait_ms:
@@ -442,6 +474,7 @@ cdef class Reactor:
                     what.ready(event.events)
                 if self.handler.held - held >= LARGE_BYTES:
                     break                   # epoll reports the other events again
+            self.next_round()
             self.end_gap()
             self.send_all()
             self.ended.clear()
@@ -454,7 +487,7 @@ cdef class Reactor:
             elif self.handler.wants_reads() or (not self.flushing and self.handler.awaits_flush()):
                 self.held_ns = self.held_ns or self.now_ns
             elif self.patient and not (self.held_ns or self.delayed or self.handler.awaits_gap()):
-                wait_ms = patience_ms
+                wait_ms = 0 if self.handler.budget.has_work() else patience_ms
 
     def pump(self):
         """Send what the core has produced outside of `turn`, and begin the flush and the reads that are awaited."""
@@ -463,6 +496,9 @@ cdef class Reactor:
         if not self.interrupted:            # else the next turn does it, after the requests that have come meanwhile
             self.end_gap()
         self.send_all()
+        while not self.interrupted and self.handler.budget.has_work():      # no event may come to end the wait
+            self.next_round()
+            self.send_all()
         self.hand_over()
         self.ended.clear()
 
@@ -486,12 +522,14 @@ cdef class Reactor:
         cdef Channel channel
         cdef Listener listener
         cdef list unread = [], unfinished = []
+        cdef int64_t moved_ns
         self.tell_time()
         for found in list(self.channels.values()):
             channel = found
             if channel.fd < 0:
                 continue
-            if channel.rest is not None and self.now_ns - channel.sent_ns > stalled_ns:
+            moved_ns = max(channel.sent_ns, channel.read_ns if channel.connection.inbox_bytes else 0)
+            if channel.rest is not None and self.now_ns - moved_ns > stalled_ns:
                 unread.append(channel.connection)
                 channel.end()
             elif channel.connection.unfinished and self.now_ns - channel.read_ns > stalled_ns:
@@ -534,6 +572,13 @@ cdef class Reactor:
         cdef int64_t system_ms = _time_ns(CLOCK_REALTIME) // 1_000_000
         self.now_ns = _time_ns(CLOCK_BOOTTIME)
         return self.handler.turn(self.now_ns, system_ms)
+
+    cdef int next_round(self) except -1:
+        """Let waiting requests begin."""
+        cdef RequestBudget budget = self.handler.budget
+        if budget.has_work():
+            self.tell_time()
+        return budget.next_round(self.now_ns if budget.left == budget.allowance else _time_ns(CLOCK_BOOTTIME))
 
     cdef int send_all(self) except -1:
         """Send the output of every connection, until none has new output: closing one may make output for others."""

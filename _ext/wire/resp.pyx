@@ -4,7 +4,7 @@ Source: the Redis protocol specification; docs/reference/redis.md says what each
 straight from the received bytes, and only their keys and values become Python objects.
 
 Redis clients do not expect to be refused because they send fast. So while much is in flight or unsent (`Connection` has
-the limits), further commands wait, and `full` tells the shell to read no more.
+the limits), or while the node's `RequestBudget` is spent, further commands wait in order, and the connection is `full`.
 
 This file has the input and the dispatch. The files that it includes are compiled into the same module.
 
@@ -81,7 +81,6 @@ cdef class RespConnection(Connection):
     cdef public bytes key_prefix    # what its keys begin with at the nodes
     cdef public object session      # the node keeps the other state of the connection here
     cdef public int subscriptions   # channels and patterns; with any of them, protocol 2 allows few commands
-    cdef public int window          # how many requests may be in flight, up to `WINDOW_MAX`
     cdef bint draining              # see `drain`
     cdef bint discarding            # see `discard_input`
     cdef readonly uint64_t number
@@ -112,7 +111,6 @@ cdef class RespConnection(Connection):
         self.reader = CommandReader()
         self.role_code = CLIENT
         self.protocol = 2
-        self.window = WINDOW
         self.key_prefix = b""
 
     # ---- what the shell calls
@@ -145,8 +143,9 @@ cdef class RespConnection(Connection):
         self.draining, self.discarding = False, True
 
     cdef inline int _close_if_drained(self) except -1:
-        if self.draining and self.head == self.tail and not (self.rest.size or self.reader.skipping or self.in_multi):
-            self.finish()
+        if self.draining and self.head == self.tail:
+            if not (self.rest.size or self.inbox_bytes or self.reader.skipping or self.in_multi):
+                self.finish()
         return 0
 
     def quit(self):
@@ -164,26 +163,21 @@ cdef class RespConnection(Connection):
         if self.head == self.tail:
             self.close()
 
-    cdef int feed_raw(self, const uint8_t *data, Py_ssize_t size) except -1:
+    cdef int parse(self, const uint8_t *data, Py_ssize_t size) except -1:
         cdef Py_ssize_t used
-        if self.closing or self.lost or self.ending:
-            return 0
-        if self.rest.size == 0 and not self.full and not self.draining:     # a drain looks for input in `rest`
+        if self.rest.size == 0 and not self.draining:   # a drain looks for input in `rest`
             used = self._run(data, size)
             if used < size:
                 put_raw(self.rest, data + used, size - used)
         else:
             put_raw(self.rest, data, size)
-            if not self.full and self.rest.size >= self.reader.needed:
-                return self._run_rest()
+            if self.rest.size >= self.reader.needed:
+                return self.parse_rest()
         return self._count_rest()
 
-    cpdef int resume(self) except -1:
-        if not self.full or self.lost or self.closing:
-            return 0
-        if self.deferred:
-            self.handler.proceed(self)
-        return self._run_rest()
+    cdef bint reads_ahead(self) noexcept:
+        """A client that takes no replies may be unable to, until it has sent the rest of its pipeline."""
+        return self.stuck > 0 and self.level > 0
 
     def drop(self):
         """See `Connection`."""
@@ -194,7 +188,7 @@ cdef class RespConnection(Connection):
 
     # ---- input
 
-    cdef int _run_rest(self) except -1:
+    cdef int parse_rest(self) except -1:
         self.rest.drop(self._run(self.rest.data, self.rest.size))
         self._close_if_drained()
         return self._count_rest()
@@ -205,10 +199,12 @@ cdef class RespConnection(Connection):
     cdef bint in_turn(self, uint64_t id) noexcept:
         return (id & SLOT_MASK) == (self.head & SLOT_MASK)
 
-    cdef inline bint _may_send(self) noexcept:
-        return self.outstanding < self.window and not self.crowded()
+    cdef inline bint _may_send(self) except -1:
+        if self.outstanding >= WINDOW or self.crowded():
+            return False
+        return self.handler.budget.admits(self, DEFAULT_TIMEOUT_MS)
 
-    cdef inline bint _may_begin(self) noexcept:
+    cdef inline bint _may_begin(self) except -1:
         return self.tail - self.head < WINDOW and self.ready_bytes < READ_BELOW and self._may_send()
 
     cdef Py_ssize_t _run(self, const uint8_t *data, Py_ssize_t size) except -1:
@@ -239,6 +235,7 @@ cdef class RespConnection(Connection):
             if parsed == REFUSED:
                 self._reject(_line("ERR", self.reader.problem))
             elif parsed == WRONG:
+                self.node.lost_framing(self)
                 self._lose(self.reader.problem)
         self.full = self.full or self.queued or bool(self.deferred)
         self.reader.release()
@@ -330,6 +327,7 @@ cdef class RespConnection(Connection):
         if self.closing or self.lost:
             return
         if self.out.size + self.stuck >= READ_BELOW:
+            self.node.overran(self)
             return self.close()
         _put_list(self.out, self.protocol, c">", item)
         self.count_output()

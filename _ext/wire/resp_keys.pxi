@@ -92,7 +92,7 @@ cdef int _send_change(RespConnection conn, uint64_t id, KeyRequest request) exce
         request.writing = True
         _new_write_id(conn, write_id)
         change._take_id(write_id)
-    conn.outstanding += 1
+    conn.begin_request()
     return conn.handler.change(conn, id, request.key, change)
 
 
@@ -113,7 +113,7 @@ cdef inline void _default_options(RespConnection conn, Options *options) noexcep
 cdef inline bint _send_get(RespConnection conn, uint64_t id, bytes key) except -1:
     cdef Options options
     _default_options(conn, &options)
-    conn.outstanding += 1
+    conn.begin_request()
     return conn.handler.get(conn, id, key, &options)
 
 
@@ -126,7 +126,7 @@ cdef inline bint _send_put(
     _default_options(conn, &options)
     options.overwrite, options.only, options.touch, options.ttl_ms = overwrite, not overwrite, touch, ttl_ms
     _new_write_id(conn, write_id)
-    conn.outstanding += 1
+    conn.begin_request()
     return conn.handler.put(conn, id, key, data, context, write_id, &options)
 
 
@@ -213,7 +213,7 @@ cdef int _on_error(RespConnection conn, uint64_t id, str code, str message, dict
         return _on_conflict(conn, id)
     if code == "unavailable" and request.overwrite and lacks_own_replica(message) and conn.handler.may_be_split():
         if injected("del-needs-a-replica"): return _fail(conn, id, code, message, details, False)
-        conn.outstanding += 1               # `_on_found` settles a request, and so does the caller
+        conn.begin_request()                # `_on_found` settles a request, and so does the caller
         return _on_found(conn, id, NULL, -1, 0, None, IN_DOUBT)
     if code == "store-error" and request.atomic and not request.retries:    # now the node relays it, if it can
         request.retries += 1

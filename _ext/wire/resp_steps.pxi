@@ -84,7 +84,7 @@ cdef int _send_step(RespConnection conn, Procedure procedure, object step) excep
     if procedure.single:
         procedure.known = True
         procedure.requests, procedure.left = [None], 1
-        conn.outstanding += 1
+        conn.begin_request()
         conn.node.step(conn, procedure.slot, step)
         return 0
     procedure.left = len(step)

@@ -6,8 +6,8 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
 
 1. Call `at` first in every turn: the core learns the time in no other way.
 2. Call `accept` for each incoming connection, and `dial` for each connection that it has opened to a peer of `wanted`.
-   Pass received bytes to the connection's ``feed``. Send what ``take`` returns for each connection of `take_dirty`.
-   Call ``drop`` when the transport ends.
+   Pass received bytes to the connection's ``feed``. Send what ``take`` returns for each connection of `take_dirty`,
+   until nothing is ``unsent``. Call ``drop`` when the transport ends.
 3. Call `tick` at least every 50 ms, or every 300 ms while the node is idle (see `dynafast.shell.sleeping`).
 4. When `flush_wanted` is true, sync the store in a thread, then call `flushed` with the number that the sync returned.
    A failed sync counts as a crash: stop the process, and send none of the answers that wait for the flush.
@@ -19,7 +19,9 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
    But if the last `go_on` returned True, only handle the events that have arrived.
 7. Take long computations from `computations`. Call ``run`` of each in a thread, one at a time, then ``done`` with its
    result.
-8. When `ended` is set, drain the node and stop it for good.
+8. When `requests_wait` is true, handle the events that have arrived, and then call `next_round`. A shell that calls it
+   after each batch of events lets the core see how long those take.
+9. When `ended` is set, drain the node and stop it for good.
 
 May not: touch a socket, a clock, a file or a random source.
 """
@@ -45,6 +47,7 @@ from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.core.members.access import Access, Keys
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.core.members.gossip import Gossip
 from dynafast.core.members.health import Health
 from dynafast.core.members.links import Links
@@ -282,6 +285,15 @@ class Node:
         self.coordinator.go_on()
         return self.runner.admission.eager or self.cluster.store.ranges_resume_soon
 
+    @property
+    def requests_wait(self) -> bool:
+        """Whether requests of clients wait for `next_round`."""
+        return self.coordinator.requests_wait
+
+    def next_round(self) -> None:
+        """Let more requests of clients begin."""
+        self.coordinator.next_round()
+
     def take_dirty(self) -> list[Connection]:
         """Return the connections that have got output, or have begun to close, since the last call."""
         return self.coordinator.take_dirty()
@@ -368,6 +380,10 @@ class Node:
     def progressed(self, connection: Connection) -> None:
         """A peer has received more of a long request."""
         self.runner.progress.flows[connection.peer.id].moved_ns = self.coordinator.now_ns
+
+    def lost_framing(self, connection: Connection) -> None:
+        """The length of a message is beyond the limits. The connection closes by itself."""
+        self.runner.task(Closures).note(Limit.BAD_FRAMING, connection)
 
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""

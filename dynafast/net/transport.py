@@ -9,6 +9,7 @@ import math
 import socket
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 import trio
 
@@ -24,6 +25,7 @@ from dynafast.storage.throttle import Throttle
 
 ACCEPT_PAUSE_S = 0.05
 READ_SIZE = 256 * 1024
+NOT_SENT_MAX = 256 * 1024  # bytes of large messages that a small one may find ahead of it in a peer's socket
 STALLED_S = STALLED_NS / 1e9
 
 
@@ -44,6 +46,7 @@ class StreamSockets:
         self._listeners: list[tuple[socket.socket, Make]] = []
         self._flush = trio.Event()
         self._work = trio.Event()
+        self._round = trio.Event()
         self._nursery: trio.Nursery
         self.notice: Callable[[], None] = lambda: None
         self.tick_if_due: Callable[[], int] = lambda: 0
@@ -69,6 +72,8 @@ class StreamSockets:
             self.flush()
         if self._node.has_work:
             self._work.set()
+        if self._node.requests_wait:
+            self._round.set()
         self.notice()
 
     def push(self, connection: Connection) -> None:
@@ -91,6 +96,7 @@ class StreamSockets:
                 self._nursery.start_soon(self._accept, listener, make)
             self._nursery.start_soon(self._take_what_is_read)
             self._nursery.start_soon(self._go_on)
+            self._nursery.start_soon(self._begin_rounds)
             task_status.started()
             await self._flush_as_wanted()
 
@@ -146,6 +152,14 @@ class StreamSockets:
             self._reader.end(self._node.coordinator)
             self.pump()
 
+    async def _begin_rounds(self) -> None:
+        while True:
+            await self._round.wait()  # the tasks of the connections get their turns meanwhile
+            self._round = trio.Event()
+            self._turn()
+            self._node.next_round()
+            self.pump()
+
     async def _go_on(self) -> None:
         eager = False
         while True:
@@ -186,7 +200,7 @@ class Transport:
         self._throttle = throttle
         self._nursery: trio.Nursery | None = None
         self._rest = memoryview(b"")
-        self._sending = False
+        self._sending = self._is_paced = False
         self._taken = trio.Event()
 
     async def run(self) -> None:
@@ -211,6 +225,7 @@ class Transport:
             if not self._send_some():
                 self._sending = True
                 self._nursery.start_soon(self._drain)
+                self._taken.set()  # a Redis client is read ahead now
                 return
         self._taken.set()
         if self._connection.closing:
@@ -229,6 +244,10 @@ class Transport:
     def _output(self) -> memoryview:
         """Return what the connection has to send, encrypted if it has TLS."""
         data, tls = self._connection.take(), self._connection.filter
+        if self._connection.unsent and not self._is_paced:  # small messages can pass only what the socket has not taken
+            self._is_paced = True
+            with suppress(OSError, AttributeError):
+                self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, NOT_SENT_MAX)
         try:
             return memoryview(data if tls is None else tls.seal(data))
         except OSError:
@@ -257,12 +276,14 @@ class Transport:
         while True:
             if not self._rest and not self._take():
                 break
+            inbox_bytes = self._connection.inbox_bytes
             with trio.move_on_after(STALLED_S) as patience:
                 await trio.lowlevel.wait_writable(self._sock)
-            if patience.cancelled_caught:
+            if patience.cancelled_caught and self._connection.inbox_bytes == inbox_bytes:
                 self._closures.note(Limit.STALLED_OUTPUT, self._connection)
                 break
             self._send_some()
+            self._taken.set()
         stalled = bool(self._rest)
         self._sending = False
         self._pump()  # input that had to wait may have been handled, and have caused output for other connections
@@ -298,10 +319,10 @@ class Transport:
                 continue
             except OSError:
                 return
-            if not data:
+            if not data and self._connection.end_input():
                 return
             self._turn()
-            if (tls := self._connection.filter) is not None:
+            if data and (tls := self._connection.filter) is not None:
                 try:
                     data = tls.open(data)
                 except OSError:
@@ -309,7 +330,7 @@ class Transport:
                     return
                 self.push()  # the handshake may have something to say
             await self._feed(data)
-            while not self._connection.may_read():
+            while not self._connection.may_read() or (self._throttle.rate and self._connection.full):
                 self._taken = trio.Event()
                 await self._taken.wait()
         while self._sending:  # the connection is closing: send the last answer first

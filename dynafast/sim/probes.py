@@ -35,4 +35,7 @@ PROBES = {
     "follower-finds-replies": "The home tells a follower which of its attempts at Redis commands was chosen.",
     "relay-leaves-copy-behind": "A follower gives up on the node to which it has relayed a change.",
     "relay-takes-change-back": "A follower leads the agreement itself after all.",
+    # Overload
+    "request-waits-for-its-turn": "A request waits because the round has no allowance left, or others have had less.",
+    "request-is-shed": "A request is refused because it has waited for too long.",
 }

@@ -209,7 +209,7 @@ PROFILES = {
         options=BUSY | {"keys": 40},
         habits={"think_ms": 300, "timeout_ms": 5000},
     ),
-    "overload": Profile(  # a batch job keeps one node busy, and no request may fail
+    "overload": Profile(  # a batch job or a surge keeps one node busy, and no other request may fail
         chance=Chance(10),
         faults={"overload": 1},
         options=BUSY | {"keys": 120, "only_busy": True},

@@ -124,6 +124,7 @@ class Member:
         self.up = False
         self.flushing = True  # a test may hold flushes back
         self.reading = True  # and reads of the disk
+        self.admitting = True  # and the rounds in which waiting requests begin
         self.blocked: set[Connection] = set()  # their sockets are full, so a shell would not resume them
         self.ends: dict[Connection, Callable[[bytes], None]] = {}
         self.events: list[tuple[str, dict[str, object]]] = []
@@ -349,6 +350,9 @@ class Cluster:
                     end.cut()
                 else:
                     connection.drop()
+        if member.admitting and member.node.requests_wait:
+            member.node.next_round()
+            self.pump(member)
 
     def step(self, after_ns: int = STEP_NS, *, all_tick: bool = True) -> None:
         """Let some time pass, and give every member one turn: tick, dial, read, sync.

@@ -8,7 +8,7 @@ from dynafast._ext.wire.resp import WINDOW_MAX
 from dynafast.core.members.health import Fault, Health
 from dynafast.core.members.outliers import WINDOW, Outliers
 from dynafast.core.members.readiness import Readiness
-from dynafast.core.redis import backpressure, draining
+from dynafast.core.redis import draining
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from tests.core.harness import MS, Cluster, ColdStore
@@ -300,7 +300,7 @@ def test_an_endless_pipeline_is_cut_with_a_reply_for_each_command_that_was_appli
 
 
 def test_a_command_that_does_not_end_keeps_no_connection_open(leaving):
-    leaving.connection.window = 1
+    leaving.member.admitting = False
     leaving.send(b"DEL", *(b"%d" % number for number in range(2_000)))
     assert last_replies(leaving, draining.LIMIT_NS // MS + 1_000) == []
 
@@ -313,26 +313,6 @@ def test_a_closing_connection_finishes_a_command_on_more_keys_than_its_window():
 
 
 # ---- busy nodes
-
-
-def test_a_busy_node_begins_fewer_commands_until_it_has_recovered():
-    cluster = Cluster(1)
-    member = cluster.members[0]
-    pipe = RedisPipe(member, all_atomic=True)
-
-    def begun_at_once(pipe):
-        pipe.send(b"MSET", *(b"%d" % number for number in range(80)))
-        begun = pipe.connection.outstanding
-        assert pipe.wait(1) == ["OK"]
-        return begun
-
-    usual = begun_at_once(pipe)
-    for _ in range(10):
-        member.node.runner.admission._load.busy_ns += 100 * MS
-        run_ms(cluster, 100)
-    assert begun_at_once(pipe) == begun_at_once(RedisPipe(member, all_atomic=True)) == backpressure.WINDOW_MIN < usual
-    run_ms(cluster, 6_500)  # five doublings, each at the first tick of an idle node after a second
-    assert pipe.connection.window == WINDOW_MAX
 
 
 @pytest.mark.parametrize(

@@ -86,7 +86,7 @@ def test_a_stop_or_a_leave_waits_for_an_open_transaction_and_takes_no_new_client
 def test_a_command_that_does_not_end_delays_a_stop_only_up_to_the_limit(cluster):
     node, pipe = cluster.members[0].node, connect(cluster, 0)
     cluster.delays = {("n0", "n1"): 200 * MS, ("n0", "n2"): 200 * MS}
-    pipe.connection.window = 1
+    pipe.member.admitting = False
     pipe.send(b"DEL", *(b"%d" % number for number in range(2_000)))
     node.stop()
     cluster.run_until(lambda: node.coordinator.draining, limit_ms=shutdown.LIMIT_NS // MS + 100)

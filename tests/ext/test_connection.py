@@ -444,6 +444,7 @@ def test_an_id_that_is_no_number_is_answered_with_id_0(cluster: Cluster) -> None
 def test_more_requests_than_may_wait_are_answered_overloaded() -> None:
     cluster = Cluster(1, partitions=1)
     cluster.members[0].flushing = False
+    cluster.members[0].node.coordinator.budget.in_flight_min = 2000
     pipe = cluster.client(0)
     for number in range(1100):
         pipe.send([3, number, b"k%d" % number, b"v", None, W1, {}])

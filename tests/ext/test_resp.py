@@ -38,6 +38,9 @@ class Recorder:
     def plan(self, _connection: RespConnection, _words: list[bytes]) -> None:
         """No command takes several steps."""
 
+    def lost_framing(self, _connection):
+        pass
+
     def dropped(self, _connection: object) -> None:
         pass
 

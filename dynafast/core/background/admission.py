@@ -182,7 +182,7 @@ class Admission:
         if self.waiting:
             self._settle(now_ns)
             self._arm()
-        if not self._load.tick(now_ns, cpu_ns - self._used_cpu_ns):
+        if not self._load.tick(now_ns, cpu_ns - self._used_cpu_ns, is_saturated=self._requests.saturated):
             return
         latencies = self._requests.take_latencies()
         self._controller.observe(

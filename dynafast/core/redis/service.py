@@ -19,9 +19,9 @@ from dynafast.access import Level
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.access import CHECK_MS, Access
+from dynafast.core.members.closures import Closures, Limit
 from dynafast.core.members.health import Health
 from dynafast.core.members.upgrade import Upgrade
-from dynafast.core.redis.backpressure import Backpressure
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_single, shaped
@@ -69,7 +69,6 @@ class Redis:
         self._script_runner = script_runner
         self._check_ns = 0
         self._turns = Turns()
-        self._backpressure = Backpressure()
         self._node = Services(
             cluster=cluster,
             runner=runner,
@@ -89,7 +88,6 @@ class Redis:
         node = self._node
         node.started_ns = node.started_ns or now_ns
         node.failover.tick(now_ns, node.connections)
-        self._backpressure.tick(now_ns, node.runner.admission.busy_ns, node.connections)
         if now_ns >= self._check_ns:
             self._check_ns = now_ns + CHECK_MS * 1_000_000
             self._turns.expire(now_ns)
@@ -102,11 +100,18 @@ class Redis:
         node = self._node
         connection = RespConnection(node.runner.requests, self, node.runner.random64())
         connection.session = Session(node, connection, all_atomic=all_atomic)
-        connection.window = self._backpressure.window
         node.access.welcome(connection)
         node.connections[connection] = None
         node.accepted += 1
         return connection
+
+    def lost_framing(self, connection: Connection) -> None:
+        """A command is malformed, or too large to be skipped. The connection closes by itself."""
+        self._node.runner.task(Closures).note(Limit.BAD_FRAMING, connection)
+
+    def overran(self, connection: Connection) -> None:
+        """A subscriber has left too many messages unread. The connection closes by itself."""
+        self._node.runner.task(Closures).note(Limit.SLOW_SUBSCRIBER, connection)
 
     def dropped(self, connection: Connection) -> None:
         """A connection has ended."""

@@ -18,6 +18,7 @@ from dynafast.sim.machines.world import MS, SECOND
 from dynafast.sim.workloads.ranges import label
 
 RESERVES = (0, 2000, 1 << 20)  # bytes that a full disk still takes
+PART_SIZES = (40, 100, 200)  # bytes
 
 
 def a_while(rng: Random) -> int:
@@ -90,6 +91,22 @@ def clog(sim: SimulatedCluster, rng: Random) -> str:
 def mute(sim: SimulatedCluster, rng: Random) -> str:
     """Hold up the answers to some clients, which then do not know what has become of their requests."""
     return _stall(sim, rng, _to_clients(sim, rng), sim.network.unclog)
+
+
+@fault("network", Frequency.SELDOM)
+def fragment(sim: SimulatedCluster, rng: Random) -> str:
+    """Let nodes send all but the smallest messages in parts, as they send large values. The smallest then pass them."""
+    nodes = [host.node.coordinator for host in sim.running if host.node.coordinator.part_size > PART_SIZES[-1]]
+    assume(nodes)
+    usual, size = nodes[0].part_size, rng.choice(PART_SIZES)
+
+    def cut_at(part_size: int) -> None:
+        for node in nodes:
+            node.part_size = part_size
+
+    cut_at(size)
+    sim.heal_later(a_while(rng), partial(cut_at, usual))
+    return f"into {size} bytes"
 
 
 @fault("network", Frequency.ONLY_NAMED)

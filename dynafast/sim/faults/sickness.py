@@ -11,7 +11,7 @@ from dynafast.sim.faults.registry import Frequency, assume, fault
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.world import MS
-from dynafast.sim.workloads.overload import BatchJob
+from dynafast.sim.workloads.overload import BatchJob, Surge
 from dynafast.sim.workloads.sickness import Cure, Sickness, SickRun
 
 TURN_NS = 10 * MS  # how long a starved process runs at a time
@@ -89,8 +89,9 @@ def sick(sim: SimulatedCluster, rng: Random) -> str:
 
 @fault("sickness", Frequency.ONLY_NAMED)
 def overload(sim: SimulatedCluster, rng: Random) -> str:
-    """Overload one machine with a batch job, which looks like a sickness from outside."""
+    """Overload one machine with a batch job or a surge of requests, which looks like a sickness from outside."""
     assume(not sim.faults["overload"] and not sim.options.workloads)  # workloads would not know the job's keys
     host = a_host(sim, rng)
-    sim.lasting.append(BatchJob(sim, host, checked=sim.options.is_healthy).unrest)
-    return host.name
+    load = rng.choice([BatchJob, Surge])
+    sim.lasting.append(load(sim, host, checked=sim.options.is_healthy).unrest)
+    return f"{host.name} {load.__name__}"

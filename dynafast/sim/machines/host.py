@@ -36,6 +36,7 @@ PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
 SCAN_PARTITIONS = 2  # so that a scan of a small ring takes several pages
 PIECE_NS = 400_000  # a piece of background work seems to take up to so long
 READS_MAX = 4  # reads of the disk at a time
+PART_NS = 50 * US  # between two parts of a large message
 
 _placing = lru_cache(maxsize=64)(place)  # nodes that know the same members compute the same placement, so they share it
 
@@ -282,7 +283,11 @@ class Process:
         self._work_rng = host.world.random(f"work/{host.name}/{host.lives}")
         self._worked_ns = 0
         self._load = self._work_rng.choice([0.0, 0.5, 0.65])  # of the event loop; with more, a pause would look busy
-        self._computed_ns = 0  # in `compute`
+        self._computed_ns = 0  # for requests
+        self.request_ns = 0  # of CPU time that each request of a client costs; mostly they take no time
+        self._paid = 0  # how many have been paid for
+        self._awaits_round = False
+        self._sending: set[Connection] = set()  # those whose next part is on its way
         self.node = _WatchedNode(
             identity=who,
             own=own,
@@ -400,20 +405,11 @@ class Process:
         """Send what the core has produced; start the flush and the reads that requests wait for."""
         dirty = self._core.take_dirty()
         while dirty:
-            ends, send = self._ends, self.network.send
             for connection in dirty:
-                end = ends.get(connection)
-                data = connection.take()
-                if end is None:
-                    continue
-                if data:
-                    send(end, data)
-                if connection.full:
-                    connection.resume()
-                if connection.closing:
-                    self.network.close(end)
-                    self._drop(end)
+                self._send(connection)
             dirty = self._core.take_dirty()
+        if self.request_ns or self._core.requests_wait:
+            self._plan_round()
         if self._core.flush_wanted:
             self._flush()
         while self._core.reads_wanted and self.reading < READS_MAX:
@@ -424,6 +420,60 @@ class Process:
             self._after(GAP_MS * MS, self._go_on)
         if self._may_wake:
             self._wake_if_needed()
+
+    def _send(self, connection: Connection) -> None:
+        end, data = self._ends.get(connection), connection.take()
+        if end is None:
+            return
+        if data:
+            self.network.send(end, data)
+        if connection.unsent:
+            if connection not in self._sending:
+                self._sending.add(connection)
+                self._after(PART_NS, self._send_part, connection)
+            return
+        if connection.full:
+            connection.resume()
+        if connection.closing and not connection.unsent:
+            self.network.close(end)
+            self._drop(end)
+
+    def _send_part(self, connection: Connection) -> None:
+        self._sending.remove(connection)
+        self.at()
+        self._core.commit()
+        self._send(connection)
+        self.pump()
+
+    # ---- the cost of requests
+
+    def charge(self, request_ns: int) -> None:
+        """Let each request of a client cost *request_ns* of CPU time from now on."""
+        self.request_ns, self._paid = request_ns, self._core.budget.begun
+
+    def _plan_round(self) -> None:
+        owes = self.request_ns and self._core.budget.begun > self._paid
+        if (owes or self._core.requests_wait) and not self._awaits_round:
+            self._awaits_round = True
+            self._after(0, self._pay)  # after all events that have arrived, as in one wake-up of an event loop
+
+    def _pay(self) -> None:
+        """Spend the CPU time of the requests that have begun. Meanwhile the process handles no event."""
+        begun = self._core.budget.begun
+        cost_ns, self._paid = (begun - self._paid) * self.request_ns, begun
+        if not cost_ns:
+            self._next_round()
+            return
+        self._computed_ns += cost_ns
+        self.pause()
+        self._backlog.insert(0, (self._next_round, ()))
+        self.world.after(cost_ns, self.resume)
+
+    def _next_round(self) -> None:
+        self._awaits_round = False
+        self.at()
+        self._core.next_round()
+        self.pump()
 
     # ---- time
 
@@ -542,12 +592,6 @@ class Process:
         if not self.host.starved:
             self._worked_ns += self._work_rng.randrange(PIECE_NS)
         return self.world.now + self._worked_ns, int(self.world.now * self._load + self._computed_ns * (1 - self._load))
-
-    def compute(self, ns: int) -> None:
-        """Spend *ns* of CPU time on requests. Meanwhile the process handles no event."""
-        self.pause()
-        self._computed_ns += ns
-        self.world.after(ns, self.resume)
 
     # ---- ends
 

@@ -6,7 +6,7 @@ from dynafast.sim.faults.sickness import NARROW_RATES, narrowed, starved, unwrit
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.stage import Stage, shaped
-from dynafast.sim.workloads.overload import BatchJob
+from dynafast.sim.workloads.overload import BatchJob, Surge
 from dynafast.sim.workloads.sickness import Cure, SickRun
 
 
@@ -32,6 +32,12 @@ def one_disk_refuses_writes(stage: Stage) -> None:
 def one_node_busy(stage: Stage) -> None:
     """A batch job delays a node's heartbeats. The node keeps its clients, and each command is applied once."""
     stage.sim.wait(BatchJob(stage.sim, stage.hosts[0], checked=True).unrest)
+
+
+@shaped(nodes=3)
+def one_node_overloaded(stage: Stage) -> None:
+    """A node is offered three times its capacity. It keeps serving in time, and what it refuses has no effect."""
+    stage.sim.wait(Surge(stage.sim, stage.hosts[0], checked=True).unrest)
 
 
 def _narrowest(sim: SimulatedCluster, host: Host, rng: Random) -> Cure:
