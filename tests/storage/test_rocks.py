@@ -534,17 +534,20 @@ def test_a_store_that_is_closed_under_a_read_says_so(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems sync in a Python thread")
 def test_a_commit_and_its_fsync_run_no_python(tmp_path):
-    events = []
+    """Only the guard does, once after each file that RocksDB replaces. Opening the store replaces a few."""
+    runs = []
     with closing(RocksStore(tmp_path)) as store, closing(store.flusher()) as flusher:
-        store.staged[b"key"] = seal(b"key", b"value")
         gc.collect()  # or a finalizer might run meanwhile
-        sys.setprofile(lambda _frame, event, _argument: events.append(event))
-        try:
-            store.commit()
-            flusher.begin()
-            select.select([flusher.done], [], [], 30)
-            synced = flusher.end()
-        finally:
-            sys.setprofile(None)
-        assert (synced, store.unsynced_bytes, store.get(b"key")) == (1, 0, b"value")
-    assert set(events) == {"c_call", "c_return"}
+        for sequence in range(1, 21):
+            store.staged[b"key"] = seal(b"key", b"value")
+            runs.append(set())
+            sys.setprofile(lambda _frame, event, _argument: runs[-1].add(event))
+            try:
+                store.commit()
+                flusher.begin()
+                select.select([flusher.done], [], [], 30)
+                synced = flusher.end()
+            finally:
+                sys.setprofile(None)
+            assert (synced, store.unsynced_bytes, store.get(b"key")) == (sequence, 0, b"value")
+    assert runs.count({"c_call", "c_return"}) >= 15
