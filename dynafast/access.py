@@ -26,6 +26,7 @@ class Pass:
         level: what its owner may do.
         prefix: its owner may only use keys that begin with this; None: all keys.
         ends_ms: when it expires, in Unix milliseconds.
+        issuer: identifies the CA that has signed it; empty: that is not known.
     """
 
     name: str
@@ -33,6 +34,20 @@ class Pass:
     level: Level
     prefix: bytes | None = None
     ends_ms: int
+    issuer: bytes = b""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Validity:
+    """From when and until when callers accept a node's certificate, in Unix milliseconds.
+
+    Attributes:
+        ends_with_ca: whether its CA expires first, so that a new certificate would last no longer.
+    """
+
+    begins_ms: int
+    ends_ms: int
+    ends_with_ca: bool = False
 
 
 NOBODY = Pass(name="", id="", level=Level.NONE, ends_ms=0)  # of a caller that speaks TLS and has no certificate

@@ -10,6 +10,7 @@ _SHARD = re.compile(r"([a-zA-Z0-9_.-]{3,255})/[0-9a-f]{12}/(items|transactions|[
 _SHARD_KINDS = {"items": "table", "transactions": "transactions"}
 
 OVERLOAD_WARNING = "this node refused requests as overloaded in the last minute"  # a cause and a remedy follow
+CERTIFICATE_WARNING = "the certificate of this node"  # how each warning about it begins
 
 
 def count_text(count: int, thing: str) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -10,7 +11,7 @@ from dynafast.cli.addresses import all_addresses
 from dynafast.cli.main import CommandGroup
 from dynafast.cli.output import print_table
 from dynafast.errors import ConfigError
-from dynafast.security.authority import DAYS_MAX, NODE_DAYS, TOKEN_DAYS, Authority
+from dynafast.security.authority import AUTHORITY, DAYS_MAX, NODE_DAYS, OLD, RETIRED, TOKEN_DAYS, Authority
 from dynafast.security.certificates import WITHDRAWN
 
 LEVELS = [level.name.lower() for level in Level if level is not Level.NONE]
@@ -98,6 +99,28 @@ def revoke(name: str, folder: Path) -> None:
     )
 
 
+@certs.command()
+@click.option("--finish", is_flag=True, help="Retire the old CA, once nobody uses its certificates and tokens.")
+@_folder
+def rotate(finish: bool, folder: Path) -> None:  # noqa: FBT001
+    """Replace the CA without downtime.
+
+    The new CA issues all further certificates and tokens. Those of the old CA stay valid until --finish.
+    """
+    copy = f"Copy {folder / AUTHORITY} to every node and client, and send each node SIGHUP."
+    if finish:
+        Authority(folder).finish_rotation()
+        click.echo(f"Retired the old CA. {copy}")
+        return
+    Authority(folder).rotate()
+    click.echo(
+        f"Created a new CA beside the old one. Next, in this order:\n1. {copy}\n"
+        "2. Issue a new certificate for each node, and restart the nodes with them, one at a time.\n"
+        "3. Issue a new token for each client.\n"
+        f"4. dynafast certs rotate --finish --from {folder}"
+    )
+
+
 @certs.command(name="list")
 @_folder
 def list_(folder: Path) -> None:
@@ -109,8 +132,14 @@ def list_(folder: Path) -> None:
             row["kind"],
             row.get("may"),
             row.get("prefix"),
-            "revoked" if row["withdrawn"] else row["ends"],
+            _until(row),
         ]
         for row in Authority(folder).issued()
     ]
     print_table(("id", "name", "kind", "may", "prefix", "until"), rows)
+
+
+def _until(row: dict[str, Any]) -> str:
+    if row["withdrawn"]:
+        return "revoked"
+    return "CA retired" if row.get("ca") == RETIRED else f"{row['ends']}{' (old CA)' * (row.get('ca') == OLD)}"

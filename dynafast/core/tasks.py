@@ -3,6 +3,7 @@
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.members.alarms import Alarms
 from dynafast.core.members.availability import Availability
+from dynafast.core.members.certificate import Certificate
 from dynafast.core.members.changes import Changes
 from dynafast.core.members.closures import Closures
 from dynafast.core.members.doubt import Doubt
@@ -61,6 +62,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     FailureDetector,
     Doubt,
     Alarms,
+    Certificate,
     Closures,
     LogLosses,
     Health,

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.access import Pass
+from dynafast.access import Pass, Validity
 from dynafast.core.members.access import Keys
 from dynafast.security.tls import Tls
 from dynafast.shell.handshakes import Handshake
@@ -14,7 +14,8 @@ from dynafast.shell.handshakes import Handshake
 class Credentials(Keys, Protocol):
     """What a node's process needs of `dynafast.security.keys.NodeKeys`."""
 
-    ends_ms: int
+    validity: Validity
+    ca_count: int
 
     def reload(self) -> None:
         """Read the files again."""

@@ -27,6 +27,7 @@ _WARNINGS = frozenset(
         "node.stepped-down",
         "cluster.foreign-caller",
         "node.unreached",
+        "keys.expire",
         "connection.closed",
         "connections.closed",
         "connections.refused",

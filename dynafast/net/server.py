@@ -26,6 +26,7 @@ from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.feed_log import FeedLimits
 from dynafast.core.members.alarms import Alarms
+from dynafast.core.members.certificate import Certificate
 from dynafast.core.members.closures import Closures
 from dynafast.core.members.log_losses import LogLosses
 from dynafast.core.members.readiness import Readiness
@@ -67,7 +68,6 @@ from dynafast.storage.rocks import RocksStore
 SWITCH_S = 0.001
 ERASE_S = 0.5  # between two looks whether the eraser has work
 DAY_S = 86_400.0
-WARN_DAYS = 30
 DIAL_S = 2.0  # for each round trip of connecting to a peer
 READY_S = 10.0  # after so long a node says that it is ready, even if it does not have all its seats yet
 BACKLOG = 1024
@@ -258,7 +258,6 @@ class _Server:
                 nursery.start_soon(self._compute)
                 nursery.start_soon(self._erase)
                 nursery.start_soon(self._respond_to_handshakes)
-                nursery.start_soon(self._warn_of_expiry)
                 nursery.start_soon(self._scripts.serve)
                 nursery.start_soon(self._answer_probes)
                 nursery.start_soon(self._announce, start, address)
@@ -294,11 +293,9 @@ class _Server:
         except ConfigError as error:
             log.warning("keys.unusable", error=str(error), hint="the node keeps its old certificates")
         else:
-            log.info("keys.read", days=self._days_left())
-
-    def _days_left(self) -> int:
-        """Return for how many days the certificate of this node is still valid."""
-        return 0 if self._keys is None else int((self._keys.ends_ms / 1000 - time.time()) // 86_400)
+            self._node.runner.task(Certificate).validity = self._keys.validity
+            days = int((self._keys.validity.ends_ms / 1000 - time.time()) // DAY_S)
+            log.info("keys.read", days=days, cas=self._keys.ca_count)
 
     def _encrypted(self, make: Make) -> Make:
         """Let the connections that *make* returns speak TLS, if this node has keys."""
@@ -418,6 +415,9 @@ class _Server:
         )
         if self.supervision is not None:
             node.runner.task(Alarms).neighbours = self.supervision.warnings
+        if self._keys is not None:
+            certificate = node.runner.task(Certificate)
+            certificate.validity, certificate.is_required = self._keys.validity, not self._keys.trusted
         _tell_time(node)
         return node
 
@@ -486,13 +486,6 @@ class _Server:
             except StoreError as error:  # tried again later
                 log.warning("store.untidy", error=str(error))
             await self._ticks.after(ERASE_S)
-
-    async def _warn_of_expiry(self) -> None:
-        """Warn once a day if the certificate expires soon."""
-        while self._keys is not None:
-            if self._days_left() < WARN_DAYS:
-                log.warning("keys.expire", days=self._days_left(), hint="run dynafast certs node, then send SIGHUP")
-            await trio.sleep(DAY_S)
 
     async def _answer_probes(self) -> None:
         if self._health is not None:

@@ -4,6 +4,8 @@ Its folder is a secret of the administrator, and no node needs it. A node gets a
 a certificate, the certificate of the authority, and the list of what was withdrawn. A token is a JSON Web Token (RFC
 7519) that the authority has signed (ES256), so every node can check it alone.
 
+While the CA is being replaced, ``authority.crt`` has the old certificate behind the new one. Only the new key signs.
+
 May not: know nodes or connections.
 """
 
@@ -28,6 +30,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from dynafast.access import Level
 from dynafast.errors import ConfigError
 from dynafast.protocol import is_label
+from dynafast.security.bundle import read_bundle
 from dynafast.security.certificates import WITHDRAWN, WITHDRAWN_BEGIN, WITHDRAWN_END, id_of, read_withdrawn
 
 AUTHORITY_DAYS = 20 * 365
@@ -39,8 +42,10 @@ AUTHORITY = "authority.crt"
 SECRET = "authority.key"  # noqa: S105 - a file name
 NODE_KEY, NODE_CERTIFICATE = "node.key", "node.crt"
 ALGORITHM = "ES256"
+OLD, RETIRED = "old", "retired"  # the key ``ca`` in the rows of `Authority.issued` that an earlier CA has signed
 _NODES, _ISSUED = "nodes", "issued"
 _HOST = re.compile(r"\w([\w.-]{0,251}\w)?", re.ASCII)  # with underscores, which container names have
+_DATE = "%Y-%m-%d"
 _HERE = ("localhost", "127.0.0.1", "::1")
 
 
@@ -51,28 +56,22 @@ class Authority:
         self.folder = folder
         try:
             key = serialization.load_pem_private_key((folder / SECRET).read_bytes(), password=None)
-            self._certificate = x509.load_pem_x509_certificate((folder / AUTHORITY).read_bytes())
+            self._bundle = read_bundle(folder / AUTHORITY)
         except (OSError, ValueError) as error:
             raise ConfigError(f"{folder} holds no CA: create one with dynafast certs create {folder}") from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ConfigError(f"{folder / SECRET} is not a key from dynafast certs")
-        self._key = key
+        own = [ca for ca in self._bundle if ca.public_key() == key.public_key()]
+        if not own:
+            raise ConfigError(f"{folder / AUTHORITY} lacks the certificate of {SECRET}: restore both from a backup")
+        self._key, self._certificate = key, own[0]
 
     @classmethod
     def create(cls, folder: Path) -> "Authority":
         """Make the keys of a new cluster in *folder*. Raises ConfigError if it has some already."""
         if (folder / SECRET).exists():
             raise ConfigError(f"{folder} already holds a CA: choose another directory")
-        key = ec.generate_private_key(ec.SECP256R1())
-        name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"dynafast {secrets.token_hex(4)}")])
-        certificate = (
-            _certificate(name, key.public_key(), AUTHORITY_DAYS)
-            .issuer_name(name)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_usage(signs=True), critical=True)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-            .sign(key, hashes.SHA256())
-        )
+        key, certificate = _new_ca()
         _write(folder / SECRET, _private(key), secret=True)
         _write(folder / AUTHORITY, certificate.public_bytes(serialization.Encoding.PEM))
         authority = cls(folder)
@@ -137,10 +136,8 @@ class Authority:
 
     def issued(self) -> list[dict[str, Any]]:
         """Return what this authority has made, the oldest first, with the key ``withdrawn`` for each. No secrets."""
-        path = self.folder / _ISSUED
         withdrawn = read_withdrawn(self.folder / WITHDRAWN)
-        rows = [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
-        return [{**row, "withdrawn": row["id"] in withdrawn} for row in rows]
+        return [{**row, "withdrawn": row["id"] in withdrawn} for row in self._rows()]
 
     def withdraw(self, name: str) -> int:
         """Withdraw all certificates and tokens that *name* has, or the one whose id or text it is. Return how many.
@@ -157,14 +154,70 @@ class Authority:
         self._write_withdrawn([*read_withdrawn(self.folder / WITHDRAWN), *(row["id"] for row in rows)])
         return len(rows)
 
+    def rotate(self) -> None:
+        """Create a new CA, which signs from now on. The old one stays in ``authority.crt`` until `finish_rotation`.
+
+        The new key is written last, so a call that was interrupted can be repeated.
+
+        Raises:
+            ConfigError: the last rotation is not finished.
+        """
+        if self._is_rotating:
+            raise ConfigError(
+                f"{self.folder} has an old and a new CA already: complete that with dynafast certs rotate --finish"
+            )
+        key, certificate = _new_ca()
+        self._write_rows([{"ca": OLD, **row} for row in self._rows()])
+        self._write_bundle([certificate, *self._bundle[self._bundle.index(self._certificate) :]])
+        _write(self.folder / SECRET, _private(key), secret=True)
+        self._key, self._certificate = key, certificate
+
+    def finish_rotation(self) -> None:
+        """Remove the old CA from ``authority.crt``, which invalidates all that it has issued.
+
+        Raises:
+            ConfigError: there is no old CA, or somebody has valid credentials only from that one.
+        """
+        if not self._is_rotating:
+            raise ConfigError(f"{self.folder} has no old CA to retire: begin with dynafast certs rotate")
+        today = datetime.datetime.now(datetime.UTC).strftime(_DATE)
+        valid = [row for row in self.issued() if not row["withdrawn"] and row["ends"] >= today]
+        old, new = ({(row["name"], row["kind"]) for row in valid if row.get("ca") == ca} for ca in (OLD, None))
+        if left := sorted(old - new):
+            names = ", ".join(f"{name} ({kind})" for name, kind in left)
+            raise ConfigError(
+                f"these have credentials only from the old CA, and would be locked out: {names}. "
+                "Issue new ones, or revoke those that are not needed"
+            )
+        self._write_rows([{**row, "ca": RETIRED} if "ca" in row else row for row in self._rows()])
+        self._write_bundle([self._certificate])
+
+    @property
+    def _is_rotating(self) -> bool:
+        return self._bundle[0] == self._certificate and len(self._bundle) > 1
+
+    def _rows(self) -> list[dict[str, Any]]:
+        path = self.folder / _ISSUED
+        return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
+
+    def _write_rows(self, rows: Sequence[dict[str, Any]]) -> None:
+        _write(self.folder / _ISSUED, "".join(json.dumps(row) + "\n" for row in rows).encode())
+
+    def _write_bundle(self, bundle: list[x509.Certificate]) -> None:
+        self._share(AUTHORITY, b"".join(ca.public_bytes(serialization.Encoding.PEM) for ca in bundle))
+        self._bundle = bundle
+
     def _write_withdrawn(self, ids: Sequence[str]) -> None:
-        text = "\n".join([WITHDRAWN_BEGIN, *ids, WITHDRAWN_END, ""])
+        self._share(WITHDRAWN, "\n".join([WITHDRAWN_BEGIN, *ids, WITHDRAWN_END, ""]).encode())
+
+    def _share(self, name: str, data: bytes) -> None:
+        """Write a file here, and into the folders of nodes that are still here."""
         for folder in [self.folder, *(self.folder / _NODES).glob("*/")]:
-            _write(folder / WITHDRAWN, text.encode())
+            _write(folder / name, data)
 
     def _note(self, kind: str, name: str, id: str, days: int, **more: object) -> None:
         ends = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
-        row = {"kind": kind, "name": name, "id": id, "ends": ends.strftime("%Y-%m-%d"), **more}
+        row = {"kind": kind, "name": name, "id": id, "ends": ends.strftime(_DATE), **more}
         with (self.folder / _ISSUED).open("a") as file:
             file.write(json.dumps(row) + "\n")
 
@@ -174,6 +227,19 @@ def _check_name(what: str, name: str) -> None:
         raise ConfigError(
             f"the name of a {what} must have 1 to 64 letters, digits, dots, dashes or underscores, got {name!r}"
         )
+
+
+def _new_ca() -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"dynafast {secrets.token_hex(4)}")])
+    return key, (
+        _certificate(name, key.public_key(), AUTHORITY_DAYS)
+        .issuer_name(name)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_usage(signs=True), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+    )
 
 
 def _certificate(subject: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:

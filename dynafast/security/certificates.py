@@ -2,7 +2,7 @@
 
 import ssl
 from collections.abc import Callable, Container
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
@@ -57,9 +57,12 @@ def check_node(der: bytes, revoked: Container[str]) -> None:
 def client_tls(ca: Path) -> Callable[[], Tls]:
     """Return what begins a client's TLS with a node. Raises ConfigError.
 
-    If there is a revocation list beside the file *ca*, each new connection reads it.
+    Each new connection reads the file *ca* again if it has changed, so a running client can follow a new CA. It also
+    reads the revocation list beside that file, if there is one.
     """
-    path = ca.absolute().with_name(WITHDRAWN)
+    version, context = _version(ca), dialling_context(ca)
+    ca = ca.absolute()
+    path = ca.with_name(WITHDRAWN)
 
     def check(der: bytes) -> None:
         try:
@@ -67,7 +70,23 @@ def client_tls(ca: Path) -> Callable[[], Tls]:
         except ConfigError as error:
             raise _rejected(str(error)) from error
 
-    return partial(Tls, dialling_context(ca), accepted=False, check=check)
+    def begin() -> Tls:
+        nonlocal version, context
+        if (found := _version(ca)) != version:
+            with suppress(ConfigError):  # the file is being replaced, or was only temporary
+                context, version = dialling_context(ca), found
+        return Tls(context, accepted=False, check=check)
+
+    return begin
+
+
+def _version(path: Path) -> tuple[int, ...]:
+    """Return what changes whenever a file does; empty: it cannot be found."""
+    try:
+        found = path.stat()
+    except OSError:
+        return ()
+    return found.st_ino, found.st_size, found.st_mtime_ns
 
 
 def _rejected(why: str) -> ssl.SSLError:

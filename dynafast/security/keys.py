@@ -5,6 +5,7 @@ May not: decide what a caller may do with its rights.
 
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.access import NOBODY, Level, Pass
 from dynafast.errors import AccessDeniedError, ConfigError
 from dynafast.security.authority import ALGORITHM, AUTHORITY, NODE_CERTIFICATE, NODE_KEY
+from dynafast.security.bundle import ca_id, issuers, read_bundle, validity
 from dynafast.security.certificates import WITHDRAWN, check_node, id_of, is_for_node, read_withdrawn
 from dynafast.security.entrance import PEER_PROTOCOL, Entrance
 from dynafast.security.tls import Tls, dialling_context, trust
@@ -36,12 +38,14 @@ class NodeKeys:
             time in which a cluster changes to keys.
 
     Attributes:
-        ends_ms: when the certificate of this node expires, in Unix milliseconds.
+        validity: that of this node's certificate.
+        ca_count: how many CAs the node trusts. It accepts the certificates and tokens of each.
     """
 
     def __init__(self, folder: Path, *, trusted: bool) -> None:
         self.folder = folder
         self.trusted = trusted
+        self._known: dict[bytes, x509.Certificate] = {}  # all CAs that were ever trusted, by their ids
         self.reload()
 
     def reload(self) -> None:
@@ -57,18 +61,21 @@ class NodeKeys:
         try:
             for context in (dialling, accepting):
                 context.load_cert_chain(*(str(self.folder / name) for name in files))
-            authority = x509.load_pem_x509_certificate((self.folder / AUTHORITY).read_bytes()).public_key()
-            own = x509.load_pem_x509_certificate((self.folder / NODE_CERTIFICATE).read_bytes())
+            cas, own = read_bundle(self.folder / AUTHORITY), read_bundle(self.folder / NODE_CERTIFICATE)
             withdrawn = frozenset(read_withdrawn(self.folder / WITHDRAWN))
         except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
             raise ConfigError(
                 f"{self.folder} must have {', '.join(files)} and {AUTHORITY}, from dynafast certs node: {error}"
             ) from error
-        if not isinstance(authority, ec.EllipticCurvePublicKey):
+        signers = {ca_id(ca): key for ca in cas if isinstance(key := ca.public_key(), ec.EllipticCurvePublicKey)}
+        if not signers:
             raise ConfigError(f"{self.folder / AUTHORITY} is not a certificate from dynafast certs")
-        self._dialling, self._accepting, self._authority = dialling, accepting, authority
+        self._dialling, self._accepting, self._signers = dialling, accepting, signers
         self._withdrawn = withdrawn
-        self.ends_ms = _ends_ms(own)
+        trusted = {ca_id(ca): ca for ca in cas}
+        self._known |= trusted
+        self._retired = self._known.keys() - trusted.keys()
+        self.validity, self.ca_count = validity(own, cas), len(trusted)
 
     def accept(self, connection: Connection, submit: Callable[[Entrance], None]) -> None:
         """Put TLS before a connection that somebody has opened to this node. `Entrance` describes *submit*."""
@@ -82,6 +89,10 @@ class NodeKeys:
         """Whether the administrator has withdrawn the token or certificate with that id."""
         return id in self._withdrawn
 
+    def is_retired(self, issuer: bytes) -> bool:
+        """Whether the CA with that id was trusted, and is not any more."""
+        return issuer in self._retired
+
     def caller(self, tls: Tls) -> Pass:
         """Return what the certificate at the other end of a connection stands for: all rights, or none without one.
 
@@ -94,25 +105,21 @@ class NodeKeys:
         if not is_for_node(certificate):
             return NOBODY  # it is for a web server
         name = certificate.subject.rfc4514_string().partition("=")[2]
-        return Pass(name=name, id=id_of(certificate), level=Level.ADMIN, ends_ms=NEVER_MS)
+        issuer = next(map(ca_id, issuers(certificate, self._known.values())), b"")  # it may be retired by now
+        return Pass(name=name, id=id_of(certificate), level=Level.ADMIN, ends_ms=NEVER_MS, issuer=issuer)
 
     def read(self, token: str) -> Pass:
         """Return what a token stands for. Whether it has expired or was withdrawn is for the caller to check.
 
         Raises:
-            AccessDeniedError: the authority of this cluster has not made it.
+            AccessDeniedError: no CA that this node trusts has made it.
         """
         if not token:
             raise AccessDeniedError("the token is empty: pass the output of dynafast certs token")
         if len(token) > TOKEN_MAX:
             raise AccessDeniedError("the token was not issued by this cluster's CA")
         try:
-            claims: dict[str, Any] = jwt.decode(
-                token,
-                self._authority,
-                algorithms=[ALGORITHM],
-                options={"require": ["sub", "jti", "exp"], "verify_exp": False, "verify_iat": False},
-            )
+            issuer, claims = self._verify(token)
             prefix = claims.get("prefix")
             return Pass(
                 name=claims["sub"],
@@ -120,10 +127,19 @@ class NodeKeys:
                 level=_LEVELS[claims["may"]],
                 prefix=None if prefix is None else prefix.encode(),
                 ends_ms=int(claims["exp"]) * 1000,
+                issuer=issuer,
             )
         except (jwt.InvalidTokenError, KeyError, ValueError, AttributeError, TypeError, RecursionError) as error:
             raise AccessDeniedError("the token was not issued by this cluster's CA") from error
 
-
-def _ends_ms(certificate: x509.Certificate) -> int:
-    return int(certificate.not_valid_after_utc.timestamp() * 1000)
+    def _verify(self, token: str) -> tuple[bytes, dict[str, Any]]:
+        """Return the id of the CA that has signed *token*, and its claims. Raises `jwt.InvalidTokenError`."""
+        for issuer, key in self._signers.items():
+            with suppress(jwt.InvalidSignatureError, jwt.InvalidKeyError):  # another CA's, or one on another curve
+                return issuer, jwt.decode(
+                    token,
+                    key,
+                    algorithms=[ALGORITHM],
+                    options={"require": ["sub", "jti", "exp"], "verify_exp": False, "verify_iat": False},
+                )
+        raise jwt.InvalidSignatureError

@@ -10,7 +10,7 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from dynafast.protocol import ERRORS
 from dynafast.web.view import State
-from dynafast.wording import OVERLOAD_WARNING
+from dynafast.wording import CERTIFICATE_WARNING, OVERLOAD_WARNING
 
 Told = Mapping[str, Any]  # a node's answer to STATUS
 
@@ -50,9 +50,9 @@ def _budget(field: str, scale: float = 1) -> Callable[[Told], float | None]:
 
 
 def _warnings(told: Told) -> int:
-    """Count a node's warnings. Overload is left out, because it has an alert that ignores a few refusals."""
+    """Count a node's warnings. Overload and a coming expiry are left out, because they have alerts of their own."""
     own = (text for row in told["members"] if row["name"] == told["node"] for text in row["warnings"])
-    return sum(not text.startswith(OVERLOAD_WARNING) for text in own)
+    return sum(not text.startswith((OVERLOAD_WARNING, f"{CERTIFICATE_WARNING} expires")) for text in own)
 
 
 # Name, help, and the value in a node's answer to STATUS; None: the node does not tell it.
@@ -121,7 +121,12 @@ GAUGES: list[tuple[str, str, Callable[[Told], float | None]]] = [
         "On a standby: whether its last full copy has finished, so that it can be promoted.",
         lambda told: told.get("standby", {}).get("complete"),
     ),
-    ("dynafast_warnings", "Warnings that need an operator, apart from overload.", _warnings),
+    (
+        "dynafast_certificate_expiry_seconds",
+        "Time until the node's certificate or its CA expires; negative afterwards.",
+        lambda told: told.get("certificate", {}).get("expires_s"),
+    ),
+    ("dynafast_warnings", "Warnings that need an operator, apart from overload and a coming expiry.", _warnings),
     ("dynafast_requests_in_flight", "Requests that the node has admitted and not finished.", _budget("in_flight")),
     ("dynafast_requests_waiting_bytes", "Size of the requests that wait to be admitted.", _budget("waiting_bytes")),
     ("dynafast_requests_waiting_seconds", "How long the oldest of them has waited.", _budget("wait_ms", 1e-3)),

@@ -53,6 +53,20 @@ groups:
         annotations:
           summary: "{{ $labels.node }} needs an operator: `dynafast status` says why."
           description: Its disk is full, for example, another worker of its machine cannot open its store, or a node was started on an old copy of its data directory.
+      - alert: DynafastCertificateExpiresSoon
+        expr: dynafast_certificate_expiry_seconds < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.node }} has {{ $value | humanizeDuration }} left."
+          description: Issue a new one with `dynafast certs node`, copy it to the node, and send SIGHUP.
+      - alert: DynafastCertificateExpires
+        expr: dynafast_certificate_expiry_seconds < 3 * 86400
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of {{ $labels.node }} expires within three days, or has expired."
+          description: After its expiry, no client or node can connect. `dynafast status` gives the remedy.
       - alert: DynafastDamagedRecords
         expr: dynafast_damaged_records > 0
         for: 1h

@@ -24,6 +24,9 @@ class Issued:
             raise AccessDeniedError("unknown")
         return self.tokens[token]
 
+    def is_retired(self, issuer: bytes) -> bool:
+        return False
+
     def is_withdrawn(self, id: str) -> bool:
         return id in self.gone
 

@@ -8,6 +8,7 @@ from dynafast.core.members.refusals import TOO_MUCH_WORK
 from dynafast.web.metrics import histogram, render
 from dynafast.web.sentences import sentences
 from dynafast.web.view import Ring, State
+from dynafast.wording import CERTIFICATE_WARNING
 
 CLUSTER = {"r": 2, "w": 2, "quorum_hosts": 3, "warnings": ["there are fewer zones than replicas"]}
 NAMES = ["n1", "n2", "n3"]
@@ -112,3 +113,14 @@ def test_overload_has_metrics_of_its_own_and_is_no_warning_for_the_general_alert
         'dynafast_connections_closed_total{limit="handshakes",node="n1"} 2.0',
     } <= set(lines)
     assert [node["refused"] for node in busy.shown("")["nodes"]] == [5, 0, 0]
+
+
+@pytest.mark.parametrize(("end", "left_s", "warnings"), [("expires within 2 days", 90_000, 0), ("has expired", -5, 1)])
+def test_a_coming_expiry_has_a_metric_of_its_own_and_is_no_warning_for_the_general_alert(end, left_s, warnings):
+    members = [member | {"warnings": [f"{CERTIFICATE_WARNING} {end}"]} for member in MEMBERS]
+    told = state(n1={"members": members, "certificate": {"expires_s": left_s}}, n2={})
+    lines = render(told, "")[0].decode().splitlines()
+    assert [line for line in lines if line.startswith("dynafast_certificate")] == [
+        f'dynafast_certificate_expiry_seconds{{node="n1"}} {left_s:.1f}'
+    ]
+    assert f'dynafast_warnings{{node="n1"}} {warnings:.1f}' in lines

@@ -29,6 +29,9 @@ class Keys(Protocol):
     def is_withdrawn(self, id: str) -> bool:
         """Whether the administrator has withdrawn the token or certificate with that id."""
 
+    def is_retired(self, issuer: bytes) -> bool:
+        """Whether the node has stopped trusting the CA that `Pass.issuer` names."""
+
 
 class Access:
     """Gives every caller its rights, and takes them back in time. With *keys* None, everybody has all rights."""
@@ -80,8 +83,10 @@ class Access:
         return self._given.get(connection)
 
     def has_ended(self, given: Pass, now_ms: int) -> bool:
-        """Whether a token or a certificate has expired or was revoked."""
-        return given.ends_ms <= now_ms or (self._keys is not None and self._keys.is_withdrawn(given.id))
+        """Whether a token or a certificate has expired or was revoked, or its CA was retired."""
+        if given.ends_ms <= now_ms:
+            return True
+        return self._keys is not None and (self._keys.is_withdrawn(given.id) or self._keys.is_retired(given.issuer))
 
     def tick(self, now_ms: int) -> None:
         """Take back the rights that have ended. A client gets errors from then on.

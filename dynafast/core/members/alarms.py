@@ -14,12 +14,14 @@ Answers to heartbeats carry these alarms, so that ``status`` shows them at any n
   its data directory was empty.
 * No other machine has reached this new node (`dynafast.core.members.reaching`).
 * A clock is wrong (`Timekeeper`).
+* The certificate expires soon, or has expired (`Certificate`).
 * The node has refused requests as ``overloaded`` in the last minute (`dynafast.core.members.refusals`).
 """
 
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.identity import put_entries
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.certificate import Certificate
 from dynafast.core.members.reaching import is_unreached, unreached_text
 from dynafast.core.members.refusals import RecentRefusals
 from dynafast.core.members.timekeeper import Timekeeper
@@ -79,7 +81,7 @@ class Alarms(BackgroundTask):
         told += [UNWRITABLE.format(self._refusal)] if self._refusal else []
         told += [STALLED] * self._stalled + self._of_store + self.disk
         told += [unreached_text(self.cluster)] if self._unreached else []
-        told += self.runner.task(Timekeeper).warnings()
+        told += self.runner.task(Timekeeper).warnings() + self.runner.task(Certificate).warnings()
         if self._stranger is not None and self.runner.now_ns < self._stranger[1]:
             told.append(self._stranger[0])
         told += [f"refused {name}, which was started on a copy of its data directory" for name in copies]

@@ -2,6 +2,7 @@
 
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.members.certificate import Certificate
 from dynafast.core.members.health import Fault, Health
 from dynafast.core.members.starts import Starts
 from dynafast.protocol import Status
@@ -17,6 +18,8 @@ class Readiness:
     def problem(self) -> str | None:
         """Say why the node is not ready; None: it is. Anybody may read this, so it names no node and no address."""
         cluster, own = self._cluster, self._cluster.own
+        if self._runner.task(Certificate).keeps_clients_out:
+            return "the certificate has expired, or is not valid yet"
         if own.status is not Status.UP:
             return own.status.value
         if self._runner.requests.starting:
