@@ -8,7 +8,10 @@ PROBES = 6  # that get no response before the connection ends
 
 
 def keep_alive(listener: socket.socket) -> None:
-    """Turn on TCP keepalive for all connections that *listener* accepts, which inherit its options."""
+    """Turn on TCP keepalive for all connections that *listener* accepts, which inherit its options.
+
+    Where the system's own settings are shorter, they stay in force.
+    """
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     options = {
         "TCP_KEEPIDLE": IDLE_S,
@@ -18,4 +21,6 @@ def keep_alive(listener: socket.socket) -> None:
     }
     for name, value in options.items():
         if hasattr(socket, name):
-            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+            option = getattr(socket, name)
+            default = listener.getsockopt(socket.IPPROTO_TCP, option) or value  # some systems report 0
+            listener.setsockopt(socket.IPPROTO_TCP, option, min(default, value))
