@@ -130,7 +130,7 @@ def queue_stderr() -> None:
     queue = LogQueue(sys.stderr.fileno())
     stream = io.TextIOWrapper(queue, sys.stderr.encoding, "backslashreplace", line_buffering=True)  # type: ignore[type-var]
     with suppress(OSError):
-        if sys.stdout is not None and sys.stdout is sys.__stdout__ and os.path.sameopenfile(1, queue.fileno()):
+        if sys.stdout is sys.__stdout__ and sys.stdout is not None and os.path.sameopenfile(1, queue.fileno()):
             sys.stdout.flush()
             sys.stdout = stream
     sys.stderr = stream
