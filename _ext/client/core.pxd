@@ -66,6 +66,10 @@ cdef class Core:
     cpdef refused(self, str address, error)
     cdef double patience_s(self, double left_s)
     cpdef examine(self, Ticket ticket, double patience_s)
+    cdef int examine_link(self, Link link, double patience_s, double now) except -1
+    cdef bint is_silent(self, str address) except -1
+    cdef bint skips_silent(self, str address, double now) except -1
+    cpdef bint is_deserted(self, str address) except -1
     cpdef bint is_alone(self, ticket) except -1
     cpdef lost(self, Link link, reason)
     cdef uint64_t present(self, double now) noexcept
@@ -83,4 +87,7 @@ cdef class Core:
     cdef Health health(self, str address)
 
 
+cdef double quiet_s(Link link) noexcept
+cdef void note_latency(Link link, double took_s) noexcept
+cdef double listen(Core core, Link link, bytes key, double asked_at, double now) except? -1
 cpdef double check_timeout(double timeout_s) except -1

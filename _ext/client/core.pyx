@@ -54,6 +54,8 @@ __all__ = [
     "check_timeout",
 ]
 
+include "core_silence.pxi"
+
 
 cdef class Open:
     """Open a connection to ``link.address``."""
@@ -355,12 +357,12 @@ cdef class Core:
         Args:
             key: the key of the request, or None.
             tried: addresses not to choose.
-            poor: whether to choose a node that failed lately if no node is up.
+            poor: whether to choose a node that is silent or failed lately, if no other is left.
 
         Return None if no node is left.
         """
         cdef double now = self.now()
-        cdef str last_resort = None, slow = None
+        cdef str last_resort = None, slow = None, silent = None
         cdef tuple addresses
         cdef Py_ssize_t start
         cdef int step
@@ -381,13 +383,43 @@ cdef class Core:
                 if not self.is_up(address, now):
                     self.try_back(address, now)
                     last_resort = last_resort or address
+                elif self.skips_silent(address, now):
+                    silent = address
                 elif address == self.hedging.outlier or (step == 1 and address in self.ring.slow):
                     slow = address
                 else:
                     return address
             if slow is not None:
                 return slow
-        return last_resort if poor and not self.closed else None
+        return (silent or last_resort) if poor and not self.closed else None
+
+    cdef bint is_silent(self, str address) except -1:
+        cdef Link link = self.links.get(address)
+        return link is not None and link.silent
+
+    cdef bint skips_silent(self, str address, double now) except -1:
+        """Whether a node is silent. No request may wait for it then, so this also gives up its connection in time."""
+        cdef Link link = self.links.get(address)
+        if link is None or not link.silent:
+            return False
+        patience_s = self.patience_s(self.timeout_s)
+        if link.silence is None or now - link.silence.since < patience_s:
+            return True
+        if link.state == OPEN:
+            self.examine_link(link, patience_s, now)
+        else:
+            self.set_back(address, f"did not accept the connection within {now - link.since:.1f} s")
+        return True
+
+    cpdef bint is_deserted(self, str address) except -1:
+        """Whether a node is silent, and its peers suspect it too. Only then do they take over its updates."""
+        if not self.is_silent(address):
+            return False
+        if self.ring is not None and address in self.ring.dead:
+            return True
+        self.suspect, self.ring_stale = address, True
+        self.refresh()
+        return False
 
     cdef bint has_replica(self, bytes key, besides) except -1:
         """Whether a replica of *key* may be up, besides those at the given addresses."""
@@ -406,7 +438,7 @@ cdef class Core:
         if self.closed:
             return None
         for address in self.seeds if self.ring is None else self.ring.addresses:
-            if address in tried or self.health(address).failures:
+            if address in tried or self.health(address).failures or self.is_silent(address):
                 continue
             link = self.link(address)
             if link.state != OPEN and self.now() - link.since > TRIP_MAX_S:
@@ -423,7 +455,9 @@ cdef class Core:
             return self.choose(key, (self.hedging.stalled,), False)
         if self.ring is None or address in self.ring.slow or address not in self.ring.serving(key):
             return None
-        return address if self.is_up(address, now) and self.hedging.takes_probe(now) else None
+        if not self.is_up(address, now) or self.is_silent(address):
+            return None
+        return address if self.hedging.takes_probe(now) else None
 
     cdef int doubt(self, str address, double now) except -1:
         """Read the ring from another node soon, to learn whether it considers this one slow or dead."""
@@ -493,17 +527,23 @@ cdef class Core:
                 reason = f"did not accept the connection within {now - link.since:.1f} s"
                 ticket.failure = NotReachedError(f"{link.address} {reason}")
                 self.set_back(link.address, reason)
-        elif now - link.heard_at >= patience_s:
-            if link.pinged_at < link.heard_at:
-                link.is_uploading()
-                link.ping(now)
-                self.write(link)
-            elif now - link.pinged_at < max(patience_s, 2 * self.health(link.address).trip_s):
-                return
-            elif link.is_uploading():
-                link.pinged_at = now    # the PING is still behind a large request
-            else:
-                self.lost(link, f"silent for {now - link.heard_at:.1f} s")
+        else:
+            self.examine_link(link, patience_s, now)
+
+    cdef int examine_link(self, Link link, double patience_s, double now) except -1:
+        if now - link.heard_at < patience_s:
+            return 0
+        if link.pinged_at < link.heard_at:
+            link.is_uploading()
+            link.ping(now)
+            self.write(link)
+        elif now - link.pinged_at < max(patience_s, 2 * self.health(link.address).trip_s):
+            return 0
+        elif link.is_uploading():
+            link.pinged_at = now        # the PING is still behind a large request
+        else:
+            self.lost(link, f"silent for {now - link.heard_at:.1f} s")
+        return 0
 
     def not_handed(self, Ticket ticket):
         """Return the error for a request that ran out of time before it was handed to the connection."""
@@ -518,6 +558,9 @@ cdef class Core:
         cdef double now = self.now()
         if not self.ring_stale and now - self.ring_read_at < _RING_AGE_MAX_S:
             return
+        if self.ring_ticket is not None and self.ring_ticket.link.silent:
+            self.ring_ticket.link.recall(self.ring_ticket)
+            self.ring_ticket = None
         if now - self.ring_asked_at < (RING_TIMEOUT_S if self.ring_ticket is not None else RING_PAUSE_S):
             return
         if self.ring_ticket is not None:

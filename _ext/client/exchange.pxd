@@ -18,6 +18,7 @@ cdef class Choice:
     cdef list tried                 # the addresses that were asked in this round
     cdef int refusals               # how many of these have responded with an error
     cdef int rounds                 # that have ended
+    cdef list hedged                # the addresses of the present try and of its hedges; None: it has had no hedge
 
     cdef int start_over(self) except -1
     cdef bint has_asked_enough(self) noexcept
@@ -25,6 +26,8 @@ cdef class Choice:
     cdef str next_with_quorum(self, failure)
     cdef str pick(self, failure, bint hedgeable, bint poor)
     cdef str decider(self, failure)
+    cdef bint is_update(self) except -1
+    cdef str instead_of(self, str silent)
 
 
 # ---- exchange_race.pxi
@@ -33,9 +36,13 @@ cdef class Choice:
 cdef class Race:
     cdef Core core
     cdef Request request
+    cdef bint effect                # the request changes something
+    cdef bint for_silence           # the first node is silent, and not merely late
     cdef Ticket hedge               # the copy that was sent to the second replica
 
-    cdef bint is_hedge_ready(self) except -1
+    cdef bint is_over(self, Ticket first) except -1
+    cdef bint has_hedge_won(self) except -1
+    cdef bint settles_both(self, Ticket first) except -1
     cdef Ticket finish(self, Ticket first, double patience_s)
     cdef int give_up(self) except -1
 
@@ -87,7 +94,11 @@ cdef class Exchange(Steps):
     cdef double first_asked_at
     cdef bint hedgeable             # the present try is the first one of an ordinary read
     cdef double hedge_at            # when to send it to a second replica
-    cdef Race race                  # once that has been done
+    cdef double listen_at           # when to check next whether the node has fallen silent
+    cdef Race race                  # while a hedge is in flight
+    cdef bint has_stray_hedge       # a hedge of the present try has an unknown outcome
+    cdef int overloads              # refusals as `overloaded` that the budget has not covered
+    cdef bint is_resting            # it pauses after one of these, and then continues its round
     cdef Probe probe                # while it waits for one
     cdef str address                # of the node that is asked
     cdef object failure             # of the last try
@@ -102,7 +113,10 @@ cdef class Exchange(Steps):
     cdef int pause(self) except -1
     cdef bint ask(self) except -1
     cdef bint waits(self) except -1
+    cdef int leave_silent(self) except -1
     cdef int end_race(self) except -1
+    cdef bint note_loser(self, Ticket ticket) except -1
+    cdef bint rests(self) except -1
     cdef bint judge(self) except -1
     cdef int refuse(self, error) except -1
     cdef int lose_track(self) except -1

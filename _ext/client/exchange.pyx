@@ -5,7 +5,7 @@ asked. The outcome is unknown after ``timeout`` and ``uncertain``, and when a co
 the request was handed over. Then a write is sent again, marked as a repeat, until its time is over. The nodes recognise
 the write by its write id, and it takes effect once (docs/reference/protocol.md, section 9).
 
-An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges a late read, and a `Degradation` lowers the
+An `Exchange` has three parts: a `Choice` picks the nodes, a `Race` hedges the request, and a `Degradation` lowers the
 quorums that no node can reach.
 
 May not: touch a socket, a clock or a random source; wait.
@@ -31,6 +31,8 @@ from cpython.ref cimport Py_DECREF
 cimport cython
 
 from dynafast._ext.bugs cimport injected, wrong
+from dynafast._ext.client.core cimport listen, note_latency, quiet_s
+from dynafast._ext.client.hedging cimport OVERDRAFT
 from dynafast._ext.client.link cimport Ticket
 from dynafast._ext.client.messages cimport CHANGE, GET, PUT, Answer, Done, Receipted, Written
 from dynafast._ext.clock cimport time_to_ms
@@ -41,8 +43,10 @@ cdef extern from "Python.h":
 UNREACHED_ROUNDS = 4  # how often all nodes are tried when none can be reached
 UNAVAILABLE_ROUNDS = 4  # and when they lack a quorum: while a seat changes hands, no node serves it for a moment
 PAUSES_S = Backoff(0.05, 0.5)  # between two rounds
+RESTS_S = Backoff(0.1, 1.0)  # after each refusal as `overloaded` that the budget does not cover
 
 cdef double LATE_S = 0.1  # a response that takes longer may come from a sick node
+cdef int _RANGE = Op.RANGE
 cdef double _FOREVER = float("inf")
 
 __all__ = ["Batch", "Exchange", "Steps", "Wait", "advance"]
@@ -146,7 +150,9 @@ cdef class Exchange(Steps):
         return 0
 
     cdef bint proceed(self) except -1:
-        if self.address is None and self.probe is None:
+        if self.is_resting:
+            self.is_resting = False
+        elif self.address is None and self.probe is None:
             if self.until:              # after a pause all nodes are asked again
                 self.choice.rounds += 1
                 self.choice.start_over()
@@ -161,17 +167,20 @@ cdef class Exchange(Steps):
                 return False
             if self.race is not None:
                 self.end_race()
+                continue
             if self.judge():
                 return True
             self.address = None
             if self.core.now() >= self.deadline:
                 raise _outcome(self, self.failure)
+            if self.rests():
+                return False
 
     cdef bint is_settled(self) except -1:
         if self.probe is not None:
             return self.core.agreed or (self.probe.change is not None and self.probe.change.settled)
-        if self.race is not None and self.race.is_hedge_ready():
-            return True
+        if self.race is not None:
+            return self.race.is_over(self.ticket)
         return self.ticket is not None and (<Ticket>self.ticket).is_settled()
 
     cdef int give_up(self) except -1:
@@ -219,6 +228,9 @@ cdef class Exchange(Steps):
         cdef str address
         cdef double now
         cdef bint is_first = self.failure is None and self.key is not None
+        if choice.hedged is not None:   # no copy is in flight any more
+            choice.hedged, self.has_stray_hedge = None, False
+            self.request.repeat = self.unknown is not None and self.request.once()
         self.hedgeable = is_first and choice.only is None and (self.request.op == GET or self.sloppy_range)
         if self.degradation is not None and self.degradation.refusal is not None:
             address = self.degradation.next(choice, self.failure, self.sloppy_range)
@@ -243,45 +255,110 @@ cdef class Exchange(Steps):
         if self.may_degrade and self.effect:
             core.confirm(address)       # the last node cannot retry a write that a dead connection has made uncertain
         self.ticket = core.send(address, self.request, self.deadline, self.owner)
+        self.listen_at = now + quiet_s((<Ticket>self.ticket).link) if _may_leave(self) else _FOREVER
         return True
 
     cdef bint waits(self) except -1:
         """Whether there is still something to wait for. If the node is silent, check that it is still there."""
+        cdef Ticket ticket = self.ticket
         cdef double now
         if self.is_settled():
             return False
         now = self.core.now()
+        if now >= self.deadline:
+            self.listen_at = _FOREVER
+        if ticket.is_settled():         # only the hedge of a write is still awaited
+            ticket = self.race.hedge
+        if now >= self.listen_at:
+            self.listen_at = listen(self.core, ticket.link, self.key, self.asked_at, now)
+        if ticket.link.silent and self.listen_at != _FOREVER:
+            self.leave_silent()
         if now >= self.look_at:
-            self.core.examine(self.ticket, self.patience_s)
+            self.core.examine(ticket, self.patience_s)
             self.look_at = now + self.patience_s
         if now >= self.hedge_at:
             self.hedge_at = hedge_time(self.core, self.ticket)
         if now >= self.hedge_at:
             self.hedge_at = _FOREVER
-            self.race = begin_race(self.choice, self.deadline, self.owner, now)
-        self.until = min(self.look_at, self.hedge_at, self.deadline)
+            self.race = race_late_read(self, now)
+        self.until = min(self.look_at, self.listen_at, self.hedge_at, self.deadline)
         return not self.is_settled() and now < self.deadline
 
-    cdef int end_race(self) except -1:
-        """Continue with the ticket that has won."""
-        cdef Ticket winner = self.race.finish(self.ticket, self.patience_s)
-        self.race = None
-        if winner is not self.ticket:
-            self.ticket, self.address = winner, winner.link.address
-            self.hedgeable, self.asked_at = False, self.core.now()
+    cdef int leave_silent(self) except -1:
+        """Hedge a request whose node is silent. If it has not been sent yet, it becomes a first attempt elsewhere."""
+        cdef Ticket ticket = self.ticket
+        cdef str address
+        if self.race is not None:
+            self.race.for_silence = True
+            return 0
+        address = self.choice.instead_of(self.address)
+        if address is None:
+            return 0
+        self.hedge_at = _FOREVER
+        if ticket.handed:
+            if self.core.hedging.spend(OVERDRAFT + len(ticket.link.handed)):
+                self.race = begin_race(self, address, for_silence=True)
+        elif address not in self.choice.tried:
+            ticket.link.recall(ticket)
+            ticket.failure = NotReachedError(f"{self.address} does not respond")
         return 0
+
+    cdef int end_race(self) except -1:
+        """Continue with one of the two tickets, which may still be in flight."""
+        cdef Race race = self.race
+        cdef Ticket first = self.ticket, kept = race.finish(first, self.patience_s)
+        self.race = None
+        if kept is not first:
+            if first.is_settled():
+                self.note_loser(first)
+            self.ticket, self.address = kept, kept.link.address
+            self.hedgeable, self.has_stray_hedge, self.asked_at = False, False, self.core.now()
+            if self.address not in self.choice.tried:
+                self.choice.tried.append(self.address)
+        elif not (first.is_settled() and race.settles_both(first)) and self.note_loser(race.hedge):
+            self.has_stray_hedge = True
+        return 0
+
+    cdef bint note_loser(self, Ticket ticket) except -1:
+        """Learn from the copy that the exchange does not continue with. Return whether it may have taken effect."""
+        cdef str address = ticket.link.address
+        if isinstance(ticket.answer, RequestError):
+            self.core.refused(address, ticket.answer)
+        if not (self.effect and is_unknown(ticket)):
+            return False
+        self.failure = ticket.answer or ticket.failure or RequestTimeoutError(f"{address} did not respond in time")
+        self.lose_track()
+        return True
+
+    cdef bint rests(self) except -1:
+        """After a refusal as ``overloaded``, pause before the next node is asked, unless the budget covers that."""
+        cdef double now, rest_s
+        if not isinstance((<Ticket>self.ticket).answer, OverloadedError) or self.core.hedging.spend(OVERDRAFT):
+            return False
+        now = self.core.now()
+        rest_s = min(RESTS_S.pause(self.overloads), (self.deadline - now) / 2) * self.core.random.uniform(0.5, 1.0)
+        self.until = now + max(rest_s, _retry_after_s(self))
+        if self.until >= self.deadline:
+            raise _outcome(self, self.failure)
+        self.overloads += 1
+        self.is_resting, self.ticket = True, None
+        return True
 
     cdef bint judge(self) except -1:
         """Look at the outcome of one try. Return whether it is the answer; else keep the failure."""
         cdef Ticket ticket = self.ticket
         cdef double took_s = ticket.link.heard_at - self.asked_at
         ticket.link.recall(ticket)
+        if self.has_stray_hedge and not holds_for_all_copies(self.request, ticket.answer):
+            return False                # only a further retry can tell the outcome
         if ticket.answer is not None:
             if isinstance(ticket.answer, self.request.result):
-                if self.unknown is not None and self.request.op == PUT:
+                if self.request.op == PUT and (self.unknown is not None or self.request.repeat):
                     _check_stamp(self, ticket.answer)
                 if self.hedgeable:
                     self.core.hedging.responded(self.address, took_s)
+                if self.listen_at != _FOREVER and took_s > 0:
+                    note_latency(ticket.link, took_s)
                 if took_s > LATE_S and self.key is not None:
                     self.core.doubt(self.address, ticket.link.heard_at)
                 self.answer = ticket.answer
@@ -313,7 +390,7 @@ cdef class Exchange(Steps):
         elif error.code == "unauthenticated" and self.core.renew(self.address):
             self.choice.tried.remove(self.address)
         elif said.then is Next.GIVE_UP:
-            raise _outcome(self, error)
+            raise error if is_listed_refusal(self.request, error) else _outcome(self, error)
         self.choice.refusals += 1
         self.core.refused(self.address, error)
         if self.may_degrade:
@@ -362,12 +439,7 @@ cdef class Exchange(Steps):
             )
         if not passing:
             return -1
-        pause_s = PAUSES_S.pause(self.choice.rounds)
-        if isinstance(failure, OverloadedError):
-            retry_after_ms = failure.details.get("retry_after_ms")
-            if isinstance(retry_after_ms, int):
-                pause_s = max(pause_s, retry_after_ms / 1000)
-        pause_s *= self.core.random.uniform(0.75, 1.25)
+        pause_s = max(PAUSES_S.pause(self.choice.rounds) * self.core.random.uniform(0.75, 1.25), _retry_after_s(self))
         return pause_s if self.core.now() + pause_s < self.deadline else -1
 
 
@@ -441,6 +513,23 @@ def advance(steps):
     result = <object>next
     Py_DECREF(result)                   # it was handed over, and `result` has a reference of its own
     return result
+
+
+cdef inline bint _may_leave(Exchange exchange) noexcept:
+    """Whether the request is about one key, so that another node can take it if the first one is silent."""
+    cdef int op = exchange.request.op
+    if exchange.key is None or exchange.choice.only is not None:
+        return False
+    return op == GET or op == PUT or op == CHANGE or op == _RANGE
+
+
+cdef double _retry_after_s(Exchange exchange) except? -1:
+    """Return the pause that an overloaded node has asked for. A random part keeps clients from returning together."""
+    failure = exchange.failure
+    retry_after_ms = failure.details.get("retry_after_ms") if isinstance(failure, OverloadedError) else 0
+    if not isinstance(retry_after_ms, int) or retry_after_ms <= 0:
+        return 0
+    return retry_after_ms / 1000 * exchange.core.random.uniform(1.0, 1.25)
 
 
 cdef int _check_stamp(Exchange exchange, Written written) except -1:

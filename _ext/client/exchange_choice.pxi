@@ -47,18 +47,33 @@ cdef class Choice:
             # Changes of atomic keys are exact anywhere, but take least time where the last one was made.
             first = core.first(self.key, near=True)
             if first is not None and first not in self.tried and first != core.hedging.outlier:
-                return first
+                if not core.is_silent(first):
+                    return first
         elif hedgeable and (core.hedging.outlier is not None or core.hedging.stalled is not None):
             first = core.detour(self.key)
             if first is not None:
                 return first
-        elif self.key is not None and self.request.options and self.request.options.get("only"):
+        elif self.is_update():
             first = self.decider(failure)
-            if first is not None:
+            if first is not None and not core.is_deserted(first):
                 return None if first in self.tried else first
         if not poor:                    # the node that has refused may be the one that is cut off
             return core.choose(self.key, self.tried, False) or core.not_ruled_out(self.tried)
         return core.choose(self.key, self.tried, True)
+
+    cdef bint is_update(self) except -1:
+        return self.key is not None and self.request.options and self.request.options.get("only")
+
+    cdef str instead_of(self, str silent):
+        """Return a node for the hedge of a request that waits for a *silent* one, or None. Each is returned once."""
+        cdef str address
+        if self.is_update() and not self.core.is_deserted(silent):
+            return None
+        self.hedged = self.hedged or [silent]
+        address = self.core.choose(self.key, self.hedged, False)
+        if address is not None:
+            self.hedged.append(address)
+        return address
 
     cdef str decider(self, failure):
         """Return the node to send an update to. Before data format 5, updates are exact only if all go to one node.

@@ -3,11 +3,15 @@
 from libc.stdint cimport uint64_t
 
 
+cdef enum:
+    OVERDRAFT = 20                  # of the budget, for copies that a node's silence or refusal calls for
+
+
 cdef class Hedging:
     cdef readonly uint64_t requests
     cdef readonly uint64_t hedges
     cdef readonly str outlier
-    cdef double budget              # hedges that may be sent now
+    cdef public double budget
     cdef double usual_s             # the latency of reads, smoothed
     cdef dict losses                # address -> when the node has lately lost against a hedge
     cdef str stalled                # the node that has just lost, which gets no reads for a moment; or None
@@ -18,7 +22,7 @@ cdef class Hedging:
 
     cdef void count(self, double now) noexcept
     cdef double delay_s(self) noexcept
-    cdef bint spend(self) noexcept
+    cdef bint spend(self, Py_ssize_t overdraft) noexcept
     cdef bint takes_probe(self, double now) noexcept
     cdef int responded(self, str address, double took_s) except -1
     cdef int lost(self, str address, str winner, double now) except -1

@@ -6,4 +6,5 @@ __all__ = ["Hedging"]
 class Hedging:
     requests: int
     hedges: int
+    budget: float
     outlier: str | None

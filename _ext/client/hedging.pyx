@@ -5,6 +5,10 @@ until then. They also find what no peer can see, such as packet loss between thi
 
 A race compares two nodes on the same request at the same time. So a large value, a pause of the client, or a cluster in
 which all nodes are slow makes no outlier. There is one outlier at most, so a busy key cannot drive away all replicas.
+
+Hedges, and immediate retries after ``overloaded``, share one budget, which grows by a twentieth with each request.
+Those retries may overdraw it, so a client of an overloaded cluster is in debt, and hedges no read that is merely late.
+Hedges for a silent node may overdraw it further, by as many requests as wait for that node.
 """
 
 cdef double DELAY_MIN_S = 0.012  # below this, the scheduler of a healthy machine would cause hedges
@@ -28,7 +32,8 @@ cdef class Hedging:
 
     Attributes:
         requests: how many requests for keys the client has begun.
-        hedges: how many further copies of them it has sent.
+        hedges: how many hedges it has sent for them.
+        budget: how many further copies it may send now; negative: it is in debt.
         outlier: the address of the node to ask last, or None.
     """
 
@@ -48,12 +53,11 @@ cdef class Hedging:
         """Return after how long a read is late."""
         return max(DELAY_MIN_S, DELAY_FACTOR * self.usual_s)
 
-    cdef bint spend(self) noexcept:
-        """Take one hedge from the budget. Return False if it is used up."""
-        if self.budget < 1:
+    cdef bint spend(self, Py_ssize_t overdraft) noexcept:
+        """Take one copy from the budget. Return False if it is used up."""
+        if self.budget + overdraft < 1:
             return False
         self.budget -= 1
-        self.hedges += 1
         return True
 
     cdef bint takes_probe(self, double now) noexcept:

@@ -27,6 +27,15 @@ cdef class Ticket:
     cdef bint is_settled(self) noexcept
 
 
+cdef class Silence:
+    cdef double since               # when the PING or the hello was sent
+    cdef uint64_t delivered         # bytes that the node's machine had acknowledged by then
+    cdef Ticket witness             # the latest PING to another node, or None
+    cdef double witness_at          # when it was sent
+
+    cdef bint is_behind_upload(self, Link link) except -1
+
+
 cdef class Link:
     cdef readonly str address
     cdef readonly bytes cluster
@@ -35,6 +44,9 @@ cdef class Link:
     cdef readonly double since
     cdef readonly double heard_at
     cdef readonly double pinged_at  # negative: never
+    cdef public bint silent
+    cdef double usual_s             # the latency of requests for keys, smoothed; 0: unknown
+    cdef Silence silence            # the check that has begun since `heard_at`, or None
     cdef readonly uint64_t time
     cdef public bint full
     cdef public object progress
@@ -60,6 +72,7 @@ cdef class Link:
     cpdef list receive(self, bytes data, double now)
     cpdef list lose(self, failure)
     cpdef ping(self, double now)
+    cdef int put_ping(self) except -1
     cpdef connected(self, double now)
     cdef int take(self, const uint8_t *data, Py_ssize_t size, double now) except -1
     cdef bint take_answer(self, const uint8_t *data, Py_ssize_t size) except -1

@@ -39,6 +39,7 @@ class Link:
     since: float
     heard_at: float
     pinged_at: float
+    silent: bool
     time: int
     full: bool
     progress: Callable[[], tuple[int, int]] | None

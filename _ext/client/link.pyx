@@ -86,6 +86,18 @@ cdef class Ticket:
         self.owner = owner
 
 
+cdef class Silence:
+    """What is known so far about a connection on which nothing arrives. See ``core_silence.pxi``."""
+
+    cdef bint is_behind_upload(self, Link link) except -1:
+        """Whether the PING is behind a large request, of which more has arrived since the last call."""
+        cdef uint64_t before = self.delivered
+        if link.progress is None or link.state != OPEN:
+            return False
+        self.delivered, backlog = link.progress()
+        return backlog >= BACKLOG_MIN and self.delivered > before
+
+
 cdef class Link:
     """The client's side of one connection. All its methods take the time as monotonic seconds.
 
@@ -100,6 +112,7 @@ cdef class Link:
         since: when the connection was begun, opened or greeted.
         heard_at: when bytes have last arrived.
         pinged_at: when the last PING was sent; negative: never.
+        silent: the node has stopped responding, while others respond. The next bytes that arrive end that.
         time: the hybrid time that the node stated in its hello.
         full: set by the shell while the connection takes no more bytes.
         progress: set by the shell, or None; returns the bytes that the node's machine has acknowledged, and those left.
@@ -161,8 +174,12 @@ cdef class Link:
         """
         if self.state == OPEN:
             self.pinged_at = now
-            self.put([PING, self.next])
-            self.next += 1
+            self.put_ping()
+
+    cdef int put_ping(self) except -1:
+        self.put([PING, self.next])
+        self.next += 1
+        return 0
 
     cpdef connected(self, double now):
         """The connection is open: begin with the client's hello."""
@@ -215,7 +232,8 @@ cdef class Link:
         if self.state == CLOSED:
             return []
         self.heard_at = now
-        self.unconfirmed = False
+        self.unconfirmed = self.silent = False
+        self.silence = None
         self.reader.splitter.begin(<const uint8_t *>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
         while self.reader.splitter.next(&body):
             self.take(body.at, body.end - body.at, now)

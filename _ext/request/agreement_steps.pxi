@@ -90,6 +90,7 @@ cdef class LeaderBallot(Ballot):
             peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and not peer.me:
                 self.slots[i].sent_ns = table.now_ns
+                expect_response(peer, table.now_ns)
                 peer.link.send_message(self.rid, out.data, out.size)
         return out.drop(out.size)           # frees the memory of a large message
 

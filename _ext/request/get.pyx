@@ -32,7 +32,7 @@ from dynafast._ext.request.quorum cimport (
     put_receipt,
 )
 from dynafast._ext.request.table cimport BUCKET_NS, READING, Deferred, RequestTable, object_key_of
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, expect_response, expected_latency_ns
 from dynafast._ext.wire.connection cimport FETCHED, LARGE, PEER, REPAIR, Connection, Options
 
 cdef enum:
@@ -223,7 +223,7 @@ cdef class Get(Quorum):
         for left in range(self.count, self.need - 1, -1):
             worst, slowest = -1, -1
             for i in range(self.count):
-                latency = (<Peer>self.slots[i].peer).latency_ns
+                latency = expected_latency_ns(<Peer>self.slots[i].peer)
                 if self.slots[i].state == ASKED and latency >= slowest:
                     worst, slowest = i, latency
             if left > self.need:
@@ -279,6 +279,7 @@ cdef class Get(Quorum):
         if self.slots[place].state != ASKED or peer.me:
             return 0
         self.slots[place].sent_ns = self.table.now_ns
+        expect_response(peer, self.table.now_ns)
         return send_fetch(peer.link, self.rid, self.key, self.digest)
 
     cdef bint takes(self, Py_ssize_t size) except -1:

@@ -7,7 +7,7 @@ updates at once while their views differ.
 from cpython.bytearray cimport PyByteArray_AS_STRING
 
 from dynafast._ext.request.table cimport RequestTable
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, is_silent
 
 cdef enum:                          # as in `Tenure`
     NEW = 2
@@ -35,9 +35,20 @@ cdef class Homes:
                     slow = peer
         return slow
 
+    cdef Peer responsive(self, Py_ssize_t partition):
+        """Return the home, or while that is silent the replica that takes its writes, except for the updates."""
+        cdef Peer peer, home = self.home(partition)
+        if home is not None and is_silent(home):
+            for peer in <tuple>self.table.view.holders[partition]:
+                if peer.reachable() and not (peer.full or peer.slow or is_silent(peer)):
+                    return peer
+        return home
+
     cdef bint decides(self, Py_ssize_t partition) noexcept:
-        """Whether all reachable members have left the partition's updates to this node."""
-        return PyByteArray_AS_STRING(self.tenures)[partition] >= NEW or len(self.table.view.peers) == 1
+        """Whether all reachable members have left the partition's updates to this node, and it has not paused since."""
+        if PyByteArray_AS_STRING(self.tenures)[partition] >= NEW and self.table.now_ns < self.lease_ns:
+            return True
+        return len(self.table.view.peers) == 1
 
     cdef bint is_settled(self, Py_ssize_t partition) noexcept:
         """Whether the writes that other nodes have coordinated in its place have reached this node too."""

@@ -21,7 +21,7 @@ from dynafast._ext.request.counting cimport seats_to_agree
 from dynafast._ext.request.get cimport Get
 from dynafast._ext.request.page cimport RangePage
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, SLOTS_MAX, Quorum
-from dynafast._ext.request.relay cimport Forward, asks_another, by_speed
+from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, silent_last
 from dynafast._ext.request.slices cimport DeferredSpan, Slice, Span, decode_slice, must_wait, read_slice
 from dynafast._ext.request.table cimport RANGING, Deferred, RequestTable
 from dynafast._ext.request.view cimport Peer
@@ -63,7 +63,7 @@ cdef class Query:
             relay = RangeRelay.__new__(RangeRelay)
             relay.query, relay.client, relay.client_id, relay.memory = self, conn, id, table.memory
             relay.arrived_ns = self.arrived_ns
-            relay.left = by_speed(table.view.holders[partition], self.span.atomic)
+            relay.left = silent_last(by_speed(table.view.holders[partition], self.span.atomic))
             table.enlist_until(relay, self.deadline_ns)
             relay.next()
         return 0

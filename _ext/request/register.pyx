@@ -10,7 +10,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from dynafast._ext.bugs cimport injected
 from dynafast._ext.codec cimport ARRAY, Buffer, Cursor, decode_item, put_bytes, put_head, put_uint, read_expect
 from dynafast._ext.data.atomic cimport Register
-from dynafast._ext.data.change cimport Change, is_tried
+from dynafast._ext.data.change cimport THIS_NODE, Change, is_tried
 from dynafast._ext.data.record cimport Local, Record
 from dynafast._ext.probes cimport reached
 from dynafast._ext.request.activity cimport NOTABLE_NS
@@ -19,7 +19,7 @@ from dynafast._ext.request.ballot cimport Ballot, ChangeRequest, OwnVote, later_
 from dynafast._ext.request.counting cimport count_bits
 from dynafast._ext.request.messages cimport send_fetch
 from dynafast._ext.request.quorum cimport ASKED, DONE, FAILED, Slot
-from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes
+from dynafast._ext.request.relay cimport Forward, asks_another, by_speed, no_majority, relays_writes, silent_last
 from dynafast._ext.request.table cimport (
     ATOMIC_CHANGING,
     ATOMIC_READING,
@@ -32,7 +32,7 @@ from dynafast._ext.request.table cimport (
     object_key_of,
     position_in,
 )
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, expect_response, expected_latency_ns
 from dynafast._ext.wire.connection cimport CHANGE, ERROR, GET_FOR_UPDATE, LARGE, PEER, Connection, Held
 
 cdef enum:
@@ -121,7 +121,7 @@ cdef int _relay_change(
     relay.memory = memory
     relay.arrived_ns = table.arrival()
     relay.holders = table.view.holders[partition]
-    relay.left = by_speed(relay.holders, only=True)
+    relay.left = silent_last(by_speed(relay.holders, only=True))
     table.enlist_until(relay, change.deadline_ns)
     return relay.next()
 
@@ -210,12 +210,13 @@ cdef class AtomicRead(Ballot):
         return slot.state == ASKED and not self.asked >> place & 1 and not (<Peer>slot.peer).me
 
     cdef double latency(self, int place) noexcept:
-        return (<Peer>self.slots[place].peer).latency_ns
+        return expected_latency_ns(<Peer>self.slots[place].peer)
 
     cdef int ask(self, int place) except -1:
         cdef Peer peer = <Peer>self.slots[place].peer
         self.asked |= <uint32_t>1 << place
         self.slots[place].sent_ns = self.table.now_ns
+        expect_response(peer, self.table.now_ns)
         return send_fetch(
             peer.link, self.rid, self.key, self.own.hash() if self.own is not None and self.own.entry_count else 0
         )
@@ -380,6 +381,14 @@ cdef class ChangeRelay(Forward):
             )
         if self.change.name:
             reached("relay-leaves-copy-behind")
+        return self.next()
+
+    cdef int fell_silent(self, Peer who) except -1:
+        """Retry at the next replica, unless this is a change without a timestamp."""
+        if who is not self.asked or not self.left or (self.change.name and not self.change.sent):
+            return 0
+        if self.change.name:
+            self.change.note_copy(THIS_NODE)
         return self.next()
 
     cdef int suspected(self, Peer who) except -1:

@@ -19,6 +19,7 @@ cdef class Forward(Request):
     cdef int64_t latest_ns
     cdef Peer next_reachable(self)
     cdef int note_asked(self, Peer peer) except -1
+    cdef int fell_silent(self, Peer who) except -1
     cdef int pass_back(self, int kind, int op, object code, uint64_t fields, Cursor *rest) except -1
     cdef int fail(self, str code, str message, object details) except -1
 
@@ -44,6 +45,7 @@ cdef class Relay(Forward):
 
 
 cdef list by_speed(tuple holders, bint only)
+cdef list silent_last(list replicas)
 cdef bint asks_another(object code) except -1
 cdef bint relays_writes(RequestTable table, Connection conn, Py_ssize_t partition) except -1
 cdef str no_majority(tuple holders)

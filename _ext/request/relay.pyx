@@ -33,7 +33,7 @@ from dynafast._ext.request.table cimport (
     object_key_of,
     position_in,
 )
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, expect_response, is_silent
 from dynafast._ext.wire.connection cimport CLIENT, ERROR, FOUND, GET, LARGE, PEER, Connection, Options
 
 cdef enum:
@@ -42,6 +42,7 @@ cdef enum:
     HEDGE_SHARE = 20                # one in so many relayed gets may ask a second replica
     SLOW_FACTOR = 4                 # a replica that is so many times slower than the fastest is asked last
 
+__all__ = ["leave_silent"]
 
 # Errors of another coordinator after which a relay asks the next one: nothing was done.
 _ASK_ANOTHER = frozenset(
@@ -51,6 +52,15 @@ _ASK_ANOTHER = frozenset(
 
 cdef bint asks_another(object code) except -1:
     return code in _ASK_ANOTHER
+
+
+def leave_silent(RequestTable table not None, Peer peer not None):
+    """Note that *peer* is silent until its next response, and let the relays that wait for it ask another replica."""
+    table.commits.commit()
+    peer.silent_ns = table.now_ns
+    for request in table.pending.all():
+        if isinstance(request, Forward) and table.pending.has(request):
+            (<Forward>request).fell_silent(peer)
 
 
 cdef bint relays_writes(RequestTable table, Connection conn, Py_ssize_t partition) except -1:
@@ -103,6 +113,19 @@ cdef list by_speed(tuple holders, bint only):
     return [*slow[::-1], *[peer for peer in reversed(reachable) if peer not in slow]]
 
 
+cdef list silent_last(list replicas):
+    """Reorder the result of `by_speed`, so that silent replicas are asked last."""
+    cdef Peer peer
+    for peer in replicas:
+        if is_silent(peer):
+            return sorted(replicas, key=_responds)
+    return replicas
+
+
+def _responds(Peer peer):
+    return not is_silent(peer)
+
+
 cdef bint refuses_second_hop(Connection conn, uint64_t id) except -1:
     """Refuse a request that this node would relay, if it was relayed before. Return whether it was."""
     if conn.role_code == PEER:
@@ -145,7 +168,7 @@ cdef class Relayer:
         relay.key = key
         relay.options = options[0]
         relay.asked = []
-        relay.left = by_speed(self.table.view.holders[partition], False)
+        relay.left = silent_last(by_speed(self.table.view.holders[partition], False))
         relay.need = min(options.need or self.table.read_quorum, self.table.view.most)
         relay.started_ns = self.table.now_ns
         relay.arrived_ns = self.table.arrival()
@@ -168,7 +191,12 @@ cdef class Forward(Request):
                 return peer
         return None
 
+    cdef int fell_silent(self, Peer who) except -1:
+        """*who* has stopped responding a moment ago. A read continues as if it were suspected."""
+        return self.suspected(who) if self.left else 0
+
     cdef int note_asked(self, Peer peer) except -1:
+        expect_response(peer, self.table.now_ns)
         if self.first is None:
             self.first, self.first_ns = peer, self.table.now_ns
         else:

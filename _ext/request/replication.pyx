@@ -35,7 +35,7 @@ from dynafast._ext.request.table cimport (
     check_synced,
     log_if_slow,
 )
-from dynafast._ext.request.view cimport Peer
+from dynafast._ext.request.view cimport Peer, expect_response
 from dynafast._ext.wire.connection cimport DURABLE, ERROR, REPAIR, REPORT, STORED
 
 
@@ -86,6 +86,7 @@ cdef class Replication(Quorum):
             peer = <Peer>self.slots[i].peer
             if self.slots[i].state == ASKED and self.slots[i].target < 0 and not peer.me:
                 self.slots[i].sent_ns = table.now_ns
+                expect_response(peer, table.now_ns)
                 peer.link.send_message(self.rid, out.data, out.size)
         for i in range(self.count):
             if self.slots[i].state == ASKED and self.slots[i].target >= 0:

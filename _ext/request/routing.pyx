@@ -3,6 +3,9 @@
 A node relays a write if it is no replica of the key, or cannot write. From format 5 on, a replica relays writes to
 the key's home. It keeps those that cannot have a rival as far as it knows, where that saves a trip: touches, and plain
 puts of a key without a floor whose home is in another zone. If no other node takes a write, this one coordinates it.
+
+Only an update needs the home itself. Other writes skip a home that is silent. A replica also keeps their retries: those
+read a quorum wherever they are, and their sender has probably just given up on the home.
 """
 
 from dynafast.protocol import Next, is_uint, meaning
@@ -35,6 +38,7 @@ from dynafast._ext.request.relay cimport (
     put_number_option,
     refuses_second_hop,
     relays_writes,
+    silent_last,
 )
 from dynafast._ext.request.retry cimport later_put
 from dynafast._ext.request.table cimport ID_SIZE, REMOVING, WRITING, Deferred, RequestTable, log_if_slow
@@ -73,9 +77,12 @@ cdef class Router:
     cdef bint sends_home(self, Write write) except -1:
         """Route a write that belongs to its key's home."""
         cdef RequestTable table = self.table
-        cdef Peer home = self.homes.home(write.partition)
+        cdef Py_ssize_t partition = write.partition
+        cdef Peer home = self.homes.home(partition) if write.options.only else self.homes.responsive(partition)
         if injected("writes-bypass-home"): return False
-        if write.stays or home is None or (home.me and self.homes.decides(write.partition)):
+        if write.options.retry and not write.options.only:
+            return False
+        if write.stays or home is None or (home.me and self.homes.decides(partition)):
             return False
         if write.conn.role_code == PEER and not _takes_second_hop(write, home):
             if write.options.home_hop:
@@ -231,6 +238,12 @@ cdef class PutRelay(Forward):
     cdef int suspected(self, Peer who) except -1:
         return self.gone(who)
 
+    cdef int fell_silent(self, Peer who) except -1:
+        """Have the write retried at another replica, by this node or by its client. An update waits for its home."""
+        if self.write.options.only or not self.table.ranks_once or (self.is_retry and not self.left):
+            return 0
+        return self.gone(who)
+
     cdef int expired(self) except -1:
         return self.give_up("timeout", f"needed {_needed(self)} replicas, none responded in time")
 
@@ -276,7 +289,7 @@ cdef list _other_replicas(RequestTable table, Write write):
     cdef list replicas = by_speed(table.view.holders[write.partition], write.options.only or table.ranks_once)
     if table.me in replicas:
         replicas.remove(table.me)
-    return replicas
+    return replicas if write.options.only else silent_last(replicas)
 
 
 cdef int _put_request(Buffer out, PutRelay relay, int64_t left_ms) except -1:

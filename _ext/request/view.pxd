@@ -21,9 +21,27 @@ cdef class Peer:
     cdef public bint slow           # most of its peers find it slow
     cdef public bint knows_replace  # its HELLO has listed REPLACE
     cdef public int64_t heard_ns    # when anything last came over the link
+    cdef public int64_t owed_ns     # when it was sent the first request after `heard_ns`, if this is the later one
+    cdef public int64_t silent_ns   # when it was last found silent
     cdef public double latency_ns   # of its answers on the request path, smoothed; 0: no answer yet
     cdef bint reachable(self) noexcept
     cdef int answered(self, int64_t took_ns) noexcept
+
+
+cdef inline void expect_response(Peer peer, int64_t now_ns) noexcept:
+    """Note that *peer* is sent a request of a client, or a part of one."""
+    if peer.owed_ns <= peer.heard_ns:
+        peer.owed_ns = now_ns + 1   # after any response that has arrived in this turn
+
+
+cdef inline bint is_silent(Peer peer) noexcept:
+    """Whether requests avoid *peer* where they have a choice: see `dynafast.core.members.silence`."""
+    return peer.silent_ns > peer.heard_ns
+
+
+cdef inline double expected_latency_ns(Peer peer) noexcept:
+    """Return the usual latency of *peer*, plus the time for which a silent peer is known to have been so."""
+    return peer.latency_ns + (max(0, peer.silent_ns - peer.owed_ns) if is_silent(peer) else 0)
 
 
 cdef class View:

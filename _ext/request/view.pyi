@@ -12,6 +12,8 @@ class Peer:
     slow: bool
     knows_replace: bool
     heard_ns: int
+    owed_ns: int
+    silent_ns: int
     latency_ns: float
     def __init__(self, *, id: bytes, name: str, host: int, me: bool = False) -> None: ...
     @property

@@ -16,6 +16,7 @@ from dynafast.core.members.join_server import JoinServer
 from dynafast.core.members.leave import Leave
 from dynafast.core.members.log_losses import LogLosses
 from dynafast.core.members.plan import Plan
+from dynafast.core.members.silence import Silence
 from dynafast.core.members.standby import Standby
 from dynafast.core.members.starts import Starts
 from dynafast.core.members.status import StatusAnswers
@@ -60,6 +61,7 @@ TASKS: tuple[type[BackgroundTask], ...] = (
     TreeBuilding,
     LeafCutting,
     FailureDetector,
+    Silence,
     Doubt,
     Alarms,
     Certificate,

@@ -506,7 +506,7 @@ def test_frozen_process_is_given_up_after_an_unanswered_ping() -> None:
     world.doors[world.addresses[0]] = Door.FROZEN
     start = world.now
     assert world.get().value == b"v"
-    assert 1.2 < world.now - start < 2.8
+    assert world.now - start < 0.1
     for _ in range(5):
         start = world.now
         assert world.get().value == b"v"

@@ -51,6 +51,8 @@ def test_faults_take_effect():
     assert write.strict
     assert not write.retried
     assert played("key A:put A>0 drop:A").history.writes[0].retried
+    assert played("key A:put A>0 hedge:A").history.writes[0].retried
+    assert played("key A:redis-set,via=1 A>1 skip:10 1>2").history.writes[0].retried
     assert not played("key,fallback suspect:01 suspect:02 A:put A>0").history.writes[0].strict
     assert not played("key A:put,ttl_ms=300 A>0 wait:400").history.reads[-1].shown
     assert played("key A:put A>0 B:remove,r=1 B>0 0~B B>0 gc").collected
@@ -142,9 +144,9 @@ def test_a_touch_does_not_take_the_values_that_its_value_has_replaced_for_siblin
 def test_a_retry_whose_name_a_later_record_has_forgotten_counts_as_stranded():
     """Node 1 stores the retry of D. Node 0 replaces the original and four more writes before it hears of that."""
     schedule = Schedule.parse(
-        "key suspect:01 A:put-twice drop:A A>1 1>0 C:update C>0 0>2 2~0 D:put-twice D>0 0>2 2~0 E:update,r=1 0>2 2~0"
-        " drop:D F:update,r=1 suspect:10 D>1 1>2 0~C C>0 0~C H:put-twice H>0 0>2 wait:150 C>0 0>2 2~0 0>2 2~1 2~0 2~0"
-        " 0~C C>0 0~H H>0 F>0 0~F F>0"
+        "key suspect:01 A:put-twice,via=1/0 drop:A A>0 C:update C>0 0>2 2~0 D:put-twice D>0 0>2 2~0 E:update,r=1"
+        " 0>2 2~0 drop:D F:update,r=1 suspect:10 D>1 1>2 0~C C>0 0~C H:put-twice H>0 0>2 wait:150 C>0 0>2 2~0 0>2 2~1"
+        " 2~0 2~0 0~C C>0 0~H H>0 F>0 0~F F>0"
     )
     assert [finding.name for finding in replay(schedule)] == ["stranded-retry"]
 

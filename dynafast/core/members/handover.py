@@ -3,7 +3,7 @@
 Views differ for a moment whenever a node starts, stops, joins, leaves or turns slow. So a node that finds itself the
 home first *claims* the partition, and then asks every reachable member with HOME. A member objects while it has a claim
 of its own, or an update that is not on a quorum yet. Of two nodes that can reach each other, the one that claims later
-is therefore refused. Updates wait meanwhile.
+is therefore refused. Updates wait meanwhile. A home that was paused for long enough to be suspected claims again.
 
 This is no consensus. A member that cannot be reached is not asked, and a claim that has waited for `PATIENCE_NS` is
 granted anyway. Writes then stay available, and concurrent updates can become siblings.
@@ -74,8 +74,9 @@ class Handover(BackgroundTask):
             self._started_ns = now_ns
         if not self.runner.requests.ranks_once:
             return
-        if now_ns >= self._homes.lease_ns:
-            self._unsettle()
+        if now_ns >= self._homes.lease_ns:  # this node was paused, so another may have taken over
+            for partition in self._own - self._claims.keys():
+                self._enter(partition, Tenure.CLAIMED)
         self._homes.lease_ns = now_ns + LEASE_NS
         self._follow_view()
         if self._claims:

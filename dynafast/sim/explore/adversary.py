@@ -20,7 +20,7 @@ from dynafast.sim.explore.trial import Trial
 
 # The share of schedules that draw each fault. One with GC costs as much as fifty others.
 FAULTS = {"skew": 0.45, "drop": 0.4, "suspect": 0.4, "reset": 0.08, "fallback": 0.15, "gc": 0.004, "ahead": 0.004}
-FAULTS |= {"stall": 0.25, "format4": 0.06}
+FAULTS |= {"stall": 0.25, "format4": 0.06, "hedge": 0.25}
 RELAYED = (Op.PUT, Op.CHANGE)
 CALL_COUNTS = (3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6, 8)
 PACES = (1, 30, 1000)
@@ -86,7 +86,7 @@ class Adversary:
         self._earlier_share = self._pick((0.0, 0.0, 0.0, 0.0, 0.5, 1.0))
         self._misrouted_share = self._pick((0.0, 0.5, 1.0, 1.0, 1.0))
         self._clients = list(ascii_uppercase[: self._pick(CALL_COUNTS)])  # those that have not begun
-        self._drops: list[str] = []  # a client for each connection that it is yet to lose
+        self._mishaps: list[str] = []  # the steps in which clients are yet to lose a connection, or to find it silent
         self._pauses_left = PAUSES_MAX
         self._wants_gc = "gc" in self.faults
         self._wants_flood = self.setup.busy and "drop" in self.faults and random() < 0.5
@@ -158,10 +158,10 @@ class Adversary:
         moves = [name for name in trial.cluster.busy if name != self._stalled]
         if self._clients and not (self._lags and self._wants_sweep and self._clients[0] != "A"):
             moves.append("begin")
-        for name in self._drops:
-            call = trial.calls.get(name)
+        for step in self._mishaps:
+            call = trial.calls.get(step[-1])
             if call is not None and call.is_writing and call.client.wait is not None:
-                moves.append(f"drop:{name}")
+                moves.append(step)
         if self._wants_flood and any(call.is_writing and call.client.wait for call in trial.calls.values()):
             moves.append("flood")
         if self._pauses_left and trial.cluster.pausing:
@@ -174,7 +174,7 @@ class Adversary:
 
     def _make(self, move: str, trial: Trial) -> Step:
         """Return the step for a move that delivers nothing, and count it against its budget."""
-        verb, _, argument = move.partition(":")
+        verb = move.partition(":")[0]
         if verb == "begin":
             return self._draw_call(self._kinds, is_written=bool(trial.cluster.stored))
         if verb == "sweep":
@@ -183,8 +183,8 @@ class Adversary:
         if verb == "flood":
             self._wants_flood = False
             return f"flood:{self._pick(range(REPLICAS))}"
-        if verb == "drop":
-            self._drops.remove(argument)
+        if move in self._mishaps:
+            self._mishaps.remove(move)
         elif verb == "wait":
             self._pauses_left -= 1
         else:
@@ -198,7 +198,9 @@ class Adversary:
         if kind in READING_KINDS and not is_written:
             kind = self._pick([one for one in kinds if one in BLIND_KINDS] or ("put", "overwrite"))
         if "drop" in self.faults or "gc" in self.faults:
-            self._drops += [client] * self._pick((0, 0, 0, 1, 1, 2))
+            self._mishaps += [f"drop:{client}"] * self._pick((0, 0, 0, 1, 1, 2))
+        if "hedge" in self.faults:
+            self._mishaps += [f"hedge:{client}"] * self._pick((0, 1, 1, 2))
         return Begin(
             client,
             kind,
@@ -222,6 +224,8 @@ class Adversary:
                 since = self._pick((0, self._pick(moments)))
                 events[since].append(f"suspect:{one}{other}")
                 events[since + 2 * self._pick(moments)].append(f"trust:{one}{other}")
+        for _ in range(self._pick((0, 1, 2, 4)) if "hedge" in self.faults else 0):
+            events[self._pick(moments)].append("skip:{}{}".format(*self._pick(pairs + [(1, 0), (2, 0)] * 3)))
         for _ in range(self._pick((1, 2, 3)) if "reset" in self.faults else 0):
             events[self._pick(moments)].append("reset:{}{}".format(*self._pick(pairs)))
         for _ in range(self._pick((0, 0, 1, 2))):

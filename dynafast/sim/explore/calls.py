@@ -52,6 +52,11 @@ class LibraryCall:
         """Send the first request."""
         self.client.start(self.begin, self.scene.setup.ids, self._script(), self.sent)
 
+    def hedge(self) -> None:
+        """Let the client hedge the request in flight, if it changes the key."""
+        if self.is_writing:
+            self.client.hedge()
+
     def _script(self) -> Steps:
         call = Call(self.client.core, self.client, min)
         call._limit(self.scene.setup.timeout_s)
@@ -80,7 +85,7 @@ class LibraryCall:
 class OrdinaryCall(LibraryCall):
     """A call on an ordinary key. Its requests are watched, since ``update`` and others do not return what they read."""
 
-    _ticket: Ticket | None = None  # of the latest request
+    _tickets: tuple[Ticket, ...] = ()  # of the latest request, and of the copies that it races
     _sent_ns = 0
     _write: Write | None = None  # the write that has no outcome yet
     _shown: Shown | None = None  # what the latest context stands for
@@ -111,7 +116,8 @@ class OrdinaryCall(LibraryCall):
     def sent(self, request: Request, ticket: Ticket) -> None:
         """See `LibraryCall`."""
         self._note_response()
-        self._ticket, self._sent_ns = ticket, self.scene.cluster.now_ns
+        self._tickets = (*(one for one in self._tickets if one.owner is not None), ticket)
+        self._sent_ns = self.scene.cluster.now_ns
         self.is_writing = request.op == Op.PUT
         write = (self.scene.writes.get(request.fields[3]) or self._new_write(request)) if self.is_writing else None
         if self._write is not None and self._write is not write:
@@ -144,7 +150,8 @@ class OrdinaryCall(LibraryCall):
         return write
 
     def _note_response(self) -> None:
-        response, now_ns = self._ticket and self._ticket.answer, self.scene.cluster.now_ns
+        responses = (ticket.answer for ticket in self._tickets if isinstance(ticket.answer, (GetResult, PutResult)))
+        response, now_ns = next(responses, None), self.scene.cluster.now_ns
         if isinstance(response, PutResult) and self._write is not None:
             self._write.acked, self._write.strict = now_ns, not response.receipt.fallbacks
             self._shown, self._write = {self._write: 0}, None

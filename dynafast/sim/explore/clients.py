@@ -37,6 +37,10 @@ class _WatchedCore(Core):
         self.on_send(request, ticket)
         return ticket
 
+    def is_deserted(self, address: str) -> bool:
+        """See `Core`. The worst case: an update leaves its home although no node suspects that."""
+        return self.link(address).silent
+
     def refresh(self) -> None:
         """See `Core`."""
         if self.ring is None:
@@ -82,6 +86,7 @@ class Client:
             self._perform_effects()
         self._nodes = dict(zip(self._addresses, order, strict=True))
         self._links = {self._nodes[link.address]: link for link in self._links.values()}
+        core.hedging.budget = 0
         core.random.seed(ids << 8 | ord(self._name))
         time_ms = EPOCH_MS + (self._cluster.now_ns + machines[begin.clock % len(machines)].skew_ns) // MS
         core.set_time(from_ms(time_ms - BEHIND_MS * begin.behind))
@@ -100,6 +105,12 @@ class Client:
         """Lose the connection on which the call waits for a response."""
         if self.wait is not None and isinstance(self.wait.ticket, Ticket):
             self.core.lost(self.wait.ticket.link, "the connection was reset")
+            self._resume()
+
+    def hedge(self) -> None:
+        """Find the connection silent on which the call waits for a response."""
+        if self.wait is not None and isinstance(self.wait.ticket, Ticket) and not self.wait.ticket.settled:
+            self.wait.ticket.link.silent = True
             self._resume()
 
     def _resume(self) -> None:

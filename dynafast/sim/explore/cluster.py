@@ -11,6 +11,7 @@ from random import Random
 
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
+from dynafast._ext.request.relay import leave_silent
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import identity
@@ -136,7 +137,7 @@ class Cluster:
     Attributes:
         busy: the wires on which bytes wait, by name.
         stored: what the nodes have written under the key since `prepare`.
-        is_disturbed: whether a node has suspected or lost a peer since then.
+        is_disturbed: whether a node has suspected, skipped or lost a peer since then.
         pausing: the clients whose calls pause, and until when.
     """
 
@@ -207,6 +208,11 @@ class Cluster:
         self._doubt()
         self.machines[one].turn(self.machines[one].core.suspect, self._peers[one, other])
 
+    def skip(self, one: int, other: int) -> None:
+        """Let one node find another silent, until the next response."""
+        self.is_disturbed = True
+        self.machines[one].turn(leave_silent, self.machines[one].core, self._peers[one, other])
+
     def trust(self, one: int, other: int) -> None:
         """End a suspicion."""
         self._peers[one, other].suspected = False
@@ -214,7 +220,7 @@ class Cluster:
     def trust_all(self) -> None:
         """End all suspicions."""
         for peer in self._peers.values():
-            peer.suspected = False
+            peer.suspected, peer.silent_ns = False, 0
 
     def reset(self, one: int, other: int) -> None:
         """Let one node lose its connection to another, and open a new one."""

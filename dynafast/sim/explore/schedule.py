@@ -20,7 +20,8 @@ REDIS_KINDS = ("redis-set", "redis-del")
 ATOMIC_KINDS = ("atomic-get", "atomic-put", "atomic-swap", "atomic-delete", "atomic-add", "atomic-lock")
 
 _EVENT = re.compile(
-    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|drop:[A-Z]|(suspect|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]|flood:[0-2]|wait:\d{1,5}|gc",
+    r"[A-Z0-3][>~][A-Z0-3](\.\d+)?|(?:drop|hedge):[A-Z]|(suspect|skip|trust|reset|repair|sweep):([0-3])(?!\3)[0-3]"
+    r"|flood:[0-2]|wait:\d{1,5}|gc",
     re.ASCII,
 )
 

@@ -141,7 +141,7 @@ class Trial:
         if step in self.cluster.busy:
             return True
         verb, _, argument = step.partition(":")
-        if verb == "drop":
+        if verb in ("drop", "hedge"):
             return argument in self.calls and self.calls[argument].client.wait is not None
         return verb in ("wait", "gc") or (argument != "" and int(max(argument)) < self.setup.nodes)
 
@@ -178,6 +178,8 @@ class Trial:
         match step.split(":"):
             case ["drop", client]:
                 self.calls[client].client.drop()
+            case ["hedge", client]:
+                self.calls[client].hedge()
             case ["wait", ms]:
                 self._wait(int(ms) * MS)
             case ["gc"]:
@@ -191,8 +193,8 @@ class Trial:
             case ["repair", nodes]:
                 cluster.repair(int(nodes[0]), int(nodes[1]), self.object_key)
             case [verb, nodes]:
-                action = {"suspect": cluster.suspect, "trust": cluster.trust, "reset": cluster.reset}[verb]
-                action(int(nodes[0]), int(nodes[1]))
+                actions = {"suspect": cluster.suspect, "skip": cluster.skip, "trust": cluster.trust}
+                actions.get(verb, cluster.reset)(int(nodes[0]), int(nodes[1]))
 
     def _wait(self, delay_ns: int) -> None:
         self.cluster.now_ns += delay_ns

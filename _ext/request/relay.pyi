@@ -1,0 +1,6 @@
+from dynafast._ext.request.coordinator import Coordinator
+from dynafast._ext.request.view import Peer
+
+__all__ = ["leave_silent"]
+
+def leave_silent(table: Coordinator, peer: Peer) -> None: ...

@@ -1,0 +1,81 @@
+"""Finds a peer that has stopped responding, long before the failure detector may suspect it.
+
+The rule is that of the Python client (``_ext/client/core_silence.pxi``). A peer that owes a response and sends nothing
+gets a PING. If still nothing arrives, another peer gets one too. If that *witness* responds promptly, neither this node
+nor the whole cluster has stalled, and the first peer is *silent* until its next response.
+
+A mistake costs little, since silence only changes which replica a request goes to first. The peer still gets its copies
+of all writes, no fallback stands in for it, and it remains the home of its updates.
+"""
+
+from dataclasses import dataclass
+from functools import partial
+
+from dynafast._ext.request.relay import leave_silent
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.state import ClusterState
+from dynafast.errors import DynafastError
+from dynafast.protocol import Op
+
+ASK_MIN_NS = 10_000_000  # before the PING, or twice the peer's usual latency
+GRACE_MIN_NS = 50_000_000  # likewise, before the witness is asked
+WITNESS_FACTOR = 4  # the silence must have lasted so many times as long as the witness takes
+PING_MS = 1000
+
+
+@dataclass(slots=True)
+class _Check:
+    """The check of one peer. It ends when `Peer.owed_ns` changes."""
+
+    owed_ns: int
+    pinged_ns: int
+    witness_ns: int  # when to ask the next witness
+    witness: Peer | None = None  # the one that was asked last
+
+
+class Silence(BackgroundTask):
+    """Sets `Peer.silent_ns`."""
+
+    urgent = True
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._checks: dict[Peer, _Check] = {}
+
+    def tick(self, now_ns: int) -> None:
+        """Take the next step for each peer that owes a response."""
+        earlier, self._checks = self._checks, {}
+        for peer in self.cluster.view.peers:
+            if peer.owed_ns > peer.heard_ns >= peer.silent_ns and peer.usable and not peer.me:
+                self._check(peer, earlier.get(peer), now_ns)
+
+    def _check(self, peer: Peer, check: _Check | None, now_ns: int) -> None:
+        late_ns = int(2 * peer.latency_ns)
+        if check is None or check.owed_ns != peer.owed_ns:
+            if now_ns - peer.owed_ns < max(ASK_MIN_NS, late_ns) or not self._may_skip(peer):
+                return
+            check = _Check(peer.owed_ns, now_ns, now_ns + max(GRACE_MIN_NS, late_ns))
+            self.runner.requests.call(peer, Op.PING, [], timeout_ms=PING_MS, done=lambda *_: None)
+        self._checks[peer] = check
+        if now_ns >= check.witness_ns:
+            self._ask_witness(peer, check, now_ns)
+
+    def _may_skip(self, peer: Peer) -> bool:
+        """Whether the others can serve without *peer*, and no long message on a narrow link explains its silence."""
+        progress = self.runner.progress
+        return progress.can_spare(peer) and not progress.is_narrow(peer, self.runner.now_ns)
+
+    def _ask_witness(self, peer: Peer, check: _Check, now_ns: int) -> None:
+        others = [other for other in self.cluster.view.peers if other.usable and not other.me and other is not peer]
+        check.witness_ns = now_ns + (now_ns - check.pinged_ns) // WITNESS_FACTOR
+        if others:
+            check.witness = max(others, key=lambda other: (other is not check.witness, other.heard_ns))
+            done = partial(self._hear, peer, check, now_ns)
+            self.runner.requests.call(check.witness, Op.PING, [], timeout_ms=PING_MS, done=done)
+
+    def _hear(self, peer: Peer, check: _Check, asked_ns: int, _result: object, error: DynafastError | None) -> None:
+        now_ns = self.runner.now_ns
+        is_prompt = error is None and WITNESS_FACTOR * (now_ns - asked_ns) <= now_ns - check.pinged_ns
+        if is_prompt and check.owed_ns > peer.heard_ns >= peer.silent_ns and self._may_skip(peer):
+            leave_silent(self.runner.requests, peer)
