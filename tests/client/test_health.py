@@ -38,6 +38,7 @@ def test_silent_node_is_down() -> None:
     world.doors[world.addresses[0]] = Door.FROZEN
     for i in range(10):
         world.get(b"%d" % i)
+        world.settle(0.5)
     assert list(world.core.down) == world.addresses[:1]
     assert "silent for" in world.core.down[world.addresses[0]]
 
