@@ -308,7 +308,7 @@ ROOMS = {
     "copies": ["base", "native", "client", "dynamodb"],
     "copies.redis": ["base", "native", "client", "copies", "core"],
     "cli": ["base", "config", "client", "security", "testing", "net", "sim", "web", "dynamodb", "http", "copies.redis"],
-    "demo": ["base", "client", "testing", "cli"],
+    "demo": ["base", "client", "load", "testing", "cli"],
 }
 ROOMS["sim"] += ["copies", "sessions"]
 ROOMS["cli"] += ["copies", "load"]

@@ -14,6 +14,7 @@ import trio
 from dynafast import AsyncClient
 from dynafast.children import python_command
 from dynafast.demo.corpus import Corpus
+from dynafast.demo.paced import run_paced_load
 from dynafast.demo.report import describe, open_teller, show_report
 from dynafast.demo.sessions import write_on_both_sides
 from dynafast.demo.steps import Client, Outcome, Run, Teller
@@ -135,10 +136,13 @@ def run_demo(
             members = members_of(cluster)
             if run.outcome.ok:
                 write_on_both_sides(cluster, teller, run.outcome)
+            verdict = run_paced_load(cluster, teller, run.outcome) if run.outcome.ok else []
         remarks = {changes.victim.name: "killed"}
         if changes.joiner is not None:
             remarks[changes.joiner.name] = "joined"
         show_report(run.outcome, run.stages, members, remarks)
+        for line in verdict:
+            click.echo(f"demo: {line}")
         if keep:
             where = next(node.address for node in cluster.nodes if node.running)
             click.echo(f"demo: the cluster stays up at {where} until Ctrl-C; {page or 'no dashboard'}")

@@ -1,4 +1,4 @@
-"""The last step of ``dynafast demo``: sessions that are written on both sides of a failure have one outcome."""
+"""A step of ``dynafast demo``: sessions that are written on both sides of a failure have one outcome."""
 
 from collections.abc import Sequence
 

@@ -69,7 +69,7 @@ def test_demo_changes_the_cluster_and_gives_every_byte_back(files: Path, scratch
     size = sum(100 * number for number in range(FILES))
     assert lines[-1] == f"demo: ok files={FILES} bytes={size} failed=0 mismatches=0"
     told = [line.removeprefix("demo: ") for line in lines if re.match(r"demo: (?!(put|get|get again) \d)", line)]
-    assert [re.sub(r"\d+ requests", "many requests", text) for text in told[3:-1]] == [
+    assert [re.sub(r"\d+ requests", "many requests", text) for text in told[3:-4]] == [
         "started n6, which is joining",
         "killed n3 (SIGKILL) with many requests in flight",
         "restarted n3",
@@ -79,13 +79,16 @@ def test_demo_changes_the_cluster_and_gives_every_byte_back(files: Path, scratch
         "only n1, n2 up: Ada chose the light theme, and Alan logged out",
         "only n3, n4, n6 up: Ada chose the dark theme, and Alan's session was extended",
         "all nodes up: Ada has the dark theme, and Alan is still logged out",
+        "a steady load for 8 s, while n1 freezes for 2 s and n2 is killed",
     ]
+    assert lines[-3] == "demo: no request failed, and all 1,125 writes were read back."
+    assert re.match(r"demo: SLA p99\.9=300ms (met|missed|not shown)", lines[-2])
     assert re.fullmatch(r"watch it at http://127\.0\.0\.1:\d+", told[2])
     (in_flight,) = re.findall(r"with (\d+) requests in flight", done.stdout)
     assert int(in_flight) >= 16
     header = next(line for line in lines if line.startswith("requests "))
     assert header.split() == ["requests", "files", "bytes", "requests/s", "p50", "ms", "p99", "ms", "p99.9", "ms"]
-    nodes = [line.split() for line in lines[-8:] if re.match(r"n\d ", line)]
+    nodes = [line.split() for line in lines[-11:] if re.match(r"n\d ", line)]
     assert [(row[0], row[4:]) for row in nodes] == [
         ("n1", []),
         ("n2", []),
