@@ -55,7 +55,7 @@ from dynafast._ext.request.table cimport (
     object_key_of,
     position_in,
 )
-from dynafast._ext.request.view cimport Peer, expect_response
+from dynafast._ext.request.view cimport Peer
 
 cdef enum:
     AGREE_MS = 5000                 # how long an agreement waits for the seats before it starts again

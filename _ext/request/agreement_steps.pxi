@@ -9,6 +9,7 @@ from dynafast._ext.invariants cimport violated
 from dynafast._ext.request.acceptor cimport cast_vote
 from dynafast._ext.request.counting cimport count_votes, reaches
 from dynafast._ext.request.quorum cimport ASKED, FAILED, SLOTS_MAX
+from dynafast._ext.request.view cimport expect_response
 from dynafast._ext.wire.connection cimport ACCEPT, PREPARE
 
 
