@@ -43,6 +43,7 @@ def library_retries_where_nothing_is_known(stage: Stage) -> None:
     network, holders = stage.sim.network, stage.holders(KEY)
     client = _ScriptedClient(stage, [KEY])
     client.finish(client.spawn(client._get(stage.history(KEY))))
+    client.core.hedging.budget = -100  # a hedge would come before the value is replaced
     puts: list[End] = []
 
     def watch(end: End, data: bytes) -> None:

@@ -123,6 +123,7 @@ def degrade_after_a_lost_response(stage: Stage) -> None:
     stage.cut_off([last])
     for _ in range(2):  # the second get knows the ring
         shop.call(lambda call: call.get(SESSION))
+    shop.core.hedging.budget = -100  # a hedge would come before the delete
     for host in (one, two):
         stage.sim.network.block(host.name, shop.place)
     login = shop.spawn(shop.calling(lambda call: call.put(SESSION, b"ada", overwrite=True, degrade=True)))
