@@ -151,7 +151,7 @@ cdef class RequestBudget:
         for _, _, conn in self.waiting + self.parked:
             oldest_ns = min(oldest_ns, conn.arrived_ns)
             size += conn.inbox_bytes + conn.partial_bytes
-        return {"waiting_bytes": size, "wait_ms": (now_ns - oldest_ns) / 1e6, "in_flight": self.in_flight}
+        return {"waiting_bytes": size, "wait_ms": (now_ns - oldest_ns) // 1_000_000, "in_flight": self.in_flight}
 
 
 cdef int64_t _admit_client(Connection conn, uint64_t id, int64_t timeout_ms) except -1:
