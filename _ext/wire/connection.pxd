@@ -89,6 +89,10 @@ cdef class RequestBudget:
     cdef readonly uint64_t begun
     cdef Py_ssize_t left            # of this round's allowance
     cdef int64_t round_ns           # when this round began its first request; 0: it has begun none
+    cdef Py_ssize_t units           # that this round has begun
+    cdef void *latest               # identifies the connection that has begun the last of them; never dereferenced
+    cdef Py_ssize_t streak          # how many of them that connection has begun in a row
+    cdef int64_t shared_ns          # when that connection last changed
     cdef list waiting               # a heap of (`served`, ticket, connection): those that wait for their turn
     cdef list parked                # likewise, those that wait until less is in flight
     cdef uint64_t tickets

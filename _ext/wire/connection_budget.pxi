@@ -5,7 +5,8 @@
 # *unit*, and one more for each 8 KiB of large values. The budget follows the delay of the two queues behind it:
 #
 # * The event loop. Each *round* begins an allowance of units, and then the loop handles peers, fsyncs and timers again.
-#   The allowance shrinks while rounds last longer than `ROUND_NS`.
+#   The allowance is what fits into `ROUND_NS`. Long rounds are efficient, but a request spends a round at each step.
+#   So while there are other clients, one that uses a quarter of the allowance by itself ends the round.
 # * Peers and disks. By Little's law, the units in flight divided by the rate at which they finish is the time that a
 #   new request will take. It begins if that is under half of its timeout. A fixed bound would cap the throughput
 #   between zones and on slow disks.
@@ -23,10 +24,12 @@ from dynafast._ext.probes cimport reached
 
 cdef enum:
     UNIT_SHIFT = 13                 # so many bytes, as a power of two, take about as long as a small request
-    ROUND_NS = 3_000_000
-    ALLOWANCE_MIN = 32              # enough to share system calls and fsyncs
+    ROUND_NS = 10_000_000
+    ALLOWANCE_MIN = 128             # enough to share system calls and fsyncs
     ALLOWANCE_MAX = 1024
     QUANTUM = 16                    # units of one connection's turn
+    STREAK_MIN = 2 * QUANTUM        # units that one connection may begin in each round, whatever the allowance is
+    SHARED_NS = 100_000_000         # for how long a client counts as present after its request
     IN_FLIGHT_MIN = 512             # units that may be in flight whatever the rate is
     FEW = 4                         # requests that a connection may have in flight even if those of others are stuck
     RATE_NS = 500_000_000           # over which the rate is averaged
@@ -81,8 +84,15 @@ cdef class RequestBudget:
 
     cdef void charge(self, MemoryAccount conn, Py_ssize_t units) noexcept:
         """Count *units* that begin."""
-        self.round_ns = self.round_ns or conn.handler.now_ns
+        cdef int64_t now_ns = conn.handler.now_ns
+        if self.latest != <void *>conn:
+            self.latest, self.streak, self.shared_ns = <void *>conn, 0, now_ns if self.latest else 0
+        self.streak += units
         self.left -= units
+        if self.streak >= max(<Py_ssize_t>STREAK_MIN, self.allowance // 4) and now_ns - self.shared_ns < SHARED_NS:
+            self.left = 0
+        self.round_ns = self.round_ns or now_ns
+        self.units += units
         self.begun += units
         self.in_flight += units
         conn.served = max(conn.served, self.virtual - QUANTUM) + units      # a pause earns one turn at most
@@ -108,9 +118,10 @@ cdef class RequestBudget:
     cdef int next_round(self, int64_t now_ns) except -1:
         """Begin a round, and resume waiting connections until its allowance is spent."""
         cdef Connection conn
-        if self.allowance - self.left >= self.allowance_min:
+        if self.units >= STREAK_MIN:
             self.adapt(now_ns - self.round_ns)
-        self.left, self.round_ns = self.allowance, 0
+        self.left = self.allowance
+        self.units = self.streak = self.round_ns = 0
         if self.may_unpark():
             self.freed = 0
             while self.parked:
@@ -127,15 +138,10 @@ cdef class RequestBudget:
         return 0
 
     cdef void adapt(self, int64_t took_ns) noexcept:
-        """Set the allowance from the round that has ended. One long round may be a pause, so it only halves it."""
-        cdef double units = self.allowance - max(0, self.left)
-        if took_ns > ROUND_NS:
-            units *= max(0.5, ROUND_NS / <double>took_ns)
-        elif self.left <= 0:
-            units *= 1.125
-        else:
-            return
-        self.allowance = max(self.allowance_min, min(<Py_ssize_t>ALLOWANCE_MAX, <Py_ssize_t>units + 1))
+        """Set the allowance from the round that has ended. A very long one may be a pause, so it counts as shorter."""
+        cdef Py_ssize_t fitting = self.units * ROUND_NS // max(1, min(took_ns, <int64_t>2 * ROUND_NS))
+        cdef Py_ssize_t most = min(<Py_ssize_t>ALLOWANCE_MAX, self.allowance + self.allowance // 8)
+        self.allowance = max(self.allowance_min, min(fitting, most))
 
     cdef void tick(self, int64_t now_ns) noexcept:
         """Update the rate. Parked connections get a look even if nothing finishes, so that refusals come in time."""

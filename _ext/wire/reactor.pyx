@@ -578,7 +578,7 @@ cdef class Reactor:
         cdef RequestBudget budget = self.handler.budget
         if budget.has_work():
             self.tell_time()
-        return budget.next_round(self.now_ns if budget.left == budget.allowance else _time_ns(CLOCK_BOOTTIME))
+        return budget.next_round(_time_ns(CLOCK_BOOTTIME) if budget.units > 1 else self.now_ns)
 
     cdef int send_all(self) except -1:
         """Send the output of every connection, until none has new output: closing one may make output for others."""

@@ -50,10 +50,10 @@ def cluster():
 
 @pytest.fixture
 def member(cluster):
-    """A node with the smallest allowance, whose rounds the test begins."""
+    """A node with a small allowance, whose rounds the test begins."""
     member = cluster.members[0]
     member.admitting = False
-    member.node.coordinator.budget.allowance = ALLOWANCE
+    member.node.coordinator.budget.allowance = member.node.coordinator.budget.allowance_min = ALLOWANCE
     next_round(member)
     return member
 
@@ -80,7 +80,7 @@ def test_the_allowance_follows_how_long_rounds_take(member):
     for _ in range(12):
         next_round(member, took_ms=1)
     grown = budget.allowance
-    assert grown > 4 * ALLOWANCE
+    assert grown > 3 * ALLOWANCE
     next_round(member, took_ms=500)  # a pause
     assert grown // 2 <= budget.allowance < grown
     for _ in range(3):
@@ -89,16 +89,29 @@ def test_the_allowance_follows_how_long_rounds_take(member):
     assert outcomes(heavy).keys() == {"ok"}
 
 
+@pytest.mark.parametrize(("other_ms", "begun"), [(50, 256), (150, 1024)])
+def test_a_heavy_client_gets_shorter_rounds_only_while_there_is_another(cluster, other_ms, begun):
+    member = cluster.members[0]
+    heavy, light = cluster.client(0), cluster.client(0)
+    member.admitting = False
+    send(heavy, [get(1)])
+    send(light, [get(1)])
+    send(heavy, [get(2)])
+    next_round(member, took_ms=other_ms)
+    send(heavy, [get(id) for id in range(3, 2000)])
+    assert len(heavy.answers()) == 2 + begun
+
+
 def test_a_light_client_passes_heavy_ones(cluster, member):
     heavy = [exhaust(member), *(cluster.client(0) for _ in range(20))]
     for pipe in heavy[1:]:
         send(pipe, [get(id) for id in range(1, 201)])
     for _ in range(25):
-        next_round(member, took_ms=4)
+        next_round(member)
     light = cluster.client(0)
     for id in range(1, 6):
         send(light, [get(id)])
-        next_round(member, took_ms=4)
+        next_round(member)
         assert outcomes(light) == {"ok": 1}
     assert member.node.requests_wait
 
@@ -109,7 +122,7 @@ def test_heavy_clients_of_all_ports_get_equal_shares(cluster, member):
     for pipe in pipes[2:]:
         pipe.send_raw(resp.command(b"GET", b"key") * 1000)
     for _ in range(40):
-        next_round(member, took_ms=4)
+        next_round(member)
     served = [len(pipe.answers()) for pipe in pipes]
     assert sum(served) == 40 * ALLOWANCE
     assert max(served) - min(served) <= ALLOWANCE
@@ -119,7 +132,7 @@ def test_large_values_count_by_their_bytes(cluster, member):
     small, large = exhaust(member), cluster.client(0)
     send(large, [put(id, bytes(256 * KIB)) for id in range(1, 30)])
     for _ in range(20):
-        next_round(member, took_ms=4)
+        next_round(member)
         cluster.step(0)
     assert 16 < len(small.answers()) / len(large.answers()) < 64
 

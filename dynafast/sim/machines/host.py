@@ -36,6 +36,7 @@ PIECE_KEYS = 2  # so that a leaf with a handful of keys is a large one
 SCAN_PARTITIONS = 2  # so that a scan of a small ring takes several pages
 PIECE_NS = 400_000  # a piece of background work seems to take up to so long
 READS_MAX = 4  # reads of the disk at a time
+ALLOWANCE_MIN = 32  # of a node whose requests cost time; less than a server's, since they cost far more
 PART_NS = 50 * US  # between two parts of a large message
 
 _placing = lru_cache(maxsize=64)(place)  # nodes that know the same members compute the same placement, so they share it
@@ -450,6 +451,7 @@ class Process:
     def charge(self, request_ns: int) -> None:
         """Let each request of a client cost *request_ns* of CPU time from now on."""
         self.request_ns, self._paid = request_ns, self._core.budget.begun
+        self._core.budget.allowance_min = ALLOWANCE_MIN
 
     def _plan_round(self) -> None:
         owes = self.request_ns and self._core.budget.begun > self._paid

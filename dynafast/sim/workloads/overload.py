@@ -131,6 +131,9 @@ class Surge(_Overload, Owner):
             if response[1] in self._sent:
                 self._count(response, *self._sent.pop(response[1]))
 
+    def ended(self, _end: End) -> None:
+        """See `Owner`. The requests in flight on it have an unknown outcome."""
+
     def _count(self, response: list[Any], sent_ns: int, counter: bytes | None) -> None:
         now_ns, error = self._sim.world.now, response[2] if response[0] == Op.ERROR else None
         if error is None and now_ns - sent_ns <= SURGE_TIMEOUT_MS * MS:
