@@ -76,8 +76,8 @@ NATIVE_SIM = ["sim/timeline", "sim/wires"]
 # a thread or a die.
 ALLOWED = frozenset(
     """
-    array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib ipaddress
-    math re struct typing xxhash
+    array bisect collections contextlib cython dataclasses decimal dynafast enum fractions functools hashlib heapq
+    ipaddress math re struct typing xxhash
     """.split()  # noqa: SIM905
 )
 ALLOWED_C = frozenset(

@@ -1,6 +1,7 @@
 """A node and a client on real sockets, in the process of the test."""
 
 import socket
+import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -23,6 +24,20 @@ from tests.core.harness import Cluster, Member, framed
 PATIENCE_S = 20.0
 LIMIT_S = 60.0
 MIB = 1024 * 1024
+KINDS = ["streams", *["reactor"] * (sys.platform == "linux")]
+
+
+def tcp_pair() -> tuple[socket.socket, socket.socket]:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        near = socket.create_connection(listener.getsockname())
+        far, _ = listener.accept()
+    return near, far
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    with trio.fail_after(PATIENCE_S):
+        while not condition():
+            await trio.sleep(0.005)
 
 
 class Server:

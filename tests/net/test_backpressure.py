@@ -8,8 +8,7 @@ import trio
 from dynafast._ext.codec import FrameReader
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
-from tests.net.sockets import MIB, Server, put, serving
-from tests.net.test_sockets import KINDS, tcp_pair, until
+from tests.net.sockets import KINDS, MIB, Server, put, serving, tcp_pair, until
 from tests.oracle import resp
 
 pytestmark = [pytest.mark.trio, pytest.mark.parametrize("kind", KINDS)]

@@ -3,10 +3,8 @@
 import gc
 import socket
 import struct
-import sys
 import threading
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -25,25 +23,11 @@ from dynafast.protocol import Op
 from dynafast.storage import throttle
 from tests.core.harness import Cluster, framed
 from tests.core.stories import okey
-from tests.net.sockets import LIMIT_S, MIB, PATIENCE_S, Client, Server, put, serving
+from tests.net.sockets import KINDS, LIMIT_S, MIB, PATIENCE_S, Client, Server, put, serving, tcp_pair, until
 
-KINDS = ["streams", *["reactor"] * (sys.platform == "linux")]
 MODULES = {"streams": "dynafast.net.transport", "reactor": "dynafast.net.reactor"}
 
 pytestmark = [pytest.mark.trio, pytest.mark.parametrize("kind", KINDS)]
-
-
-def tcp_pair() -> tuple[socket.socket, socket.socket]:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        near = socket.create_connection(listener.getsockname())
-        far, _ = listener.accept()
-    return near, far
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(PATIENCE_S):
-        while not condition():
-            await trio.sleep(0.005)
 
 
 async def test_put_then_get_answers_the_value_after_a_flush(kind: Kind) -> None:
