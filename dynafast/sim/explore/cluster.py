@@ -99,12 +99,13 @@ class Machine:
         core.at(now_ns - self._lag_ns, EPOCH_MS + now_ns // MS)
         event(*arguments)
         while True:
+            core.next_round()
             for connection in (dirty := core.take_dirty()):
                 if data := connection.take():
                     self.wires[connection].send(data)
             if core.flush_wanted:
                 core.flushed(self.disk.end_flush(self.disk.begin_flush()))
-            elif not dirty:
+            elif not (dirty or core.requests_wait):
                 return
 
     def fire_timers(self) -> None:
