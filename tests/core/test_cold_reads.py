@@ -213,6 +213,7 @@ def test_too_many_requests_that_wait_for_the_disk_are_refused() -> None:
     cluster = cold_cluster()
     member = cluster.members[0]
     turn_cold(cluster)
+    member.node.coordinator.budget.in_flight_min = 2 * DEFERRED_MAX  # as after a time of many fast requests
     clients = [cluster.client(0) for _ in range(DEFERRED_MAX // 1024)]
     for client in clients:
         for id in range(1024):
