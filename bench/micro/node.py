@@ -79,6 +79,7 @@ def _frame(message: list[Any]) -> bytes:
 
 
 def _answers(node: Node, connection: Connection) -> bytes:
+    node.next_round()
     node.take_dirty()
     return connection.take()
 
