@@ -16,6 +16,7 @@ from dynafast.copies.backups.restoring import Request, restore
 from dynafast.copies.backups.saving import save
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.pipeline import Meter
+from dynafast.protocol import Op
 from dynafast.sim.checks.copies import Period
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.world import MS, SECOND
@@ -159,6 +160,16 @@ def _outlive_outage(operator: Operator, source: Simulation, rng: Random) -> None
     operator.backup()
 
 
+def _restore_in_rows(operator: Operator, target: Simulation) -> None:
+    """Restore the last backup into nodes that refuse APPLY_PAGE, as an earlier release does. They get rows instead."""
+    with (backups := Backups(operator.repository)).reading():
+        number = backups.last
+    for host in target.hosts:
+        del host.node.runner._answers[Op.APPLY_PAGE]
+    operator.restore(target, to=number, exact=True, overwrite=True)
+    operator.check(target, number)
+
+
 def run(source: Simulation) -> Phases:
     """Make backups under faults, of which some are killed, and prune them. Then restore some, under faults too."""
     world, rng, operator = source.world, source.world.random("backups"), Operator(source)
@@ -203,3 +214,4 @@ def run(source: Simulation) -> Phases:
     source.outcomes["backup ok"] = len(operator.periods)
     _outlive_corruption(operator, rng)
     _outlive_outage(operator, source, rng)
+    _restore_in_rows(operator, target)
