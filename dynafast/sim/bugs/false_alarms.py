@@ -3,6 +3,7 @@
 from dynafast.sim import run
 from dynafast.sim.bugs.patches import Bug, Function, around, during, instead, nothing, showing
 from dynafast.sim.checks import excuses, judge
+from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ALL, KeyHistory
 from dynafast.sim.checks.writes import Dot, Write
 from dynafast.sim.faults import clock_faults
@@ -49,6 +50,9 @@ BUGS = {
     ),
     "check-ignores-names": Bug(
         "delete-replaced-within-its-commit", ("context-true",), instead(KeyHistory, "note_names", nothing)
+    ),
+    "check-ignores-slow-disks": Bug(
+        "relayed-probe-at-a-slow-disk", ("any-hosts-serve",), instead(AvailabilityWatch, "_had_slow_disk", nothing)
     ),
     "check-before-clock-reset": Bug(
         "ahead-when-the-faults-end", ("clocks-recover",), around(run.Simulation, "end_faults", _without_awaiting_clocks)

@@ -20,7 +20,7 @@ from dynafast.sim.machines.world import MS
 
 LOOK_NS = 100 * MS
 TIMEOUT_MS = 1000
-REFUSALS = frozenset({"unavailable", "uncertain"})  # a slow link or disk may cause a timeout, but neither of these
+REFUSALS = frozenset({"unavailable", "uncertain"})  # a timeout proves nothing, since links and disks may be slow
 
 
 class Island(NamedTuple):
@@ -123,8 +123,14 @@ class AvailabilityWatch:
         self.served += outcome == "ok"
         if outcome not in REFUSALS or self._sim.faults.total() > faults:
             return
+        if outcome == "uncertain" and self._had_slow_disk(island, asked_ns):
+            return  # a relay reports the timeout of its replica in this way
         if island in self._islands() and not self._was_held_up(island, asked_ns):
             raise ViolationError("any-hosts-serve", f"a {what}, has failed: {response}")
+
+    def _had_slow_disk(self, island: Island, since_ns: int) -> bool:
+        """Whether a fault has made a read or an fsync of the island last beyond half of the timeout of a probe."""
+        return any(process.host.slow_until_ns >= since_ns + TIMEOUT_MS * MS // 2 for process in island.processes)
 
     def _was_held_up(self, island: Island, since_ns: int) -> bool:
         """Whether an earlier fault may have held up bytes between two nodes of the island."""

@@ -8,6 +8,7 @@ from dynafast._ext.data.record import REPLACED_MAX_COUNT
 from dynafast._ext.sim.wires import End
 from dynafast.protocol import Op
 from dynafast.sim.checks import judge
+from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import NOTHING, Kind, Shown
 from dynafast.sim.checks.writes import Write
 from dynafast.sim.faults.operators import told
@@ -156,6 +157,15 @@ def _acknowledge(stage: Stage, write: Write, response: list[Any]) -> None:
     stage.expect(told(response) == "ok", f"the write succeeds: {response}")
     actor, counter, time = response[2]
     judge.acknowledge(stage.history(KEY), write, (actor, counter), time, strict=True)
+
+
+@shaped(nodes=3, partitions=32, replicas=1, r=1, w=1)
+def relayed_probe_at_a_slow_disk(stage: Stage) -> None:
+    """A put is relayed to a replica whose fsync outlasts the timeout. Its outcome is then unknown."""
+    _, slow, down = stage.hosts
+    stage.take_down(down)
+    slow.slow = 3000
+    AvailabilityWatch(stage.sim).probe()
 
 
 class _Pipeline(Owner):
