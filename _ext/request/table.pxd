@@ -119,7 +119,7 @@ cdef class Backlog:
 # ---- table_stats.pxi
 
 cdef enum:
-    SAMPLES_MAX = 4096              # durations of requests that are kept until `take_latencies`
+    SAMPLES_MAX = 4096              # numbers kept until `take_latencies`: a duration and a kind for each request
     BUCKET_FIRST_BIT = 13           # the first bucket of latencies ends at 2**13 ns, the last begins at 2**36 ns
     BUCKETS = 2 + 4 * (36 - BUCKET_FIRST_BIT)
     NOTED_MAX = 256                 # answers of one turn whose time of sending is not known yet

@@ -21,7 +21,7 @@ A shell (`dynafast.net`, or the simulator) owns the sockets, clocks, threads and
    result.
 8. When `requests_wait` is true, handle the events that have arrived, and then call `next_round`. A shell that calls it
    after each batch of events lets the core see how long those take.
-9. When `ended` is set, drain the node and stop it for good.
+9. When `ended` is set, drain the node and stop it permanently.
 
 May not: touch a socket, a clock, a file or a random source.
 """
