@@ -42,7 +42,7 @@ def test_calls_of_one_turn_leave_in_one_send(backend, monkeypatch):
             async with anyio.create_task_group() as tasks:
                 for key in keys:
                     tasks.start_soon(client.get, key)
-        (data,) = filter(None, sent)
+        (data,) = (data for data in sent if any(key in data for key in keys))  # a slow response also causes a PING
         assert all(key in data for key in keys)
 
     with Server() as server:
