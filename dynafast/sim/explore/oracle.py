@@ -12,6 +12,7 @@ asks the replicas about the other. So an overwrite that is concurrent with both 
 """
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from itertools import combinations
 from typing import NamedTuple
 
@@ -67,7 +68,21 @@ def in_format_4(history: History, finding: Finding) -> Finding:
     have_crossed = any(one.began < other.acked and other.began < one.acked for one, other in combinations(writes, 2))
     if finding.name in OF_CROSSINGS and have_crossed and any(write.overwrite for write in writes):
         return Finding(CROSSED_IN_FORMAT_4, finding.detail)
+    if finding.name in ("stale", "no-order"):
+        reads = [_after_its_overwrites(read) for read in history.reads]
+        if judge(replace(history, reads=reads)) is None:
+            return Finding(CROSSED_IN_FORMAT_4, finding.detail)
     return finding
+
+
+def _after_its_overwrites(read: Read) -> Read:
+    """Return a read without the values that were acknowledged before an overwrite that it shows, and that is in flight.
+
+    Format 4 first stores an overwrite with the rank that its coordinator knows. If a replica has a value with a higher
+    rank, the two are siblings until the overwrite is stored again.
+    """
+    began = max((write.began for write in read.shown if write.overwrite and read.began < write.acked), default=0)
+    return replace(read, shown={write: days for write, days in read.shown.items() if write.acked >= began})
 
 
 class _Oracle:
