@@ -7,6 +7,7 @@ from dynafast.sim.checks.availability import AvailabilityWatch
 from dynafast.sim.checks.history import ALL, KeyHistory
 from dynafast.sim.checks.writes import Dot, Write
 from dynafast.sim.faults import clock_faults
+from dynafast.sim.machines.cluster import SimulatedCluster
 
 
 def _among_values(latest: Function, writes: list[Write]) -> object:
@@ -53,6 +54,9 @@ BUGS = {
     ),
     "check-ignores-slow-disks": Bug(
         "relayed-probe-at-a-slow-disk", ("any-hosts-serve",), instead(AvailabilityWatch, "_had_slow_disk", nothing)
+    ),
+    "check-ignores-corrupt-files": Bug(
+        "late-receipt-beside-a-corrupt-file", ("receipts-true",), instead(SimulatedCluster, "_note_giving_up", nothing)
     ),
     "check-before-clock-reset": Bug(
         "ahead-when-the-faults-end", ("clocks-recover",), around(run.Simulation, "end_faults", _without_awaiting_clocks)

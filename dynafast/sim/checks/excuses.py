@@ -67,7 +67,10 @@ class Excuse(Enum):
     # Concurrent writes
     OVERWRITTEN = "The other write survives as a sibling if it is later, and is replaced if it is earlier"
     WRITE_BEATS_TOUCH = "The write or delete wins, whichever came first"
-    CROSSED_IN_FORMAT_4 = "crossed writes can be lost or come back", "operations/upgrade.md"
+    CROSSED_IN_FORMAT_4 = (
+        "crossed writes can be lost or come back, a get during an overwrite can show the old value beside the new one",
+        "operations/upgrade.md",
+    )
     OVERTAKEN = "A node may refuse a write as late if a later one has overtaken it, and either is an overwrite."
     DISJOINT_QUORUMS = "If the quorums of two writes do not overlap, their timestamps decide which is later."
     CLOCK_ERROR = "Writes that are closer together than the error of those clocks can win in either order."
@@ -182,7 +185,8 @@ def for_degrading(options: dict[str, object]) -> Excuse | None:
 def for_lost_copies(history: KeyHistory, write: Write, *, synced: bool) -> dict[str, Excuse]:
     """Say which machines have lost their copy of a write, or with *synced* one that they can have synced."""
     causes = (Cause.DISK, Cause.RESTORE) if synced else ACKNOWLEDGED
-    return {loss.host: _FOR_LOSS[loss.cause] for loss in history.losses.of(write, causes)}
+    losses = history.losses.of(write, causes) + [loss for loss in history.losses.given_up if loss.took(write)]
+    return {loss.host: _FOR_LOSS[loss.cause] for loss in losses}
 
 
 def for_collected_copies(history: KeyHistory, write: Write) -> Excuse | None:

@@ -54,10 +54,17 @@ class Restore(NamedTuple):
 
 @dataclass(slots=True)
 class Losses:
-    """The losses of one key, oldest first. Since the first, *shared* says when all seats had which context."""
+    """The losses of one key, oldest first.
+
+    Attributes:
+        shared: when all seats had which context, since the first of the *events*.
+        given_up: copies that a node has deleted because a corrupt file spans them. It pushes them to the other seats
+            first, so these explain only a receipt that counts such a copy.
+    """
 
     events: list[Loss] = field(default_factory=list)
     shared: list[tuple[int, Context]] = field(default_factory=list)
+    given_up: list[Loss] = field(default_factory=list)
 
     def of(self, write: Write, causes: Collection[Cause]) -> list[Loss]:
         """Return the losses with one of these *causes* that have taken a copy of a write."""

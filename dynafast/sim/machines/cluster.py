@@ -145,6 +145,12 @@ class SimulatedCluster:
         before, host.disk = host.disk, copy
         self.restores.append(Restore(host.label, self.world.now, self._note_rollback(host, before, Cause.RESTORE)))
 
+    def _note_giving_up(self, host: Host, start: bytes, end: bytes) -> None:
+        """Note the copies in a range of object keys that a node is about to delete because of a corrupt file."""
+        for history in self.histories:
+            if start <= (key := stored_as(history.key)) < end and (had := host.disk.context(key)):
+                history.losses.given_up.append(Loss(Cause.DISK, host.name, self.world.now, had, {}))
+
     def _note_rollback(self, host: Host, before: Disk, cause: Cause) -> frozenset[bytes]:
         """Note the losses of a machine whose disk was like *before*, and return the object keys that differ."""
         changed = frozenset(key for key, _ in before.contents().items() ^ host.disk.contents().items())
@@ -162,7 +168,7 @@ class SimulatedCluster:
         name = f"{self.name or 'n'}{len(self.every_host)}"
         host = Host(self.world, self.network, self.options, self.clocks, name)
         host.weight, host.on_ended = weight, self.host_ended
-        host.on_stored, host.on_seats = self._stored, self._see_seats
+        host.on_stored, host.on_seats, host.on_giving_up = self._stored, self._see_seats, self._note_giving_up
         self._locate(host, len(self.every_host))
         self.every_host.append(host)
         return host

@@ -55,6 +55,7 @@ class Disk(MemoryStore):
         ever: every object key that has been written.
         away: called at each read of the request path; returns whether the object is on the medium alone.
         watch: called with the key of each object that a write has changed.
+        giving_up: called with the start and end of a range of object keys, before it is deleted beside a corrupt file.
     """
 
     tampered = recovered = False
@@ -65,6 +66,7 @@ class Disk(MemoryStore):
         self.unreadable = False
         self.away: Callable[[], bool] = lambda: False
         self.watch: Callable[[bytes], None] = lambda _key: None
+        self.giving_up: Callable[[bytes, bytes], None] = lambda _start, _end: None
         self._beneath: dict[bytes, bytes | None] = {}  # what discarding the corrupt file would uncover, sealed
         self._covered: list[tuple[int, bytes, bytes]] = []  # ranges deleted since it was found, by sequence number
         self.ever: set[bytes] = set()
@@ -218,10 +220,12 @@ class Disk(MemoryStore):
 
     def write(self, batch: Batch) -> int:
         """See `Store`."""
+        ops = batch.ops if self.corrupt_files else ()
+        ranges = [(key, end.end) for family, key, end in ops if family is Family.OBJECTS and isinstance(end, Until)]
+        for start, end in ranges:
+            self.giving_up(start, end)
         sequence = self._write_from_reserve(batch) if self.full and batch.frees_space else super().write(batch)
-        for family, key, change in batch.ops if self.corrupt_files else ():
-            if family is Family.OBJECTS and isinstance(change, Until):
-                self._covered.append((sequence, key, change.end))
+        self._covered += [(sequence, start, end) for start, end in ranges]
         return sequence
 
     def recheck_files(self) -> None:

@@ -73,6 +73,7 @@ class Host:
         self.seeds: list[str] = []  # where its node looks for others while none answers at its own address
         self.on_ended: Callable[[Host], None] = lambda _host: None
         self.on_stored: Callable[[Host, bytes], None] = lambda _host, _object_key: None
+        self.on_giving_up: Callable[[Host, bytes, bytes], None] = lambda _host, _start, _end: None
         self.on_seats: Callable[[Host, Iterable[int]], None] = lambda _host, _partitions: None  # its view has changed
         self.quiet: list[End] = []  # ends of wires cut by a power loss, of which the far ends know nothing yet
         self._rng = world.random(f"host/{name}")
@@ -182,6 +183,7 @@ class Host:
             self.disk.drop_trees()  # a slow build needs something to build
         self.process = Process(self, who, entry)
         self.disk.watch = partial(self.on_stored, self)
+        self.disk.giving_up = partial(self.on_giving_up, self)
         self.on_seats(self, range(self.options.partitions))
         node = self.process.node
         check_derived(self.name, self.disk, node.cluster.replica)

@@ -15,6 +15,7 @@ from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Owner
 from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.after_faults import put_with_late_receipt
 from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, expect_outcome, shaped
 
 
@@ -166,6 +167,16 @@ def relayed_probe_at_a_slow_disk(stage: Stage) -> None:
     stage.take_down(down)
     slow.slow = 3000
     AvailabilityWatch(stage.sim).probe()
+
+
+@shaped(nodes=3, w=3)
+def late_receipt_beside_a_corrupt_file(stage: Stage) -> None:
+    """A receipt arrives after a replica that it counts has given up the key's partition because of a corrupt file."""
+    host, corrupt, _ = stage.holders(KEY)
+    check = put_with_late_receipt(stage, host)
+    corrupt.disk.corrupt_file({})
+    stage.as_soon_as(lambda: not corrupt.disk.copies(stage.stored(KEY)), "the partition is given up")
+    check()
 
 
 class _Pipeline(Owner):
