@@ -22,10 +22,10 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState, Report
 from dynafast.core.members.alarms import Alarms, told_sentences
+from dynafast.core.members.disk_space import space_from_wire, space_to_wire
 from dynafast.core.members.doubt import Doubt
 from dynafast.core.members.health import Health
 from dynafast.core.members.hint_reports import HintReports
-from dynafast.core.members.storage import space_from_wire, space_to_wire
 from dynafast.core.members.timekeeper import Timekeeper
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, is_uint

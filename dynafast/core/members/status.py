@@ -17,8 +17,8 @@ from dynafast.core.cluster.seats import SEAT_SIZE
 from dynafast.core.cluster.state import Report
 from dynafast.core.members.alarms import FULL, Alarms
 from dynafast.core.members.changes import Changes
+from dynafast.core.members.disk_space import space_to_wire
 from dynafast.core.members.health import Health
-from dynafast.core.members.storage import space_to_wire
 from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
 from dynafast.hosts import shared_address_warnings
 from dynafast.limits import KEY_MAX

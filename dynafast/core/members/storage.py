@@ -1,42 +1,23 @@
 """Reports the store's metrics in STATUS, and answers COMPACT."""
 
-from collections.abc import Callable
 from typing import Any
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
+from dynafast.core.repair.garbage.expiry import AtomicExpiry
 from dynafast.errors import BadRequestError
-from dynafast.protocol import Op, is_uint
-from dynafast.storage.interface import Space
+from dynafast.protocol import Op
 
 SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the values that have expired are deleted
 NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
 
 
-def space_to_wire(space: Space | None) -> dict[str, int] | None:
-    """Return the field ``disk`` of heartbeats and of STATUS."""
-    return None if space is None else space._asdict()
-
-
-def space_from_wire(disk: object) -> Space | None:
-    """Return the space in such a field; None if it is malformed, or missing as in earlier releases."""
-    match disk:
-        case {"size": size, "free": free, "spare": spare} if is_uint(size) and is_uint(free) and is_uint(spare):
-            return Space(size, free, spare)
-    return None
-
-
 class StorageAnswers(BackgroundTask):
-    """Lets operators see the store's state and compact it.
-
-    Attributes:
-        is_expiring: whether atomic values that the sweep had found by a given time still wait for their agreement.
-    """
+    """Lets operators see the store's state and compact it."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.is_expiring: Callable[[int], bool] = lambda _found_ns: False
         self._asked: tuple[int, int] | None = None  # timestamp and deadline of a compaction that waits for the sweep
         self._swept_ns: int | None = None  # since when it waits only for the agreements on atomic values
 
@@ -48,7 +29,7 @@ class StorageAnswers(BackgroundTask):
                 self._swept_ns = None
                 return
             self._swept_ns = self._swept_ns or now_ns
-            if not self.is_expiring(self._swept_ns):
+            if not self.runner.task(AtomicExpiry).is_pending(self._swept_ns):
                 self.cluster.store.compact()
                 self._asked = self._swept_ns = None
 

@@ -1,8 +1,7 @@
 """Parses and checks the answers of `SyncServer`: a node that compares replicas trusts no peer to be free of bugs."""
 
 from dynafast._ext.data.record import Record
-from dynafast.core.cluster.state import ClusterState
-from dynafast.errors import DynafastError, PeerProtocolError, RequestError, StoreError
+from dynafast.errors import PeerProtocolError
 from dynafast.protocol import is_uint
 
 ROOTS_MAX = 1024  # partitions in one ROOTS
@@ -64,28 +63,3 @@ def _record(item: object) -> Record | None:
             except ValueError as error:
                 raise PeerProtocolError(f"a record that cannot be read: {error}") from error
     raise PeerProtocolError("a record must be bytes, null (nothing there) or false (corrupt)")
-
-
-def follow_refusal(cluster: ClusterState, error: DynafastError | None, before: int) -> int:
-    """Return the peer's round number if it refused a frame because the frame's number was lower, else 0.
-
-    As a rule the round soon reaches this node too, and the frames sent after that are accepted. If a second frame is
-    refused because of the same number, this node raises its own number to it. That round then fails, since this node
-    cannot agree to it any more.
-
-    Args:
-        cluster: the state of this node.
-        error: how the peer answered; None: without an error.
-        before: what this function returned for the last refused frame.
-    """
-    if not (isinstance(error, RequestError) and error.code == "stale-round"):
-        return 0
-    number = error.details.get("round")
-    if not is_uint(number):
-        return 0
-    if number == before and number > cluster.replica.round:
-        try:
-            cluster.follow_round(number)
-        except StoreError as refused:  # tried again with the next refusal
-            cluster.trace("store.refused", what="round number", error=str(refused))
-    return number

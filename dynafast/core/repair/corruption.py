@@ -27,6 +27,7 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.membership import NODE_ID_SIZE
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.answers import records_of, roots_of
+from dynafast.core.repair.garbage.fence import Fences
 from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Family
@@ -39,15 +40,10 @@ NOBODY = bytes(NODE_ID_SIZE)  # no member: what is given to it may be claimed ba
 
 
 class CorruptionRepair(BackgroundTask):
-    """Replaces the damaged records of this node.
-
-    Attributes:
-        healed: how many it has replaced or deleted. What it puts in their place may be older.
-    """
+    """Replaces the damaged records of this node."""
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
-        self.healed = 0
         self._conversations = Conversations(runner, CONVERSATIONS_MAX)
         self._queue: list[bytes] = []  # object keys of damaged records, the next one last
         self._lost: set[bytes] = set()  # keys of which no seat has an intact copy
@@ -101,7 +97,7 @@ class CorruptionRepair(BackgroundTask):
             return False
         self._lost.discard(object_key)
         self.cluster.replica.restore(object_key, record)
-        self.healed += 1
+        self.runner.task(Fences).healed += 1
         return True
 
     def _heal(self, object_key: bytes) -> None:
@@ -158,7 +154,7 @@ class CorruptionRepair(BackgroundTask):
             replica.restore(object_key, found)
         else:
             replica.forget(object_key)
-        self.healed += 1
+        self.runner.task(Fences).healed += 1
         self.runner.trace("record.healed", key=object_key[8:72], copies=intact, damaged_too=damaged_too)
 
     def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:

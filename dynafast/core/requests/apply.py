@@ -31,7 +31,7 @@ from dynafast.access import Level
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.members.standby import Standby, Votes
-from dynafast.core.repair.answers import follow_refusal
+from dynafast.core.repair.garbage.epochs import follow_refusal
 from dynafast.core.requests import loaded
 from dynafast.core.requests.apply_rows import Load, RowBatch
 from dynafast.core.requests.feed_polls import RETRY, FeedPolls

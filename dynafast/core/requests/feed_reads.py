@@ -26,7 +26,8 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import ABSENT, follow_refusal
+from dynafast.core.repair.answers import ABSENT
+from dynafast.core.repair.garbage.epochs import follow_refusal
 from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.requests.feed_polls import RETRY, FeedPolls
 from dynafast.errors import (

@@ -20,7 +20,8 @@ from dynafast.backoff import Backoff
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import follow_refusal, roots_of
+from dynafast.core.repair.answers import roots_of
+from dynafast.core.repair.garbage.epochs import follow_refusal
 from dynafast.core.repair.sync import push
 from dynafast.core.transfer.take import Take
 from dynafast.errors import DynafastError, StoreError

@@ -6,7 +6,7 @@ from dynafast._ext.codec import dumps
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.errors import DynafastError, RefusedError, RequestError
+from dynafast.errors import DynafastError, RefusedError, RequestError, StoreError
 from dynafast.protocol import is_uint
 
 
@@ -73,3 +73,28 @@ def obstacle(task: BackgroundTask) -> str | None:
     if runner.now_ns < runner.progress.pauses_gc_until_ns:
         return "this node is moving records over a narrow link"
     return None
+
+
+def follow_refusal(cluster: ClusterState, error: DynafastError | None, before: int) -> int:
+    """Return the peer's round number if it refused a frame because the frame's number was lower, else 0.
+
+    As a rule the round soon reaches this node too, and the frames sent after that are accepted. If a second frame is
+    refused because of the same number, this node raises its own number to it. That round then fails, since this node
+    cannot agree to it any more.
+
+    Args:
+        cluster: the state of this node.
+        error: how the peer answered; None: without an error.
+        before: what this function returned for the last refused frame.
+    """
+    if not (isinstance(error, RequestError) and error.code == "stale-round"):
+        return 0
+    number = error.details.get("round")
+    if not is_uint(number):
+        return 0
+    if number == before and number > cluster.replica.round:
+        try:
+            cluster.follow_round(number)
+        except StoreError as refused:  # tried again with the next refusal
+            cluster.trace("store.refused", what="round number", error=str(refused))
+    return number

@@ -22,8 +22,7 @@ from dynafast._ext.request.triage import Page, PageQueue
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.storage import StorageAnswers
-from dynafast.core.repair.answers import follow_refusal
+from dynafast.core.repair.garbage.epochs import follow_refusal
 from dynafast.core.repair.garbage.steps import TIMEOUT_MS, WINDOW_PAGES, PageSteps, Responses, route
 from dynafast.errors import RefusedError, StoreError
 from dynafast.protocol import Op
@@ -52,7 +51,6 @@ class AtomicExpiry(BackgroundTask):
         self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=False)
         self._steps = runner.task(PageSteps)
         self._attempts: list[_Attempt] = []
-        runner.task(StorageAnswers).is_expiring = self.is_pending
         self.changed(set(range(cluster.facts.partitions)))
 
     def ops(self) -> Ops:

@@ -25,7 +25,6 @@ from dynafast._ext.data.replica import MODE_NONE
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.corruption import CorruptionRepair
 from dynafast.core.repair.garbage import epochs
 from dynafast.core.repair.garbage.steps import TIMEOUT_MS, Responses
 from dynafast.errors import PeerProtocolError
@@ -69,12 +68,14 @@ class Fences(BackgroundTask):
     Attributes:
         on_fence: is called with each fence that succeeds, whichever node has begun it.
         problem: why the last one failed, or None.
+        healed: how many corrupt records repair has replaced or deleted here. What it puts in their place may be older.
     """
 
     def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
         super().__init__(cluster, runner)
         self.on_fence: Callable[[Fence], None] = lambda _fence: None
         self.problem: str | None = None
+        self.healed = 0
         self._is_leading = False
         self._failures = 0  # in a row
         self._entered_ns = 0  # when this node last entered a fence
@@ -89,7 +90,7 @@ class Fences(BackgroundTask):
     def mark(self) -> int:
         """Return a number that changes when this node may have lost a record: by a restart, healing or clearance."""
         replica = self.cluster.replica
-        return (replica.boot + self.runner.task(CorruptionRepair).healed + count_clearances(replica)) % 2**64
+        return (replica.boot + self.healed + count_clearances(replica)) % 2**64
 
     # ---- the leader
 
