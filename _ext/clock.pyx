@@ -5,7 +5,7 @@ that never decrease, are later than all that it has observed, and stay close to 
 
 The physical time here is not the system clock, which may step by years in either direction. It is the *steady time*:
 it begins where the last start of the node stopped, and advances with the monotonic clock. It steps only forward, and
-only when `dynafast.core.members.timekeeper` says so, or when the cluster has a single host.
+only when `dynafast.core.health.timekeeper` says so, or when the cluster has a single host.
 
 May not: read a clock, or decide which peers to trust.
 """

@@ -252,7 +252,10 @@ MODULES = {
     for path in sorted((ROOT / "dynafast").rglob("*.py"))
 }
 # Each may import from those before it.
-CORE_ROOMS = ["cluster", "background", "members", "repair", "transfer", "requests", "redis"]
+CORE_ROOMS = [
+    *("cluster", "background", "formats", "membership", "health", "connections", "gc", "repair", "transfer"),
+    *("requests", "feed", "copies", "admin", "redis"),
+]
 
 
 def modules_used(module: str) -> set[str]:

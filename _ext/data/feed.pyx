@@ -6,7 +6,7 @@ size (2) and the key. All numbers are big-endian.
 
 A *tag* tells two states of one key apart: see `tag_of`.
 
-May not: read or trim the log, which `dynafast.core.cluster.feed_log` does.
+May not: read or trim the log, which `dynafast.core.feed.log` does.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE

@@ -1,6 +1,6 @@
 """Garbage collection on one node: deletes expired records, and the tombstones that all members have agreed to drop.
 
-May not: decide that a tombstone can go. All members must agree to that (`dynafast.core.repair.garbage`).
+May not: decide that a tombstone can go. All members must agree to that (`dynafast.core.gc`).
 """
 
 from dynafast.errors import CorruptRecordError

@@ -2,7 +2,7 @@
 
 A page is a list of ascending object keys, and a byte string with the digest of each record, in 8 bytes each.
 
-May not: decide that a page can go (`dynafast.core.repair.garbage.collection`), or wait for a sync.
+May not: decide that a page can go (`dynafast.core.gc.by_page`), or wait for a sync.
 """
 
 from dynafast.errors import CorruptRecordError

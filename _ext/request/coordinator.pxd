@@ -23,7 +23,7 @@ cdef class Coordinator(RequestTable):
     cdef public bint reserves_prefix    # whether keys with `RESERVED_PREFIX` are refused
     cdef public bint has_items      # whether all members have format 3, so that clients may use items
     cdef public object write_guard  # on a standby, ``write_guard(conn, id)`` may refuse a write; else None
-    cdef public int64_t certain_until_ns    # from then on the node is in doubt: see `dynafast.core.members.doubt`
+    cdef public int64_t certain_until_ns    # from then on the node is in doubt: see `dynafast.core.health.doubt`
     cdef list pieces                # the next pieces of long work: callables of `after_gap`
     cdef bint _takes(self, Connection conn, uint64_t id) except -1
     cdef int dismissed(self, Peer peer, Cursor *body, Cursor *rest) except -1

@@ -1,6 +1,6 @@
 """Agreements on the expiry of a page of atomic values, at the leader and at the seats.
 
-These are the two phases of Paxos, for all keys of the page under one ballot (`dynafast.core.repair.garbage.expiry`).
+These are the two phases of Paxos, for all keys of the page under one ballot (`dynafast.core.gc.atomic_expiry`).
 A seat does not return its state. It promises only if it has the one that the leader has, so the leader knows it.
 
 The store must have no staged writes. May not: check the GC epoch, send a message, or wait for a sync.

@@ -8,7 +8,7 @@ from dynafast._ext.request.view cimport Peer
 
 cdef class Homes:
     cdef RequestTable table
-    cdef readonly bytearray tenures     # a `dynafast.core.members.handover.Tenure` for each partition
+    cdef readonly bytearray tenures     # a `dynafast.core.requests.home_handover.Tenure` for each partition
     cdef public frozenset distant       # the peers in other zones
     cdef public int64_t lease_ns        # if no tick renews this, the node was paused, and others may have taken over
     cdef Peer home(self, Py_ssize_t partition)

@@ -1,6 +1,6 @@
 """The home of a partition: the replica that coordinates its writes, so that they do not cross.
 
-Each node works out the home from its own view. `dynafast.core.members.handover` keeps two nodes from deciding on
+Each node works out the home from its own view. `dynafast.core.requests.home_handover` keeps two nodes from deciding on
 updates at once while their views differ.
 """
 

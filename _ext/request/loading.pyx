@@ -1,4 +1,4 @@
-"""What APPLY_PAGE does for each key, at the node that leads it and at the seats (`dynafast.core.requests.apply`).
+"""What APPLY_PAGE does for each key, at the node that leads it and at the seats (`dynafast.core.copies.apply`).
 
 Its two steps are the two phases of an agreement, for all atomic keys of the page at once and under one ballot.
 
@@ -214,7 +214,7 @@ cdef bint _is_usual(bytes key, State *state, bint has_items) except -1:
 
 @cython.final
 cdef class PageBatch:
-    """The keys of one APPLY_PAGE; see `Batch` in `dynafast.core.requests.apply`. Raises StoreError.
+    """The keys of one APPLY_PAGE; see `Batch` in `dynafast.core.copies.apply`. Raises StoreError.
 
     Args:
         is_enough: ``is_enough(votes, holders)`` tells whether the seats that have responded are enough for the step.

@@ -35,7 +35,7 @@ cdef inline void expect_response(Peer peer, int64_t now_ns) noexcept:
 
 
 cdef inline bint is_silent(Peer peer) noexcept:
-    """Whether requests avoid *peer* where they have a choice: see `dynafast.core.members.silence`."""
+    """Whether requests avoid *peer* where they have a choice: see `dynafast.core.health.silence`."""
     return peer.silent_ns > peer.heard_ns
 
 

@@ -11,8 +11,8 @@ import cbor2
 
 from bench.micro.case import Case
 from dynafast._ext.wire.connection import Connection
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import ClusterFacts, Identity, save
-from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.seats import Seat, pack
 from dynafast.core.node import Node
 from dynafast.protocol import Op, Status

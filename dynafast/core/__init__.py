@@ -1,1 +1,20 @@
-"""The deterministic core: state machines that read no clock, socket, file or random source."""
+"""The deterministic core: state machines that read no clock, socket, file or random source.
+
+`node` passes each event to the part that handles it, and `tasks` lists those parts. Each package may import only
+from the ones above it in this list:
+
+* `cluster`: what a node knows of members and seats.
+* `background`: runs the components, and throttles their work.
+* `formats`: the data formats, and the switch to the newest.
+* `membership`: gossip, joins and departures.
+* `health`: failure detection, warnings and clocks.
+* `connections`: links between nodes, and access control.
+* `gc`: expiry and garbage collection.
+* `repair`: hinted handoff, anti-entropy, and the repair of corruption.
+* `transfer`: moves partitions between nodes.
+* `requests`: scans and ranges. Gets and puts are compiled, in `dynafast._ext.request`.
+* `feed`: the change feed.
+* `copies`: what backups, restores and standbys need of a node.
+* `admin`: the requests of operators.
+* `redis`: Redis commands.
+"""

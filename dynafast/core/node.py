@@ -41,20 +41,20 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.admission import Stopwatch
 from dynafast.core.background.computation import Computations
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.core.cluster.feed_log import FeedLimits, FeedLog, delete_log
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.identity import Identity, load_clock, save_clock
-from dynafast.core.cluster.membership import Entry
 from dynafast.core.cluster.placement import Placement, place
 from dynafast.core.cluster.state import ClusterState, Trace
-from dynafast.core.members.access import Access, Keys
-from dynafast.core.members.closures import Closures, Limit
-from dynafast.core.members.gossip import Gossip
-from dynafast.core.members.health import Health
-from dynafast.core.members.links import Links
-from dynafast.core.members.starts import Starts
+from dynafast.core.connections.access import Access, Keys
+from dynafast.core.connections.closures import Closures, Limit
+from dynafast.core.connections.links import Links
+from dynafast.core.feed.log import FeedLimits, FeedLog, delete_log
+from dynafast.core.feed.polls import FeedPolls
+from dynafast.core.health.monitor import Health
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.incarnations import Starts
 from dynafast.core.redis.service import Redis, ScriptRunner
 from dynafast.core.redis.shutdown import RedisShutdown
-from dynafast.core.requests.feed_polls import FeedPolls
 from dynafast.core.requests.scan import SCAN_PARTITIONS_MAX
 from dynafast.core.tasks import TASKS
 from dynafast.errors import BadRequestError, PeerProtocolError, StoreError

@@ -6,7 +6,7 @@ from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
 from dynafast.access import Pass, Validity
-from dynafast.core.members.access import Keys
+from dynafast.core.connections.access import Keys
 from dynafast.security.tls import Tls
 from dynafast.shell.handshakes import Handshake
 

@@ -24,12 +24,12 @@ from dynafast._ext.wire.reading import Reader
 from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity
-from dynafast.core.cluster.feed_log import FeedLimits
-from dynafast.core.members.alarms import Alarms
-from dynafast.core.members.certificate import Certificate
-from dynafast.core.members.closures import Closures
-from dynafast.core.members.log_losses import LogLosses
-from dynafast.core.members.readiness import Readiness
+from dynafast.core.connections.closures import Closures
+from dynafast.core.feed.log import FeedLimits
+from dynafast.core.health.alarms import Alarms
+from dynafast.core.health.certificate import Certificate
+from dynafast.core.health.log_losses import LogLosses
+from dynafast.core.health.readiness import Readiness
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError, CorruptRecordError, DynafastError, RefusedError, StoreError
 from dynafast.keepalive import keep_alive

@@ -18,9 +18,9 @@ from dynafast._ext.codec import FrameReader, frame
 from dynafast.address import Address, is_loopback
 from dynafast.config import ClusterConfig, Settings
 from dynafast.core.cluster import identity
+from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity
-from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
-from dynafast.core.members.join import answer_in, asking, create, enter, hello_in, inherit
+from dynafast.core.membership.join import answer_in, asking, create, enter, hello_in, inherit
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
 from dynafast.net.credentials import Credentials

@@ -15,7 +15,7 @@ import trio
 
 from dynafast._ext.wire.connection import Connection
 from dynafast._ext.wire.reading import Reader
-from dynafast.core.members.closures import Closures, Limit
+from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import STALLED_NS

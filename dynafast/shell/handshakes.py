@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.members.closures import Closures, Limit
+from dynafast.core.connections.closures import Closures, Limit
 
 SHARE = 3  # responses take at most one part in so many of a busy loop's CPU time
 BURST_NS = 5_000_000  # for how long they may follow each other without a pause

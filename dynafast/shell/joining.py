@@ -1,6 +1,6 @@
 """Which seed a joining node asks next, and when it gives up. May not: connect, or wait.
 
-The messages of a join are in `dynafast.core.members.join`.
+The messages of a join are in `dynafast.core.membership.join`.
 """
 
 from collections.abc import Sequence

@@ -5,7 +5,7 @@ records, or opens connections. So a few counters tell whether anything is going 
 """
 
 from dynafast.core.background.admission import TICK_NS as TICK_NS
-from dynafast.core.members.failure_detector import PING_NS, FailureDetector
+from dynafast.core.health.failure_detector import PING_NS, FailureDetector
 from dynafast.core.node import Node
 
 IDLE_NS = 300_000_000  # the period of heartbeats on a busy node too: `PING_NS`, rounded up to the next look

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
-from dynafast.core.cluster.feed_log import FeedLimits
+from dynafast.core.feed.log import FeedLimits
 from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS

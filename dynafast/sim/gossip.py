@@ -10,9 +10,9 @@ from typing import Any, cast
 
 from dynafast._ext.codec import dumps, loads
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.core.cluster.membership import Entry, Membership
+from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.gossip import Gossip
+from dynafast.core.membership.gossip import Gossip
 from dynafast.protocol import Op, Status
 from dynafast.sim.machines.world import MS, SECOND, World
 

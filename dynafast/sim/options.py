@@ -3,7 +3,7 @@
 from dataclasses import asdict, dataclass, field
 from math import ceil
 
-from dynafast.core.cluster.feed_log import FeedLimits
+from dynafast.core.feed.log import FeedLimits
 from dynafast.storage.interface import NEW_FORMAT
 
 ITEMS_FORMAT = 3  # the first data format with items, collections and Redis databases

@@ -17,7 +17,7 @@ from typing import IO
 from dynafast._ext.clock import from_ms
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
-from dynafast.core.repair.garbage.collection import PageCollection
+from dynafast.core.gc.by_page import PageCollection
 from dynafast.errors import StoreError
 from dynafast.protocol import Op, Status
 from dynafast.sim.bugs.patches import nothing

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from dynafast.cli import members
-from dynafast.core.members import changes
+from dynafast.core.membership import member_changes
 from dynafast.errors import NotReachedError, RefusedError, RequestTimeoutError
 from tests.cli.conftest import CLEAN, MEMBER, PLAN_RESULT, STATUS_RESULT, Command, StatusNode
 from tests.client.fake import CHECK, LEAVE, PLAN, REMOVE, STATUS, WEIGHT, Fail, Twist, always
@@ -276,7 +276,7 @@ def test_an_uncertain_change_of_a_node_does_not_pass_to_its_host(node, run, monk
 @pytest.mark.parametrize("command", [members.leave, members.remove, members.weight])
 def test_a_change_outlasts_an_abandoned_permit_and_two_slow_attempts(command):
     [timeout] = [option.default for option in command.params if option.name == "timeout"]
-    assert timeout > changes.PERMIT_NS / 1e9 + 2 * (changes.PING_MS + changes.PASS_ON_MS) / 1000
+    assert timeout > member_changes.PERMIT_NS / 1e9 + 2 * (member_changes.PING_MS + member_changes.PASS_ON_MS) / 1000
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynafast.core.cluster.formats import Stage as Format
-from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.formats.stages import Stage as Format
+from dynafast.core.formats.switch import Upgrade
 from dynafast.errors import UnavailableError
 from dynafast.sim.scenarios.stage import KEY, Stage
 from dynafast.sim.workloads.programs import Program

@@ -5,7 +5,7 @@ A module opts in by importing `each_format`. Formats 2 and 3 write alike, so for
 
 import pytest
 
-from dynafast.core.cluster.formats import NEWEST_STAGE, Stage
+from dynafast.core.formats.stages import NEWEST_STAGE, Stage
 from tests.core.harness import Cluster
 
 EARLIER = [pytest.param(stage, marks=pytest.mark.slow) for stage in (Stage.OLD, Stage.ENABLED_4)]

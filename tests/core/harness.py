@@ -18,14 +18,14 @@ import cbor2
 from dynafast._ext.data.replica import DEFAULT_CACHE_BYTES
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import placement
-from dynafast.core.cluster.formats import NEWEST_STAGE, Stage, save_stage
+from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity, load_entries, save
-from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.seats import Seat, pack
-from dynafast.core.members.access import Keys
-from dynafast.core.members.handover import Tenure
+from dynafast.core.connections.access import Keys
+from dynafast.core.formats.stages import NEWEST_STAGE, Stage, save_stage
 from dynafast.core.node import Node
 from dynafast.core.redis.service import ScriptRunner
+from dynafast.core.requests.home_handover import Tenure
 from dynafast.protocol import Op, Status
 from dynafast.shell.sleeping import IDLE_NS, TICK_NS, Sleep
 from dynafast.storage.interface import ON_DISK, Place

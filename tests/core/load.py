@@ -4,7 +4,7 @@ from typing import Any
 
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Family
 from tests.core.harness import Cluster, Member, Pipe

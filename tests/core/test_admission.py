@@ -12,7 +12,7 @@ import pytest
 from dynafast.core.background.admission import GUARANTEED, PAUSE_MAX_NS, SLICE_NS, SPLIT, TICK_NS, Admission, p99
 from dynafast.core.background.chore import Chore
 from dynafast.core.background.controller import SHARE_MIN, TRICKLE
-from dynafast.core.background.load import LoadMeter
+from dynafast.core.background.load_meter import LoadMeter
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from tests.core.harness import Cluster

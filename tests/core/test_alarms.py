@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from dynafast.core.members.alarms import FULL, REMEMBER_NS, TOLD_MAX, TOLD_SIZE, Alarms, told_sentences
-from dynafast.core.members.refusals import DISK_BEHIND, TOO_MUCH_WORK
+from dynafast.core.health.alarms import FULL, REMEMBER_NS, TOLD_MAX, TOLD_SIZE, Alarms, told_sentences
+from dynafast.core.health.refusals import DISK_BEHIND, TOO_MUCH_WORK
 from dynafast.core.requests import scan
 from dynafast.errors import StoreError
 from dynafast.protocol import Op

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair import answers, pieces
+from dynafast.core.repair import pieces, responses
 from dynafast.core.repair.anti_entropy import AntiEntropy, Pair
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
@@ -81,7 +81,7 @@ def test_a_large_leaf_is_repaired_by_listing_only_the_pieces_that_differ(
     listed: list[int] = []
 
     def counted(answer: object) -> tuple[dict[bytes, int], bool]:
-        found = answers.keys_of(answer)
+        found = responses.keys_of(answer)
         listed.append(len(found[0]))
         return found
 

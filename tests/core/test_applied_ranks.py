@@ -5,8 +5,8 @@ import pytest
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record, name_of
 from dynafast._ext.states import StatePage
-from dynafast.core.cluster.formats import NEWEST_STAGE, Stage
-from dynafast.core.requests.apply import Applying
+from dynafast.core.copies.apply import Applying
+from dynafast.core.formats.stages import NEWEST_STAGE, Stage
 from dynafast.protocol import APPENDS, Op
 from dynafast.sim.machines.disk import stored_as
 from tests.core.harness import Cluster

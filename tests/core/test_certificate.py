@@ -3,8 +3,8 @@
 import pytest
 
 from dynafast.access import Validity
-from dynafast.core.members.certificate import DAY_MS, Certificate
-from dynafast.core.members.readiness import Readiness
+from dynafast.core.health.certificate import DAY_MS, Certificate
+from dynafast.core.health.readiness import Readiness
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.stories import run_ms

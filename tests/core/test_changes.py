@@ -9,10 +9,10 @@ import pytest
 
 from dynafast.core.cluster.identity import load_entries
 from dynafast.core.cluster.seats import Seat
-from dynafast.core.members.changes import Changes
-from dynafast.core.members.join import inherit
+from dynafast.core.membership.join import inherit
+from dynafast.core.membership.member_changes import Changes
+from dynafast.core.transfer.receiver import Take
 from dynafast.core.transfer.seating import Seating
-from dynafast.core.transfer.take import Take
 from dynafast.protocol import Op, Status
 from dynafast.storage.interface import Batch
 from tests.core.harness import Cluster, Member, Pipe

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from dynafast.core.members.gossip import Gossip
+from dynafast.core.membership.gossip import Gossip
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected
 from tests.core.harness import Cluster

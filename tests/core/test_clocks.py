@@ -3,7 +3,7 @@
 import pytest
 
 from dynafast._ext.clock import from_ms, to_ms
-from dynafast.core.members.timekeeper import Timekeeper
+from dynafast.core.health.timekeeper import Timekeeper
 from dynafast.protocol import Op
 from tests.core.harness import EPOCH_MS, MS, Cluster, Member, Pipe
 from tests.core.stories import run_ms

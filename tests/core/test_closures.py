@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynafast.core.members.closures import LINES_MAX, PERIOD_NS, Closures, Limit
+from dynafast.core.connections.closures import LINES_MAX, PERIOD_NS, Closures, Limit
 from tests.core.harness import Cluster
 
 

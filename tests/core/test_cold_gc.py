@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.core.repair.sweep import Sweep
+from dynafast.core.gc.sweep import Sweep
 from dynafast.protocol import Op
 from tests.core.cold import turn_cold
 from tests.core.harness import Cluster

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from dynafast._ext.data.replica import MODE_GIVEN
-from dynafast.core.members.alarms import Alarms
-from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.health.alarms import Alarms
+from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.transfer.drop import Drop
 from dynafast.core.transfer.scheduler import Scheduler
 from dynafast.errors import CorruptRecordError

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from dynafast.core.members.gossip import Gossip
-from dynafast.core.members.handover import Tenure
-from dynafast.core.members.hint_reports import NEVER_NS, HintReports
-from dynafast.core.transfer.take import Take
+from dynafast.core.health.hint_reports import NEVER_NS, HintReports
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.requests.home_handover import Tenure
+from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import Status
 from dynafast.wording import streaming_text
 from tests.core.harness import MS, Cluster

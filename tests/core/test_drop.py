@@ -8,7 +8,7 @@ from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, MODE_NONE
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Member, Pipe
 from tests.core.load import Load, at_rest

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynafast.core.repair import tombstones
+from dynafast.core.gc import by_key
 from dynafast.errors import StoreError
 from dynafast.limits import TTL_MAX_MS
 from dynafast.protocol import Op
@@ -185,7 +185,7 @@ def test_a_key_that_was_deleted_and_would_have_ended_soon_goes_without_a_round()
 
 def test_a_value_that_never_ended_keeps_its_key_until_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever replaced it: a replica that is away may still have that value, and bring it back."""
-    monkeypatch.setattr(tombstones, "REST_NS", 300 * MS)
+    monkeypatch.setattr(by_key, "REST_NS", 300 * MS)
     cluster = Cluster(3)
     away = cluster.members[2]
     context = put(cluster.client(0), b"k", b"for ever", w=3)[PUT_CONTEXT]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.core.members.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, Watch
+from dynafast.core.health.failure_detector import PATIENCE_MAX_NS, PATIENCE_MIN_NS, Watch
 from tests.core.harness import MS, Cluster, Member
 from tests.core.redis import RedisPipe
 from tests.core.stories import pause, resume, run_ms

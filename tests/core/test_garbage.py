@@ -6,9 +6,9 @@ from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, accepted_record
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import Replica
+from dynafast.core.gc import barrier, by_page
+from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.repair import anti_entropy
-from dynafast.core.repair.garbage import collection, fence
-from dynafast.core.repair.garbage.steps import PageSteps
 from dynafast.errors import HintsFullError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.machines.disk import stored_as
@@ -48,7 +48,7 @@ def await_empty_disks(stage):
 
 @pytest.mark.slow
 def test_the_backlog_is_exact_beyond_the_queue_and_across_a_restart(monkeypatch):
-    monkeypatch.setattr(collection, "QUEUE_BYTES", 20_000)
+    monkeypatch.setattr(by_page, "QUEUE_BYTES", 20_000)
     stage = started()
     one, two, three = stage.hosts
     plant(stage.hosts, 900)
@@ -96,9 +96,9 @@ def test_one_fence_serves_all_leaders():
     stage = started()
     plant(stage.hosts, 3000)
     for host in stage.hosts:
-        host.node.runner.task(fence.Fences)._is_leading = True
+        host.node.runner.task(barrier.Fences)._is_leading = True
     stage.wait(3)
-    stage.hosts[0].node.runner.task(fence.Fences).begin(0)
+    stage.hosts[0].node.runner.task(barrier.Fences).begin(0)
     stage.wait(0.19)
     assert [host.disk.usage()[0] for host in stage.hosts] == [0, 0, 0]
 
@@ -117,12 +117,12 @@ def test_a_replica_that_has_missed_many_tombstones_gets_them(monkeypatch):
 
 @pytest.mark.parametrize(("seeks", "expected"), [(64, {2, 5}), (1, {2, 3, 5, 7})])
 def test_a_fence_reports_the_partitions_with_hints_or_more(monkeypatch, seeks, expected):
-    monkeypatch.setattr(fence, "HINT_SEEKS_MAX", seeks)
+    monkeypatch.setattr(barrier, "HINT_SEEKS_MAX", seeks)
     stage = started(1)
     node, record = stage.hosts[0].node, Record().put(actor=1, counter=1, time=1, write_id=W1, value=b"v")
     for partition in (2, 4, 5):
         node.cluster.replica.merge(stored_as(stage.key_in(partition)), record, b"a target")
-    assert node.runner.task(fence.Fences)._hinted([0, 2, 3, 5, 7]) == expected
+    assert node.runner.task(barrier.Fences)._hinted([0, 2, 3, 5, 7]) == expected
 
 
 @pytest.mark.parametrize("value", [None, b"short"])
@@ -165,8 +165,8 @@ def test_malformed_pages_are_refused_and_the_next_one_is_served():
 
 
 def test_a_trickle_of_tombstones_shares_pages_and_is_never_overdue(monkeypatch):
-    sizes, reap = [], collection.reaping.reap
-    monkeypatch.setattr(collection.reaping, "reap", lambda *args: sizes.append(len(args[1])) or reap(*args))
+    sizes, reap = [], by_page.reaping.reap
+    monkeypatch.setattr(by_page.reaping, "reap", lambda *args: sizes.append(len(args[1])) or reap(*args))
     stage = started(1)
     [host] = stage.hosts
     host.node.runner.rest_ms = 60_000
@@ -183,8 +183,8 @@ def test_a_trickle_of_tombstones_shares_pages_and_is_never_overdue(monkeypatch):
 
 @pytest.mark.slow
 def test_a_page_mixes_partitions_and_gives_each_replica_only_its_own_keys(monkeypatch):
-    pages, verify = [], collection.reaping.verify
-    monkeypatch.setattr(collection.reaping, "verify", lambda *args: pages.append(args[:2]) or verify(*args))
+    pages, verify = [], by_page.reaping.verify
+    monkeypatch.setattr(by_page.reaping, "verify", lambda *args: pages.append(args[:2]) or verify(*args))
     stage = Stage(nodes=8, partitions=256)
     stage.begin()
     time = (stage.hosts[0].node.coordinator.time - from_ms(100_000)) & ~0xFFFF

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from dynafast._ext.wire.resp import WINDOW_MAX
-from dynafast.core.members.health import Fault, Health
-from dynafast.core.members.outliers import WINDOW, Outliers
-from dynafast.core.members.readiness import Readiness
+from dynafast.core.health.monitor import Fault, Health
+from dynafast.core.health.outliers import WINDOW, Outliers
+from dynafast.core.health.readiness import Readiness
 from dynafast.core.redis import draining
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op

@@ -12,7 +12,7 @@ from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece
 from dynafast.core.background.conversation import Conversation, Conversations
 from dynafast.core.repair.sync import Passed, catch_up, push
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.errors import DynafastError
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op, partition_at
 from dynafast.storage.interface import object_key

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynafast.core.cluster.membership import Entry, Membership
+from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.seats import Seat, SeatMap, pack, unpack
 from dynafast.errors import PeerProtocolError, StoreBusyError
 from dynafast.protocol import Op, Status

@@ -8,8 +8,9 @@ import pytest
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls.apply import states_in
-from dynafast.core.requests import feed_reads, page_reads
-from dynafast.core.requests.page_reads import PageReads
+from dynafast.core.copies import page_reads
+from dynafast.core.copies.page_reads import PageReads
+from dynafast.core.feed import reads
 from dynafast.protocol import ATOMIC_PREFIX, KEEPS_VALUE, Op, cursor_parts
 from dynafast.sim.scenarios.feed import FeedStage
 from dynafast.sim.workloads.programs import Program
@@ -111,11 +112,11 @@ def test_a_malformed_request_is_refused(fields):
 def test_a_malformed_state_from_an_agreement_counts_as_none(monkeypatch, malformed):
     stage, client, _ = filled(3, 1)
     client.call(lambda call: call.change(b"lock", "set", b"holder", {}, timeout=None))
-    monkeypatch.setattr(feed_reads._Read, "_conclude", lambda *_: False)  # as if the replicas differed
+    monkeypatch.setattr(reads._Read, "_conclude", lambda *_: False)  # as if the replicas differed
     if malformed is not None:
-        monkeypatch.setattr(feed_reads, "_atomic_state", lambda _register: malformed)
+        monkeypatch.setattr(reads, "_atomic_state", lambda _register: malformed)
     states = []
     for host in stage.hosts:
-        host.node.runner.task(feed_reads.FeedReads).read([ATOMIC_PREFIX + b"lock"], 2, states.extend)
+        host.node.runner.task(reads.FeedReads).read([ATOMIC_PREFIX + b"lock"], 2, states.extend)
     stage.sim.wait(lambda: None if len(states) == 3 else "the reads are in flight", invariant="progress")
     assert [state and state[1] for state in states] == [b"holder" if malformed is None else None] * 3

@@ -9,7 +9,7 @@ from dynafast._ext.data.atomic import register_of
 from dynafast._ext.keys import item_key
 from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call
-from dynafast.core.requests import apply
+from dynafast.core.copies import apply
 from dynafast.errors import BadRequestError
 from dynafast.protocol import ATOMIC_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
 from dynafast.sim.checks.invariants import merged_record

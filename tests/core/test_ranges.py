@@ -9,8 +9,8 @@ from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.keys import item_key, position_of
 from dynafast.access import Level
-from dynafast.core.cluster.formats import Stage
-from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.formats.stages import Stage
+from dynafast.core.formats.switch import Upgrade
 from dynafast.limits import ITEM_KEY_MAX
 from dynafast.protocol import ATOMIC_PREFIX, ITEM_PREFIX, Op
 from dynafast.storage.interface import Family, object_key

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynafast.core.members.alarms import Alarms
-from dynafast.core.members.links import Links
-from dynafast.core.transfer import claim, give, seating
+from dynafast.core.connections.links import Links
+from dynafast.core.health.alarms import Alarms
+from dynafast.core.transfer import claim, seating
 from dynafast.protocol import Op, Status
 from tests.core.harness import Cluster
 from tests.core.members import ask

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynafast.core.cluster.formats import Stage, load_stage
+from dynafast.core.formats.stages import Stage, load_stage
 from dynafast.limits import COLLECTION_MAX, MEMBERS_MAX_COUNT
 from dynafast.protocol import ATOMIC_PREFIX, RESERVED_PREFIX, Op, database_prefix
 from tests.core.harness import Cluster, Pipe

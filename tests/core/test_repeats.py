@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from dynafast._ext.data.record import Record, name_of
-from dynafast.core.cluster.formats import Stage
+from dynafast.core.formats.stages import Stage
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch
 from tests.core.formats import each_format  # noqa: F401 - a fixture

@@ -10,7 +10,7 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.data.record import Record
 from dynafast._ext.request.counting import distinct_seats
 from dynafast.client.calls.keys import CAN_TOUCH
-from dynafast.core.cluster.formats import Stage
+from dynafast.core.formats.stages import Stage
 from dynafast.errors import StoreBusyError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.storage.interface import Batch, object_key

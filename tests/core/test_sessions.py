@@ -3,7 +3,7 @@
 import pytest
 
 from dynafast.client.calls.keys import CAN_TOUCH
-from dynafast.core.cluster.formats import Stage
+from dynafast.core.formats.stages import Stage
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.redis import RedisPipe, ask

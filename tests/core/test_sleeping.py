@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from dynafast.core.cluster.feed_log import FeedLimits
-from dynafast.core.members.failure_detector import PATIENCE_MIN_NS, PAUSE_NS
+from dynafast.core.feed.log import FeedLimits
+from dynafast.core.health.failure_detector import PATIENCE_MIN_NS, PAUSE_NS
 from dynafast.core.node import Node
 from dynafast.protocol import Op
 from dynafast.shell.sleeping import IDLE_NS, TICK_NS, Sleep

@@ -6,7 +6,7 @@ from typing import Any
 from xxhash import xxh3_64_intdigest
 
 from dynafast._ext.data.record import Record
-from dynafast.core.cluster.formats import Stage
+from dynafast.core.formats.stages import Stage
 from dynafast.errors import HintsFullError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch, object_key

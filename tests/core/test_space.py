@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynafast.core.members.status import NEARLY_FULL
-from dynafast.core.transfer.take import Take
+from dynafast.core.admin.status import NEARLY_FULL
+from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import Op
 from tests.core.harness import Cluster
 from tests.core.load import at_rest, check_nothing_left_over, check_nothing_lost

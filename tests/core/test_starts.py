@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynafast.core.cluster.entries import EARLIER_MAX, Entry, Membership, started_again
 from dynafast.core.cluster.identity import load_entries
-from dynafast.core.cluster.membership import EARLIER_MAX, Entry, Membership, started_again
-from dynafast.core.members import starts
-from dynafast.core.members.starts import Starts
+from dynafast.core.membership import incarnations
+from dynafast.core.membership.incarnations import Starts
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, Status
 from tests.core.harness import MS, Cluster, Member, Pipe
@@ -189,7 +189,7 @@ def test_node_at_a_new_address_is_silent_while_its_last_start_may_come_back() ->
     last = next(entry for entry in load_entries(moved.store) if entry.id == moved.node.cluster.own.id)
     cluster._boot(moved, started_again(last, b"moved---", address="elsewhere"))
     began_ns = cluster.now_ns
-    while cluster.now_ns < began_ns + starts.CALL_NS:
+    while cluster.now_ns < began_ns + incarnations.CALL_NS:
         cluster.enter(moved)
         moved.node.tick()
         assert moved.node.wanted() == {last.id: last.address}

@@ -11,8 +11,8 @@ from dynafast.core.background.conversation import Rest, Sleep
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.core.transfer.progress import Progress
+from dynafast.core.transfer.receiver import Take
 from dynafast.core.transfer.stream import stream
-from dynafast.core.transfer.take import Take
 from dynafast.errors import PeerProtocolError, RefusedError
 from dynafast.protocol import Op
 from dynafast.storage.interface import object_key

@@ -9,12 +9,12 @@ from xxhash import xxh3_64_intdigest
 from dynafast._ext.codec import dumps
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_NONE
-from dynafast.core.repair import tombstones as rounds
+from dynafast.core.gc import by_key as rounds
+from dynafast.core.gc.by_key import TombstoneCollection, plan
+from dynafast.core.gc.by_page import PageCollection
+from dynafast.core.gc.epochs import view_hash
 from dynafast.core.repair.anti_entropy import AntiEntropy
-from dynafast.core.repair.garbage.collection import PageCollection
-from dynafast.core.repair.garbage.epochs import view_hash
 from dynafast.core.repair.hinted_handoff import HintedHandoff
-from dynafast.core.repair.tombstones import TombstoneCollection, plan
 from dynafast.errors import StoreError
 from dynafast.protocol import Op
 from dynafast.sim.registry import injected

@@ -6,8 +6,8 @@ from dynafast._ext.data.replica import MODE_NONE
 from dynafast.core.background.admission import Piece
 from dynafast.core.background.conversation import Conversation, Conversations
 from dynafast.core.cluster.seats import Seat
+from dynafast.core.transfer.receiver import Take, steps
 from dynafast.core.transfer.scheduler import Step, Transfer
-from dynafast.core.transfer.take import Take, steps
 from dynafast.errors import CorruptRecordError, InvariantViolation
 from dynafast.protocol import Status
 from dynafast.storage.interface import Batch

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from dynafast.core.members.alarms import FULL
+from dynafast.core.health.alarms import FULL
 from dynafast.net.events import SUMMED
 
 ROOT = Path(__file__).parents[2]
@@ -13,7 +13,7 @@ EVENT = re.compile(r"[a-z]+(\.[a-z_-]+)+")
 # The functions whose texts are for operators.
 WARNINGS = {
     "dynafast/core/cluster/placement.py": {"place", "_hosts", "_fair_shares", "_warn_of_zones"},
-    "dynafast/core/members/alarms.py": {"sentences"},
+    "dynafast/core/health/alarms.py": {"sentences"},
     "dynafast/cli/inspect.py": {"_warnings"},
     "dynafast/web/sentences.py": {"_bad", "_waiting", "_work"},
     "dynafast/hosts.py": {"shared_address_warnings"},

@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynafast._ext.codec import FrameReader
-from dynafast.core.cluster.formats import NEWEST_STAGE
-from dynafast.core.cluster.membership import Entry
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.seats import pack as pack_seats
+from dynafast.core.formats.stages import NEWEST_STAGE
 from dynafast.protocol import Op
 from tests.core.harness import Cluster, Pipe, framed
 from tests.core.stories import run_ms

@@ -4,7 +4,7 @@ import cbor2
 import pytest
 
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.cluster.formats import NEWEST_STAGE, Stage
+from dynafast.core.formats.stages import NEWEST_STAGE, Stage
 from tests.core.harness import Cluster, framed
 from tests.ext.leaks import assert_no_leak, settle_cluster
 

@@ -15,8 +15,8 @@ import trio.testing
 
 from dynafast._ext.wire import reading
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.members.closures import Closures, Limit
-from dynafast.core.members.join import hello
+from dynafast.core.connections.closures import Closures, Limit
+from dynafast.core.membership.join import hello
 from dynafast.errors import StoreError
 from dynafast.net.choice import Kind
 from dynafast.protocol import Op

@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from dynafast.core.members.closures import Closures, Limit
+from dynafast.core.connections.closures import Closures, Limit
 from dynafast.net.transport import STALLED_S, Transport
 from dynafast.protocol import Op
 from dynafast.storage.throttle import Throttle

@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from dynafast.core.members.upgrade import Upgrade
-from dynafast.core.repair.garbage.collection import PageCollection
+from dynafast.core.formats.switch import Upgrade
+from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.trees import Scrub
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.sim.bugs.patches import applied, around, nothing

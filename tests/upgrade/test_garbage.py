@@ -10,7 +10,7 @@ from tests.upgrade import releases
 # Starts a node of either release whose tombstones need not rest for a minute.
 IMPATIENT = (
     "import runpy, dynafast.net.server as server; server.TIMEOUT_MAX_MS = 0;"
-    "import dynafast.core.repair.sweep as sweep; sweep.MARGIN_MS = 0;"
+    "import dynafast.core.gc.sweep as sweep; sweep.MARGIN_MS = 0;"
     "runpy.run_module('dynafast', run_name='__main__')"
 )
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from dynafast.core.members.refusals import TOO_MUCH_WORK
+from dynafast.core.health.refusals import TOO_MUCH_WORK
 from dynafast.web.metrics import histogram, render
 from dynafast.web.sentences import sentences
 from dynafast.web.view import Ring, State

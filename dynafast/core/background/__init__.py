@@ -1,1 +1,9 @@
-"""What all background tasks use: the runner, conversations with peers, and the admission of background work."""
+"""Runs the components of a node, and keeps their work from slowing requests.
+
+* `runner`: the base classes of components, and the runner that passes events to them.
+* `admission`: runs background work in slices. `controller` sets its share from the latency of requests, and
+  `load_meter` measures how busy requests keep the event loop.
+* `conversation`, `chore`, `computation`: a series of requests to peers; routine work; long work in a thread.
+* `link_progress`: timeouts that tell a narrow link from a dead one.
+* `packing`, `meter`: pack records into messages; measure a rate.
+"""

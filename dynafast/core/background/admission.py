@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 
 from dynafast._ext.request.coordinator import Coordinator
 from dynafast.core.background.controller import IDLE_NS, SAMPLES_MIN_COUNT, TRICKLE, Controller, Latencies, percentile
-from dynafast.core.background.load import LoadMeter
+from dynafast.core.background.load_meter import LoadMeter
 from dynafast.errors import StoreError
 
 # Returns (monotonic time, CPU time of the thread that owns the core), in nanoseconds.

@@ -15,8 +15,8 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import Admission, Piece, Stopwatch
 from dynafast.core.background.computation import Computations
+from dynafast.core.background.link_progress import CHECK_MS, Deadline, Progress
 from dynafast.core.background.meter import Meter
-from dynafast.core.background.progress import CHECK_MS, Deadline, Progress
 from dynafast.core.cluster.state import ClusterState, Trace
 from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, RequestError, StoreError
 from dynafast.protocol import Op

@@ -1,1 +1,8 @@
-"""Which nodes are members of the cluster, which nodes should serve each partition, and which nodes do."""
+"""Which nodes are members of the cluster, which nodes should serve each partition, and which nodes do.
+
+* `entries`: one entry for each member, which gossip merges.
+* `placement`: computes the targets of each partition from the members.
+* `seats`: which nodes serve each partition now.
+* `identity`: what a data directory stores of all this.
+* `state`: `ClusterState` joins them, and derives the view that requests use.
+"""

@@ -9,7 +9,7 @@ from typing import Any, Self
 
 from dynafast._ext.clock import from_ms, to_ms
 from dynafast._ext.codec import dumps, loads
-from dynafast.core.cluster.membership import Entry
+from dynafast.core.cluster.entries import Entry
 from dynafast.errors import PeerProtocolError, StoreFormatError
 from dynafast.protocol import HASH_NAME
 from dynafast.storage.interface import Batch, Family, Store, entries, walk

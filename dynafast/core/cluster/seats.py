@@ -12,7 +12,7 @@ import struct
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from dynafast.core.cluster.membership import Entry
+from dynafast.core.cluster.entries import Entry
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Status, is_uint
 

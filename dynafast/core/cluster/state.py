@@ -12,8 +12,8 @@ from dynafast._ext.clock import Clock
 from dynafast._ext.data.replica import MODE_NONE, Replica
 from dynafast._ext.request.view import Peer, View
 from dynafast.core.cluster import identity
+from dynafast.core.cluster.entries import Entry, Membership
 from dynafast.core.cluster.identity import ClusterFacts, Given
-from dynafast.core.cluster.membership import Entry, Membership
 from dynafast.core.cluster.placement import Member, Placement
 from dynafast.core.cluster.seats import Seat, SeatMap, pack, unpack
 from dynafast.errors import InvariantViolation, RefusedError, StoreError

@@ -1,4 +1,4 @@
-"""Moves Redis clients away from a node that has stepped down (`dynafast.core.members.health`).
+"""Moves Redis clients away from a node that has stepped down (`dynafast.core.health.monitor`).
 
 Every node acts as a sentinel, and usually names itself as the master. After stepping down it names a healthy peer. If
 it is cut off, it knows of none, and reports its master as down, so that clients ask the next sentinel. Clients ask only
@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.address import Address, host_of
-from dynafast.core.cluster.membership import Entry
+from dynafast.core.cluster.entries import Entry
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.health import REDIS_SETTINGS, Fault, Health
+from dynafast.core.health.monitor import REDIS_SETTINGS, Fault, Health
 from dynafast.core.redis.draining import Draining
 
 # A load balancer keeps sending clients back until its probes have failed, so connections are closed repeatedly.

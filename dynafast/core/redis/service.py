@@ -18,10 +18,10 @@ from dynafast._ext.wire.resp import RespConnection
 from dynafast.access import Level
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.access import CHECK_MS, Access
-from dynafast.core.members.closures import Closures, Limit
-from dynafast.core.members.health import Health
-from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.connections.access import CHECK_MS, Access
+from dynafast.core.connections.closures import Closures, Limit
+from dynafast.core.formats.switch import Upgrade
+from dynafast.core.health.monitor import Health
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.execution import arguments, job_of, keys_of, needs_atomic, run_job, run_single, shaped

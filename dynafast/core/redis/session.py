@@ -9,8 +9,8 @@ from dynafast._ext.data.values import UnsupportedError
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.access import Access
-from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.connections.access import Access
+from dynafast.core.formats.switch import Upgrade
 from dynafast.core.redis.census import Census
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.failover import Failover

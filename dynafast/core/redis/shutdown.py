@@ -7,8 +7,8 @@ connections are drained. After that it can get no more messages to publish, and 
 from dynafast._ext.wire.resp import RespConnection
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.health import Health
-from dynafast.core.members.leave import Leave
+from dynafast.core.health.monitor import Health
+from dynafast.core.membership.leave import Leave
 from dynafast.core.redis.channels import Channels
 from dynafast.core.redis.draining import Draining
 

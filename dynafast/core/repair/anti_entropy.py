@@ -31,11 +31,11 @@ from dynafast.core.background.conversation import Ask, Await, Conversation, Conv
 from dynafast.core.background.packing import Packed, pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import ROOTS_MAX, records_of, roots_of
-from dynafast.core.repair.garbage.epochs import follow_refusal
+from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.offers import Offers
 from dynafast.core.repair.pieces import PAGE_KEYS, WHOLE, Comparison, Range, is_sparse
-from dynafast.core.repair.tombstones import TombstoneCollection
+from dynafast.core.repair.responses import ROOTS_MAX, records_of, roots_of
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError
 from dynafast.protocol import Op
 

@@ -22,7 +22,7 @@ from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.packing import Packed, pack
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.garbage.epochs import follow_refusal
+from dynafast.core.gc.epochs import follow_refusal
 from dynafast.core.repair.offers import Offers
 from dynafast.errors import CorruptRecordError, DynafastError, StoreError
 

@@ -23,7 +23,7 @@ from dynafast._ext.data.trees import Trees
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation, Rest, Step
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import keys_of
+from dynafast.core.repair.responses import keys_of
 from dynafast.errors import PeerProtocolError
 from dynafast.protocol import Op, is_uint
 

@@ -23,8 +23,8 @@ from dynafast.core.background.admission import MESSAGE_KEYS_MAX, MESSAGE_RECORDS
 from dynafast.core.background.conversation import Ask, Conversation
 from dynafast.core.background.packing import pack
 from dynafast.core.background.runner import BackgroundTask
-from dynafast.core.repair.answers import records_of
 from dynafast.core.repair.pieces import Comparison, Range, is_sparse
+from dynafast.core.repair.responses import records_of
 from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, RefusedError
 from dynafast.protocol import Op
 

@@ -18,12 +18,12 @@ from dynafast._ext.data.replica import MODE_NONE, MODE_PULLED, MODE_SEATED
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.admission import MESSAGE_BYTES_MAX
 from dynafast.core.background.runner import BackgroundTask, Ops
-from dynafast.core.cluster.membership import is_node_id
-from dynafast.core.repair.answers import ROOTS_MAX
-from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.cluster.entries import is_node_id
+from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.offers import Offers, Verdict
 from dynafast.core.repair.pieces import Range, answer_pieces
-from dynafast.core.repair.tombstones import TombstoneCollection
+from dynafast.core.repair.responses import ROOTS_MAX
 from dynafast.errors import CorruptRecordError, HintsFullError, PeerProtocolError, RefusedError, StoreError
 from dynafast.protocol import Op, is_uint
 

@@ -1,5 +1,6 @@
-"""Scans. `dynafast._ext.request` serves reads and writes of one key, and `dynafast.core.redis` Redis clients.
+"""The requests of clients that are not compiled. `dynafast._ext.request` serves those on a single key.
 
-This package lies above `dynafast.core.repair`, since a scan reads the records of other nodes as repair does. It is no
-part of repair, since it changes nothing.
+* `scan`: lists keys. `selection` checks its options, and `rights` limits it to what a token may see.
+* `ranges`: checks the reads of several items, and passes them to the compiled path.
+* `home_handover`: makes sure that only one node at a time decides on the updates of a key.
 """

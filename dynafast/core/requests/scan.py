@@ -26,7 +26,7 @@ from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.background.conversation import Ask, Conversations, Rest, Step
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import records_of
+from dynafast.core.repair.responses import records_of
 from dynafast.core.requests.rights import hidden_prefix, listed_prefixes, stored_prefixes
 from dynafast.core.requests.selection import Selection, select
 from dynafast.errors import (

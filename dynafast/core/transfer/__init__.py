@@ -1,1 +1,9 @@
-"""How a partition changes hands: take, give, claim, drop."""
+"""How a partition moves to another node: first its records, and then a seat.
+
+* `receiver`: the steps at the node that takes the seat. `needs` chooses the seats, `scheduler` runs the steps, and
+  `copying` and `seating` implement them.
+* `sender`: gives a seat away. `stream` sends the first copy of its records.
+* `claim`: takes the seat of a removed node, with the consent of the other replicas.
+* `drop`: deletes a partition that has moved away.
+* `space`, `blockers`, `progress`: pause for a full disk; name the members that hold transfers up; estimate the rest.
+"""

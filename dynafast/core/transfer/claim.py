@@ -20,9 +20,9 @@ from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Op
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.gossip import Gossip
-from dynafast.core.members.reaching import may_seat
-from dynafast.core.repair.corruption import NOBODY
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.reachability import may_seat
+from dynafast.core.repair.corrupt_records import NOBODY
 from dynafast.errors import DynafastError, PeerProtocolError, StoreError
 from dynafast.protocol import Op, is_uint
 from dynafast.storage.interface import Batch

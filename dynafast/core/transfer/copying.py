@@ -1,10 +1,10 @@
-"""The steps of a transfer that bring the records: 1, 2, 3 and 5 in `dynafast.core.transfer.take`."""
+"""The steps of a transfer that bring the records: 1, 2, 3 and 5 in `dynafast.core.transfer.receiver`."""
 
 from dynafast._ext.data.replica import MODE_NONE, MODE_PULLED
 from dynafast._ext.request.view import Peer
 from dynafast.core.background.conversation import Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
-from dynafast.core.repair.answers import roots_of
+from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import NotReadyError, Passed, catch_up, pull
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.progress import Progress

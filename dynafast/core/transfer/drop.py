@@ -20,10 +20,10 @@ from dynafast.backoff import Backoff
 from dynafast.core.background.conversation import Ask, Conversation, Conversations
 from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.repair.answers import roots_of
-from dynafast.core.repair.garbage.epochs import follow_refusal
+from dynafast.core.gc.epochs import follow_refusal
+from dynafast.core.repair.responses import roots_of
 from dynafast.core.repair.sync import push
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.errors import DynafastError, StoreError
 from dynafast.protocol import Op
 from dynafast.storage.interface import Batch

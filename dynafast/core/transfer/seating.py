@@ -1,4 +1,4 @@
-"""The steps of a transfer that bring the seat: 4 and 6 in `dynafast.core.transfer.take`.
+"""The steps of a transfer that bring the seat: 4 and 6 in `dynafast.core.transfer.receiver`.
 
 Each seat that moves is news for every node, and each node then recomputes its ring. So while other partitions are still
 being fetched, seats are asked for in groups, and claimed seats are taken in groups.
@@ -9,8 +9,8 @@ from dynafast.core.background.conversation import ANSWER_MS, Ask, Conversation
 from dynafast.core.background.runner import BackgroundTask
 from dynafast.core.cluster import identity
 from dynafast.core.cluster.seats import Seat
-from dynafast.core.members.reaching import is_unreached
-from dynafast.core.repair.corruption import CorruptionRepair
+from dynafast.core.membership.reachability import is_unreached
+from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.transfer.claim import CONSENT_NS, WaitError, claim
 from dynafast.core.transfer.needs import Needs
 from dynafast.core.transfer.scheduler import Scheduler, Step, Transfer

@@ -22,7 +22,7 @@ from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.background.conversation import Ask, Conversation, Rest, Sleep
 from dynafast.core.background.runner import BackgroundTask, Ops
-from dynafast.core.cluster.feed_log import unlogged
+from dynafast.core.feed.log import unlogged
 from dynafast.core.repair.sync import TRIES_MAX, Passed
 from dynafast.errors import NotReachedError, PeerProtocolError, RefusedError
 from dynafast.protocol import Op, is_uint

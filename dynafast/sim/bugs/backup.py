@@ -8,9 +8,9 @@ from dynafast.copies.backups import merging, pruning, restoring, saving
 from dynafast.copies.backups.files import Summary
 from dynafast.copies.backups.series import Backups
 from dynafast.copies.sources import StateSource
-from dynafast.core.requests import loaded
-from dynafast.core.requests.apply import Applying
-from dynafast.core.requests.page_reads import _Page
+from dynafast.core.copies import apply_state
+from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.page_reads import _Page
 from dynafast.sim.bugs.feed import REPORT_W
 from dynafast.sim.bugs.patches import Function, around, during, instead, nothing, showing, skipped
 
@@ -69,7 +69,7 @@ BUGS = {
         "saved-value-has-expired", around(sink, "_without_values", lambda divide, page: (divide(page)[0], []))
     ),
     "version-returns": harm(
-        "restore-over-a-collected-key", instead(loaded, "without_used_version", lambda row, *_: row)
+        "restore-over-a-collected-key", instead(apply_state, "without_used_version", lambda row, *_: row)
     ),
     "new-cluster-renumbers": harm(
         "collection-during-a-first-restore", instead(Applying, "_is_pristine", lambda _: False)

@@ -2,10 +2,10 @@
 
 from dynafast.client.feed.cursor import Place
 from dynafast.copies import sources
-from dynafast.core.cluster import membership
+from dynafast.core.cluster import entries
 from dynafast.core.cluster.seats import Seat
-from dynafast.core.members.handover import Handover
-from dynafast.core.members.hint_reports import HintReports
+from dynafast.core.health.hint_reports import HintReports
+from dynafast.core.requests.home_handover import Handover
 from dynafast.core.transfer.blockers import Blockers
 from dynafast.core.transfer.scheduler import Step, Transfer
 from dynafast.core.transfer.seating import Seating
@@ -58,6 +58,6 @@ BUGS = {
     "hash-without-removals": Bug(
         "removal-missed-by-one-member",
         ("story: gossip tells",),
-        around(membership, "_hash_of", lambda hash_of, entry: hash_of(entry) if entry.member else 0),
+        around(entries, "_hash_of", lambda hash_of, entry: hash_of(entry) if entry.member else 0),
     ),
 }

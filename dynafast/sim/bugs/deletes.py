@@ -2,8 +2,8 @@
 
 from dynafast.client.calls import keys
 from dynafast.client.calls.misses import MissCalls
-from dynafast.core.members import doubt
-from dynafast.core.members.doubt import Doubt
+from dynafast.core.health import doubt
+from dynafast.core.health.doubt import Doubt
 from dynafast.sim.bugs.patches import Bug, instead, nothing, skipped
 
 UNDONE = ("delete-holds",)

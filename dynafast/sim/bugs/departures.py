@@ -1,8 +1,8 @@
 """The injected bugs of cancelled departures and of paused streams."""
 
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members.changes import Changes
-from dynafast.core.members.leave import Leave
+from dynafast.core.membership.leave import Leave
+from dynafast.core.membership.member_changes import Changes
 from dynafast.core.transfer import space
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, during, instead
 

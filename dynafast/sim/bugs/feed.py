@@ -8,17 +8,16 @@ from dynafast.client.feed.consumer import Consumer, Phase
 from dynafast.client.feed.cursor import Log, Place
 from dynafast.client.feed.deliveries import Deliveries
 from dynafast.client.feed.logs import LogReaders
-from dynafast.core.cluster import feed_log
-from dynafast.core.repair.answers import ABSENT
-from dynafast.core.requests import feed_polls
-from dynafast.core.requests.feed_polls import FeedPolls
-from dynafast.core.requests.feed_reads import FeedReads, _Read
-from dynafast.core.requests.page_reads import PageReads, _Page
+from dynafast.core.copies.page_reads import PageReads, _Page
+from dynafast.core.feed import log, polls
+from dynafast.core.feed.polls import FeedPolls
+from dynafast.core.feed.reads import FeedReads, _Read
+from dynafast.core.repair.responses import ABSENT
 from dynafast.core.transfer import stream
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Function, around, during, instead, nothing, showing, skipped
 
-REPORT_W = instead(feed_polls, "smallest_quorum", lambda facts: facts.write_quorum)
+REPORT_W = instead(polls, "smallest_quorum", lambda facts: facts.write_quorum)
 
 
 def _skip_write_back(conclude: Function, read: Any, one: Any) -> object:
@@ -102,7 +101,7 @@ BUGS = {
     "never-forgive": bug("nodes-replaced-in-turn", around(Place, "check", _keeping("losses"))),
     "leave-slow-logs": bug("short-runs", instead(Consumer, "_lingers", lambda *_: False)),
     "log-streams": bug("nodes-replaced-in-turn", instead(stream, "unlogged", nullcontext)),
-    "trust-old-log": bug("release-without-logs", instead(feed_log, "_has_logged", lambda *_: True)),
+    "trust-old-log": bug("release-without-logs", instead(log, "_has_logged", lambda *_: True)),
     "give-up-unread-log": bug("another-node-down-at-each-run", instead(Log, "rewind_if_unread", nothing)),
     "skip-unread-log": bug(
         "another-node-down-at-each-run",

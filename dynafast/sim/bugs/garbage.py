@@ -4,13 +4,13 @@ from typing import Any
 
 from dynafast._ext.data import reaping, replica
 from dynafast._ext.data.record import NEVER
-from dynafast.core.repair.garbage import epochs, fence
-from dynafast.core.repair.garbage.collection import PageCollection, _ReapedPages, _Verified
-from dynafast.core.repair.garbage.expiry import AtomicExpiry
-from dynafast.core.repair.garbage.fence import Fence, Fences
-from dynafast.core.repair.garbage.steps import PageSteps
-from dynafast.core.repair.sweep import Sweep
-from dynafast.core.repair.tombstones import TombstoneCollection
+from dynafast.core.gc import barrier, epochs
+from dynafast.core.gc.atomic_expiry import AtomicExpiry
+from dynafast.core.gc.barrier import Fence, Fences
+from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_page import PageCollection, _ReapedPages, _Verified
+from dynafast.core.gc.page_steps import PageSteps
+from dynafast.core.gc.sweep import Sweep
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, Patch, around, during, instead, nothing, showing
 from dynafast.storage.interface import Batch
 
@@ -48,7 +48,9 @@ BUGS = {
     "reap-disputed": revives("replica-without-the-tombstone", instead(PageCollection, "_disputed", lambda *_: [])),
     "verify-after-fence": revives("verified-after-the-fence", _always(_Verified, "precedes")),
     "verified-despite-healing": revives("healed-before-the-fence", _always(_Verified, "is_intact")),
-    "verified-despite-clearance": revives("cleared-before-the-fence", instead(fence, "count_clearances", lambda _: 0)),
+    "verified-despite-clearance": revives(
+        "cleared-before-the-fence", instead(barrier, "count_clearances", lambda _: 0)
+    ),
     "verified-despite-restart": revives(
         "restarted-before-the-fence", _always(_Verified, "is_intact"), _always(_Verified, "has_same_replicas")
     ),

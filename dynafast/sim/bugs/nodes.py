@@ -11,28 +11,28 @@ from dynafast._ext.data.record import NEVER
 from dynafast.core import node
 from dynafast.core.background.admission import MESSAGE_RECORDS_MAX
 from dynafast.core.cluster.state import ClusterState
-from dynafast.core.members import timekeeper
-from dynafast.core.members.changes import Changes
-from dynafast.core.members.gossip import Gossip
-from dynafast.core.members.links import Links
-from dynafast.core.members.starts import Starts
-from dynafast.core.members.timekeeper import Timekeeper
-from dynafast.core.repair import corruption, files
+from dynafast.core.connections.links import Links
+from dynafast.core.gc import epochs
+from dynafast.core.gc.barrier import Fences
+from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_page import _Verified
+from dynafast.core.gc.sweep import Sweep
+from dynafast.core.health import timekeeper
+from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.incarnations import Starts
+from dynafast.core.membership.member_changes import Changes
+from dynafast.core.repair import corrupt_files, corrupt_records
 from dynafast.core.repair.anti_entropy import AntiEntropy
-from dynafast.core.repair.files import FileRepair
-from dynafast.core.repair.garbage import epochs
-from dynafast.core.repair.garbage.collection import _Verified
-from dynafast.core.repair.garbage.fence import Fences
+from dynafast.core.repair.corrupt_files import FileRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
-from dynafast.core.repair.sweep import Sweep
 from dynafast.core.repair.sync_server import SyncServer
-from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.repair.trees import Checkpoints
 from dynafast.core.requests import ranges
 from dynafast.core.requests.scan import Scans
 from dynafast.core.transfer import stream
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.give import Give
+from dynafast.core.transfer.sender import Give
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Bug, Function, around, during, instead, nothing
 from dynafast.storage.interface import Batch, Family
 
@@ -248,7 +248,7 @@ BUGS = {
     "repair-awaits-own-seat": Bug(
         "record-corrupted-while-its-seat-moves",
         ("story: the record is repaired",),
-        instead(corruption.CorruptionRepair, "_seats_coming", lambda *_: 0),
+        instead(corrupt_records.CorruptionRepair, "_seats_coming", lambda *_: 0),
     ),
     # The next bugs concern corrupt SST files.
     "discard-early": Bug(
@@ -265,7 +265,7 @@ BUGS = {
     "give-up-last-copy": Bug(
         "corrupt-files-at-every-replica",
         (*LOST, "story: no last copy"),
-        around(files, "_corrupt_at", lambda corrupt_at, *given: corrupt_at(*given) & set()),
+        around(corrupt_files, "_corrupt_at", lambda corrupt_at, *given: corrupt_at(*given) & set()),
     ),
     # The next bugs concern atomic keys.
     "promise-twice": Bug("one-promise-for-each-ballot", ("linearizable", "story")),
@@ -274,7 +274,7 @@ BUGS = {
     "vote-before-flush": Bug("vote-before-its-flush", ("linearizable", "story")),
     "read-unflushed": Bug("read-before-a-flush", ("linearizable", "story")),
     "late-ballot": Bug("ballot-from-an-earlier-round", ("linearizable", "story")),
-    "heal-in-round": Bug("healed-voter", ("linearizable", "story"), instead(corruption, "is_atomic_key", nothing)),
+    "heal-in-round": Bug("healed-voter", ("linearizable", "story"), instead(corrupt_records, "is_atomic_key", nothing)),
     "alone-by-need": Bug("workers-share-the-seats", ("story: the counter has all",)),
     "alone-with-one-seat": Bug("workers-share-the-seats", ("story: the worker is no majority",)),
     "read-alone-unsynced": Bug("single-voter-awaits-its-sync", ("story: the read waits",)),

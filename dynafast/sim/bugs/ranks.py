@@ -2,8 +2,8 @@
 
 from dynafast._ext.data.record import Record
 from dynafast.client.calls import apply as apply_calls
-from dynafast.core.members.handover import Handover
-from dynafast.core.requests import apply
+from dynafast.core.copies import apply
+from dynafast.core.requests.home_handover import Handover
 from dynafast.sim.bugs.nodes import HIDDEN, WRONG
 from dynafast.sim.bugs.patches import Bug, instead
 

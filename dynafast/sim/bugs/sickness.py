@@ -1,7 +1,7 @@
 """The injected bugs that make a sick machine worse than a dead one, or take a healthy one for sick."""
 
-from dynafast.core.background.progress import Progress
-from dynafast.core.members.outliers import Outliers
+from dynafast.core.background.link_progress import Progress
+from dynafast.core.health.outliers import Outliers
 from dynafast.sim.bugs.patches import Bug, Function, around, instead, nothing
 from dynafast.sim.machines.host import Process
 

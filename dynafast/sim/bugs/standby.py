@@ -9,16 +9,16 @@ from dynafast.client.calls.standby import StandbyCalls
 from dynafast.copies import mirror
 from dynafast.copies.mirror import Mirror
 from dynafast.core.background.runner import BackgroundRunner
-from dynafast.core.members.standby import Standby
-from dynafast.core.repair.answers import ABSENT
-from dynafast.core.requests import apply, loaded
-from dynafast.core.requests.apply import Applying
+from dynafast.core.copies import apply, apply_state
+from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.standby import Standby
+from dynafast.core.repair.responses import ABSENT
 from dynafast.sim.bugs.feed import REPORT_W
 from dynafast.sim.bugs.patches import WITHOUT_SYNC, Function, around, during, instead, nothing, showing, skipped
 from dynafast.standby import ClusterRole, Phase
 
 Steps = Generator[Any, Any, Any]
-_UNLISTED = instead(loaded, "is_listed", lambda *_: False)
+_UNLISTED = instead(apply_state, "is_listed", lambda *_: False)
 _AT_ONCE = instead(BackgroundRunner, "when_synced", lambda _runner, done: done())
 _UNCHECKED = instead(Standby, "check_writer", nothing)
 
@@ -78,7 +78,8 @@ page = showing("standby-equals-source", "story")
 lowering = showing("ranks-rise")  # these replace a later version, which the store notices first
 BUGS = {
     "keep-old-versions": bug(
-        "failback-without-pages", around(loaded, "new_record", lambda new, *given: new(*given[:2], ABSENT, given[3]))
+        "failback-without-pages",
+        around(apply_state, "new_record", lambda new, *given: new(*given[:2], ABSENT, given[3])),
     ),
     "copy-before-convergence": bug("failback", instead(mirror, "_converge", skipped())),
     "caught-up-at-w": bug("failover-beside-a-stale-replica", REPORT_W),
@@ -87,7 +88,9 @@ BUGS = {
     "fresh-dots": bug("request-arrives-again", around(apply._Request, "begin", _fresh_dots)),
     "unordered-agreements": bug("request-arrives-again-without-pages", during(Applying, "_change", _UNLISTED)),
     "late-apply": bug("request-arrives-after-gc", instead(Applying, "is_late", lambda *_: False)),
-    "restore-twice": lowering("restore-arrives-again-without-pages", instead(loaded, "has_arrived", lambda *_: False)),
+    "restore-twice": lowering(
+        "restore-arrives-again-without-pages", instead(apply_state, "has_arrived", lambda *_: False)
+    ),
     "apply-at-one-replica": bug("restore-without-majority", instead(apply, "has_seats", lambda *_: True)),
     "apply-before-sync": bug("power-cut-after-a-restore", during(Applying, "_load", WITHOUT_SYNC)),
     "ignore-generation": bug("mirror-is-replaced", _UNCHECKED),

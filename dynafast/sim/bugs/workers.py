@@ -1,7 +1,7 @@
 """The injected bugs of replacing a whole machine."""
 
-from dynafast.core.members.changes import Changes
-from dynafast.core.members.join_server import JoinServer
+from dynafast.core.membership.join_server import JoinServer
+from dynafast.core.membership.member_changes import Changes
 from dynafast.sim.bugs.patches import Bug, instead, nothing
 
 BUGS = {

@@ -19,7 +19,7 @@ from itertools import zip_longest
 from dynafast._ext.client.messages import Request
 from dynafast._ext.data.record import REPLACED_MAX_COUNT, name_of
 from dynafast._ext.sim.wires import End
-from dynafast.core.repair.tombstones import REST_NS
+from dynafast.core.gc.by_key import REST_NS
 from dynafast.protocol import Op
 from dynafast.sim.checks.atomic import AtomicHistory
 from dynafast.sim.checks.clocks import NEVER, offset_of

@@ -15,12 +15,12 @@ from dynafast._ext.request.relay import leave_silent
 from dynafast._ext.request.view import Peer
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.cluster import identity
-from dynafast.core.cluster.membership import INCARNATION_SIZE, started_again
+from dynafast.core.cluster.entries import INCARNATION_SIZE, started_again
 from dynafast.core.cluster.placement import place
-from dynafast.core.members.doubt import FOREVER_NS
-from dynafast.core.members.handover import Tenure
+from dynafast.core.gc.sweep import MARGIN_MS
+from dynafast.core.health.doubt import FOREVER_NS
 from dynafast.core.node import Node
-from dynafast.core.repair.sweep import MARGIN_MS
+from dynafast.core.requests.home_handover import Tenure
 from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.checks.history import ViolationError

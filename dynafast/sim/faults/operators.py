@@ -8,7 +8,7 @@ from typing import Any
 from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.sim.wires import End
 from dynafast.core.cluster import identity
-from dynafast.core.cluster.membership import Entry
+from dynafast.core.cluster.entries import Entry
 from dynafast.protocol import Op, meaning
 from dynafast.sim.bugs.patches import nothing
 from dynafast.sim.faults.budget import Budget

@@ -10,11 +10,12 @@ from typing import Any
 
 from dynafast._ext.sim.wires import End
 from dynafast._ext.wire.connection import Connection
-from dynafast.core.cluster import formats, identity
+from dynafast.core.cluster import identity
+from dynafast.core.cluster.entries import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.identity import ClusterFacts, Identity
-from dynafast.core.cluster.membership import INCARNATION_SIZE, Entry, started_again
 from dynafast.core.cluster.placement import place
-from dynafast.core.members.join import create
+from dynafast.core.formats import stages
+from dynafast.core.membership.join import create
 from dynafast.core.node import BUILD_COUNT, GAP_MS, Node
 from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.errors import PeerProtocolError, StoreError
@@ -129,7 +130,7 @@ class Host:
 
     def found(self, facts: ClusterFacts) -> None:
         """Create a cluster, in which this machine's node serves every seat."""
-        stage = min(stage for stage in formats.Stage if stage.enabled == self.options.format)
+        stage = min(stage for stage in stages.Stage if stage.enabled == self.options.format)
         self.boot(*create(self.disk, self.first_entry(), facts, stage))
 
     def first_entry(self) -> Entry:

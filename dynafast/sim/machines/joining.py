@@ -5,7 +5,7 @@ from functools import partial
 
 from dynafast._ext.codec import FrameReader
 from dynafast._ext.sim.wires import End
-from dynafast.core.members.join import answer_in, asking, enter
+from dynafast.core.membership.join import answer_in, asking, enter
 from dynafast.errors import RefusedError
 from dynafast.shell.joining import TRY_NS, Seeds
 from dynafast.sim.machines.host import Host

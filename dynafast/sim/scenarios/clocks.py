@@ -1,4 +1,4 @@
-"""Scenarios with wrong clocks, one for each rule of `dynafast.core.members.timekeeper`, and for the recovery."""
+"""Scenarios with wrong clocks, one for each rule of `dynafast.core.health.timekeeper`, and for the recovery."""
 
 from collections.abc import Mapping
 from typing import Any

@@ -2,9 +2,9 @@
 
 from unittest.mock import patch
 
-from dynafast.core.members.handover import Tenure
 from dynafast.core.repair.anti_entropy import AntiEntropy
 from dynafast.core.repair.hinted_handoff import HintedHandoff
+from dynafast.core.requests.home_handover import Tenure
 from dynafast.core.transfer.blockers import DOWN_NS
 from dynafast.core.transfer.needs import Needs
 from dynafast.protocol import Op

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.atomic import Register, accepted_record, holds_value, is_decided
 from dynafast._ext.data.record import Record
+from dynafast.core.gc.atomic_expiry import AtomicExpiry
 from dynafast.core.repair.anti_entropy import AntiEntropy
-from dynafast.core.repair.garbage.expiry import AtomicExpiry
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host

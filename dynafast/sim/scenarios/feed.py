@@ -15,10 +15,10 @@ from dynafast._ext.states import StatePage
 from dynafast.client.feed import ChangePage
 from dynafast.core import node
 from dynafast.core.background.conversation import Await, Rest
+from dynafast.core.copies.page_reads import PageReads
+from dynafast.core.feed.polls import FeedPolls
+from dynafast.core.feed.reads import FeedReads
 from dynafast.core.node import BUILD_COUNT
-from dynafast.core.requests.feed_polls import FeedPolls
-from dynafast.core.requests.feed_reads import FeedReads
-from dynafast.core.requests.page_reads import PageReads
 from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.draw import AMPLE
 from dynafast.sim.faults.operators import OperatorRequest, told

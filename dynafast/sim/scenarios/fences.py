@@ -9,14 +9,14 @@ from collections.abc import Callable
 from dynafast._ext.clock import from_ms
 from dynafast._ext.data.record import Record
 from dynafast._ext.data.replica import MODE_GIVEN, Replica
+from dynafast.core.gc.barrier import Fences
+from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_page import PageCollection
 from dynafast.core.repair.anti_entropy import AntiEntropy
-from dynafast.core.repair.corruption import CorruptionRepair
-from dynafast.core.repair.garbage.collection import PageCollection
-from dynafast.core.repair.garbage.fence import Fences
+from dynafast.core.repair.corrupt_records import CorruptionRepair
 from dynafast.core.repair.hinted_handoff import HintedHandoff
-from dynafast.core.repair.tombstones import TombstoneCollection
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told

@@ -5,7 +5,7 @@ from typing import Any
 
 from dynafast._ext.clock import from_ms
 from dynafast.client.calls import Call
-from dynafast.core.repair.garbage.backlog import Backlog
+from dynafast.core.gc.backlog import Backlog
 from dynafast.errors import WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import Shown

@@ -1,9 +1,9 @@
 """Scenarios in which records or seats pass from one node to another: by a hint, a handover, repair or a stream."""
 
 from dynafast._ext.sim.wires import End
-from dynafast.core.repair.garbage.steps import PageSteps
+from dynafast.core.gc.page_steps import PageSteps
 from dynafast.core.transfer.drop import Drop
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import Shown, ViolationError
 from dynafast.sim.faults.operators import told

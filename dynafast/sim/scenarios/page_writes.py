@@ -9,7 +9,7 @@ from dynafast._ext.data.record import Record
 from dynafast.client.calls import Call
 from dynafast.client.calls.apply import State
 from dynafast.client.results import Version
-from dynafast.core.requests.apply import Applying, _Request
+from dynafast.core.copies.apply import Applying, _Request
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told

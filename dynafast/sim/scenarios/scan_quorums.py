@@ -1,6 +1,6 @@
 """Scenarios in which a scan must count seats and not hosts, or a majority and not R."""
 
-from dynafast.core.transfer.take import Take
+from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios.handoff import NEVER_NS

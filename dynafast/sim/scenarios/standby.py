@@ -12,10 +12,10 @@ from dynafast._ext.states import StatePage
 from dynafast.client.calls import Call
 from dynafast.client.calls.apply import State
 from dynafast.client.results import Version
-from dynafast.core.members.standby import Standby
+from dynafast.core.copies import apply
+from dynafast.core.copies.apply import Applying
+from dynafast.core.copies.standby import Standby
 from dynafast.core.repair.hinted_handoff import HintedHandoff
-from dynafast.core.requests import apply
-from dynafast.core.requests.apply import Applying
 from dynafast.errors import DynafastError
 from dynafast.protocol import Op, cursor_parts
 from dynafast.sim.checks import invariants

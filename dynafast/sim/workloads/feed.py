@@ -12,7 +12,7 @@ from dynafast.client.feed import Change, ChangePage
 from dynafast.client.feed.consumer import Consumer
 from dynafast.client.feed.cursor import Place
 from dynafast.client.results import Version
-from dynafast.core.requests.feed_polls import FeedPolls
+from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.requests.rights import listed_prefixes
 from dynafast.errors import FeedGapError
 from dynafast.protocol import LOG_START

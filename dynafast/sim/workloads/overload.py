@@ -9,7 +9,7 @@ from typing import Any
 
 from dynafast._ext.codec import FrameReader, frame
 from dynafast._ext.sim.wires import End
-from dynafast.core.members.health import Health
+from dynafast.core.health.monitor import Health
 from dynafast.protocol import Op, meaning
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster

@@ -9,7 +9,7 @@ from dynafast.copies import promotion
 from dynafast.copies.mirror import Mirror
 from dynafast.copies.pipeline import Meter
 from dynafast.copies.states import ATOMIC_ITEMS
-from dynafast.core.members.standby import Standby
+from dynafast.core.copies.standby import Standby
 from dynafast.errors import RefusedError
 from dynafast.protocol import ATOMIC_PREFIX
 from dynafast.sim.checks import excuses

@@ -1,7 +1,7 @@
 """An operator who switches a cluster to the current data format, while clients work and faults strike."""
 
 from dynafast.client.calls import Call
-from dynafast.core.members.upgrade import Upgrade
+from dynafast.core.formats.switch import Upgrade
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.world import MS, SECOND

@@ -1,0 +1,8 @@
+"""The requests with which operators inspect and maintain a cluster.
+
+* `status`: STATUS and RING.
+* `plan`: what a change of the members would move.
+* `check`: compares the replicas of every partition.
+* `compaction`: COMPACT, and the store's metrics.
+* `top`, `usage`: the hottest keys and the slow log; the sizes of keys.
+"""

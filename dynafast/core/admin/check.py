@@ -1,0 +1,179 @@
+"""Compares the replicas of every partition of a running cluster, for ``dynafast check``.
+
+A partition is clean when each of its targets answers, serves a seat of it, and has the same root as the others. The
+cluster is clean when all partitions are, and no member has a hint waiting. A node that does not answer is named, and
+the other replicas are compared without it. Writes on their way make roots differ for a moment, and a tree may still be
+in the making. So a partition that is not clean is checked again, until it was clean once or the time is over.
+
+A seat counts only once the checking node has heard of it too. Otherwise its STATUS and RING could still show a handover
+that its CHECK has reported as finished.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.repair.responses import ROOTS_MAX, roots_of
+from dynafast.errors import DynafastError, OverloadedError, PeerProtocolError
+from dynafast.protocol import Op, is_uint
+
+TIME_NS = 8_000_000_000  # how long a check may take, of the 10 s that its answer may take
+ABSENT_NS = 2_000_000_000  # how long a check waits for nodes that do not answer, when everything else is clean
+ANSWER_MS = 2_000
+AGAIN_NS = 250_000_000
+CHECKS_MAX = 16  # at once
+
+
+class Check:
+    """One CHECK request under way."""
+
+    def __init__(
+        self, cluster: ClusterState, runner: BackgroundRunner, until_ns: int, reply: "Callable[[object], None]"
+    ) -> None:
+        self.cluster, self.runner = cluster, runner
+        self.until_ns = until_ns
+        self.reply = reply
+        self.next_ns = 0  # when to ask again; 0: answers are awaited
+        self.unclean = set(range(cluster.facts.partitions))  # partitions that have not been clean yet
+        # The results of the last round in which every node answered or ran out of time:
+        self.divergent = set(self.unclean)  # partitions in which the replicas that answered differ
+        self.unreachable: set[str] = set()  # names of the nodes that did not answer
+        self.hints = 0  # how many hints wait, on all members together
+        self._awaited = 0
+        self._failed: set[str] = set()
+        self._counted = 0
+        self._seen: dict[int, list[tuple[int | None, int]]] = {}  # partition -> what its targets answered
+        self.ask()
+
+    def done(self, now_ns: int) -> bool:
+        """Whether the check can end: all is clean, or all but some nodes that have had their time to answer."""
+        if self.unreachable:
+            return not self.divergent and now_ns >= self.until_ns - TIME_NS + ABSENT_NS
+        return not (self.unclean or self.hints)
+
+    def result(self) -> dict[str, object]:
+        """Return the answer to CHECK."""
+        return {
+            "partitions": self.cluster.facts.partitions,
+            "divergent": sorted(self.divergent),
+            "unreachable": sorted(self.unreachable),
+            "hints": self.hints,
+        }
+
+    def ask(self) -> None:
+        """Ask every member for its hints, and every target for the roots of the partitions that are not clean yet."""
+        cluster = self.cluster
+        self.next_ns = 0
+        self._seen, self._failed, self._counted = {}, set(), 0
+        by_target: dict[bytes, list[int]] = {}
+        for partition in sorted(self.unclean):
+            for target in cluster.targets(partition):
+                by_target.setdefault(target, []).append(partition)
+        self._awaited = 1  # for this method, which ends with `_came`
+        for entry in cluster.membership.members():
+            partitions = by_target.get(entry.id, [])
+            if entry.id == cluster.own.id:
+                own = [(cluster.replica.trees.root(p), cluster.view.own[p]) for p in partitions]
+                self._saw(entry.id, partitions, own)
+                self._counted += sum(count for count, _ in cluster.replica.hints.pending.values())
+                continue
+            peer = cluster.peers[entry.id]
+            for first in range(0, len(partitions), ROOTS_MAX):
+                self._ask_roots(peer, partitions[first : first + ROOTS_MAX])
+            self._ask_hints(peer)
+        self._came()
+
+    def _ask_roots(self, peer: Peer, partitions: list[int]) -> None:
+        def take(result: object) -> None:
+            self._saw(peer.id, partitions, roots_of(result, len(partitions)))
+
+        self._call(peer, Op.ROOTS, [partitions], take)
+
+    def _ask_hints(self, peer: Peer) -> None:
+        def take(result: object) -> None:
+            match result:
+                case {"hints": [*rows]}:
+                    self._counted += sum(_count(row) for row in rows)
+                case _:
+                    raise PeerProtocolError("a response to STATUS must list hints")
+
+        self._call(peer, Op.STATUS, [None], take)
+
+    def _call(self, peer: Peer, op: Op, fields: list[Any], take: "Callable[[object], None]") -> None:
+        self._awaited += 1
+
+        def done(result: Any, error: DynafastError | None) -> None:
+            try:
+                if error is not None:
+                    raise error
+                take(result)
+            except DynafastError:
+                self._failed.add(peer.name)
+            self._came()
+
+        self.runner.requests.call(peer, op, fields, timeout_ms=ANSWER_MS, done=done)  # fixed: an operator waits
+
+    def _saw(self, node: bytes, partitions: list[int], answers: list[tuple[int | None, int]]) -> None:
+        for partition, (root, seats) in zip(partitions, answers, strict=True):
+            is_known = self.cluster.seats.serves(node, partition)
+            self._seen.setdefault(partition, []).append((root, seats if is_known else 0))
+
+    def _came(self) -> None:
+        """Count an answer that has come, or will not come. After the last one, find out what is clean."""
+        self._awaited -= 1
+        if self._awaited:
+            return
+        self.unreachable, self.hints = self._failed, self._counted
+        self.divergent = set()
+        for partition in sorted(self.unclean):
+            answers = self._seen.get(partition, [])
+            roots = {root for root, _ in answers}
+            if not all(seats for _, seats in answers) or len(roots) > 1 or None in roots:
+                self.divergent.add(partition)
+            elif len(answers) == len(self.cluster.targets(partition)):
+                self.unclean.discard(partition)
+            elif not self.unreachable:  # the targets have changed meanwhile
+                self.divergent.add(partition)
+        self.next_ns = self.runner.now_ns + AGAIN_NS
+
+
+def _count(row: object) -> int:
+    match row:
+        case {"count": count} if is_uint(count):
+            return count
+    raise PeerProtocolError("hints in a response to STATUS must have a count")
+
+
+class Checks(BackgroundTask):
+    """Answers CHECK requests."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._checks: list[Check] = []
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.CHECK: self._check}
+
+    def tick(self, now_ns: int) -> None:
+        """Answer the checks that are done or out of time; let the others ask again."""
+        if not self._checks:
+            return
+        going: list[Check] = []
+        for check in self._checks:
+            if (check.next_ns and check.done(now_ns)) or now_ns >= check.until_ns:
+                check.reply(check.result())
+                continue
+            if check.next_ns and now_ns >= check.next_ns:
+                check.ask()
+            going.append(check)
+        self._checks = going
+
+    def _check(self, connection: Connection, id: int, _fields: list[Any]) -> None:
+        if len(self._checks) >= CHECKS_MAX:
+            raise OverloadedError("too many checks are in progress", {"retry_after_ms": 1000})
+        until_ns = self.runner.now_ns + TIME_NS
+        self._checks.append(Check(self.cluster, self.runner, until_ns, lambda result: connection.reply(id, result)))

@@ -1,0 +1,61 @@
+"""Reports the store's metrics in STATUS, and answers COMPACT."""
+
+from typing import Any
+
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc.atomic_expiry import AtomicExpiry
+from dynafast.errors import BadRequestError
+from dynafast.protocol import Op
+
+SWEEP_NS = 600_000_000_000  # a compaction waits this long at most until the values that have expired are deleted
+NOT_SWEPT = "expired values are not being deleted: see the warnings of dynafast status"
+
+
+class StorageAnswers(BackgroundTask):
+    """Lets operators see the store's state and compact it."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._asked: tuple[int, int] | None = None  # timestamp and deadline of a compaction that waits for the sweep
+        self._swept_ns: int | None = None  # since when it waits only for the agreements on atomic values
+
+    def tick(self, now_ns: int) -> None:
+        """Begin a compaction once all values are deleted that had expired when it was requested."""
+        if self._asked is not None:
+            time, deadline_ns = self._asked
+            if now_ns >= deadline_ns or self.cluster.replica.gc.index.is_pending(time):
+                self._swept_ns = None
+                return
+            self._swept_ns = self._swept_ns or now_ns
+            if not self.runner.task(AtomicExpiry).is_pending(self._swept_ns):
+                self.cluster.store.compact()
+                self._asked = self._swept_ns = None
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.COMPACT: self._compact}
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        cache = self.cluster.replica.hot
+        own = {"hits": cache.hits, "misses": cache.misses, "bytes": cache.size, "capacity": cache.capacity}
+        digests = {"hits": cache.digests.hits, "misses": cache.digests.misses, "bytes": cache.digests.size}
+        caches = {f"cache_{name}": value for name, value in own.items()}
+        caches |= {f"digest_{name}": value for name, value in digests.items()}
+        return {"storage": caches | self.cluster.store.stats()}
+
+    def _compact(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """COMPACT [start] -> the progress of the last requested compaction. With true, one begins."""
+        if not isinstance(fields[0], bool):
+            raise BadRequestError("COMPACT takes a boolean: whether to start a compaction")
+        if fields[0]:
+            self._asked = self.cluster.clock.now(), self.runner.now_ns + SWEEP_NS
+            if self.cluster.store.full:  # this releases the reserve, so that clients can delete at once
+                self.cluster.store.compact()
+        if self._asked is None:
+            connection.reply(id, self.cluster.store.compaction())
+            return
+        state, error = ("waiting", None) if self.runner.now_ns < self._asked[1] else ("failed", NOT_SWEPT)
+        connection.reply(id, {"state": state, "done": 0, "total": 0, "error": error})

@@ -1,0 +1,198 @@
+"""Answers STATUS and RING: what a node knows of its cluster, for operators and for clients.
+
+STATUS shows all members. Sizes and warnings of other nodes come from their last reports (`ClusterState.reports`),
+names, addresses and seats from the member entries. What STATUS shows only of this node comes from the ``figures`` of
+its background tasks.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+from xxhash import xxh3_64_intdigest
+
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundTask, Ops
+from dynafast.core.cluster.seats import SEAT_SIZE
+from dynafast.core.cluster.state import Report
+from dynafast.core.health.alarms import FULL, Alarms
+from dynafast.core.health.disk_space import space_to_wire
+from dynafast.core.health.monitor import Health
+from dynafast.core.membership.member_changes import Changes
+from dynafast.errors import BadRequestError, CorruptRecordError, TooLargeError
+from dynafast.hosts import shared_address_warnings
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import HASH_NAME, NO_NODE, Op, partition_at
+from dynafast.storage.interface import object_key
+
+NEARLY_FULL = "the disk is nearly full: this node accepts writes, but no further partitions"
+
+_UNHEARD = Report(None, None, None, [])  # of a node that has not told anything yet
+
+
+class StatusAnswers(BackgroundTask):
+    """Answers STATUS and RING."""
+
+    _table: dict[str, object] | None = None  # the answer to RING without the nodes; None after a change
+    _first: dict[bytes, int] | None = None  # node -> of how many partitions it is the first holder; None after a change
+    _stored: Counter[bytes]  # node -> how many partitions it serves; computed together with `_first`
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.RING: self._ring, Op.STATUS: self._status}
+
+    def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it may be empty: an address has changed
+        """See `BackgroundTask`."""
+        self._table = self._first = None
+
+    def _ring(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """RING [key or null] -> the place of the key and what this node has of it, or who serves each partition."""
+        key = fields[0]
+        if key is None:
+            connection.reply(id, {**(self._table or self._new_table()), "nodes": self._nodes()})
+            return
+        if not isinstance(key, bytes) or not key:
+            raise BadRequestError("the key must be a non-empty byte string or null")
+        if len(key) > KEY_MAX:
+            raise TooLargeError(f"the key must have at most {KEY_MAX} bytes, got {len(key)}")
+        position = self.runner.requests.position(key)
+        partition = partition_at(position, self.cluster.facts.partitions)
+        names = [self.cluster.membership.entries[id].name for id in self.cluster.preference(partition)]
+        here = self._here(object_key(position, key))
+        connection.reply(id, {"position": position, "partition": partition, "preference": names, "here": here})
+
+    def _here(self, key: bytes) -> dict[str, object] | None:
+        """Return which versions of a key this node has, and for whom it keeps hints; None: its record is damaged."""
+        replica = self.cluster.replica
+        try:
+            record = replica.read(key)
+        except CorruptRecordError:
+            return None
+        versions = [] if record is None else [list(outline) for outline in record.outlines]
+        entries = self.cluster.membership.entries
+        hints = [entries[id].name for id in replica.hints.targets(key) if id in entries]
+        return {"versions": versions, "hints": hints}
+
+    def _new_table(self) -> dict[str, object]:
+        """Return which nodes serve each partition, for clients that send requests directly to a replica."""
+        cluster, facts = self.cluster, self.cluster.facts
+        members = cluster.members()
+        index = {entry.id: number for number, entry in enumerate(members)}
+        table = bytearray()
+        for holders in cluster.view.holders:
+            row = [index[peer.id] for peer in holders][: facts.replicas]
+            row += [NO_NODE] * (facts.replicas - len(row))
+            table += b"".join(number.to_bytes(2, "big") for number in row)
+        addresses = "".join(f"{entry.id.hex()}={entry.address};" for entry in members)
+        self._table = {
+            "cluster": facts.cluster,
+            "version": xxh3_64_intdigest(bytes(table) + addresses.encode()),
+            "partitions": facts.partitions,
+            "replicas": facts.replicas,
+            "r": facts.read_quorum,
+            "w": facts.write_quorum,
+            "hash": HASH_NAME,
+            "table": bytes(table),
+        }
+        return self._table
+
+    def _nodes(self) -> list[dict[str, object]]:
+        return [
+            {
+                "id": entry.id,
+                "name": entry.name,
+                "address": entry.address,
+                "host": entry.host,
+                "zone": entry.zone,
+                "weight": entry.weight,
+                "status": entry.status.value,
+                "alive": self.cluster.peers[entry.id].usable,
+                **({"slow": True} if self.cluster.peers[entry.id].slow else {}),
+                **({"full": True} if self.cluster.peers[entry.id].full else {}),
+            }
+            for entry in self.cluster.members()
+        ]
+
+    def _status(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """STATUS [options or null] -> the cluster, its members, and what the background tasks show."""
+        options = fields[0]
+        if options not in (None, {}, {"config": False}, {"config": True}):
+            raise BadRequestError("the options of STATUS must be null, or a map with only config (a boolean)")
+        facts, members = self.cluster.facts, self._members()
+        answer: dict[str, object] = {
+            "cluster": {
+                "id": facts.cluster.hex(),
+                "partitions": facts.partitions,
+                "replicas": facts.replicas,
+                "r": facts.read_quorum,
+                "w": facts.write_quorum,
+                "hash": facts.hash,
+                "quorum_hosts": self.cluster.view.most,
+                "access": self._access(),
+                "warnings": [*self.cluster.warnings, *shared_address_warnings(members)],
+            },
+            "node": self.cluster.own.name,
+            "members": members,
+            "former_addresses": self._former_addresses(),
+            "requests": self.runner.requests.shown_figures(),
+            **self.runner.figures(),
+        }
+        if options == {"config": True}:
+            answer["config"] = self.runner.settings
+        connection.reply(id, answer)
+
+    def _access(self) -> list[str]:
+        """Return the options for access control that this node runs with, and that a new node therefore needs."""
+        settings: Mapping[str, Any] = self.runner.settings
+        options = {"keys": "certs", "trusted_network": "trusted-network"}
+        return [option for name, option in options.items() if settings.get(name, {}).get("value")]
+
+    def _former_addresses(self) -> list[str]:
+        """Return the addresses of the nodes that have left or were removed."""
+        return sorted({entry.address for entry in self.cluster.membership.entries.values() if not entry.member})
+
+    def _members(self) -> list[dict[str, object]]:
+        cluster = self.cluster
+        if self._first is None:
+            self._first = Counter(holders[0].id for holders in cluster.view.holders if holders)
+            self._stored = Counter(peer.id for holders in cluster.view.holders for peer in holders)
+        first, health = self._first, self.runner.task(Health)
+        irreplaceable = self.runner.task(Changes).irreplaceable()
+        members: list[dict[str, object]] = []
+        for shown in sorted(cluster.members(), key=lambda entry: entry.name):
+            id, own = shown.id, shown.id == cluster.own.id
+            alive = own or cluster.peers[id].usable
+            report = self._own_report() if own else cluster.reports.get(id, _UNHEARD)
+            members.append(
+                {
+                    "name": shown.name,
+                    "id": id.hex(),
+                    "address": shown.address,
+                    "status": shown.status.value,
+                    "alive": alive,
+                    "slow": cluster.peers[id].slow,
+                    "weight": shown.weight,
+                    "zone": shown.zone,
+                    "host": shown.host,
+                    "partitions": first.get(id, 0) if alive else None,
+                    "stored_partitions": self._stored[id] if alive else None,
+                    "seats": len(shown.seats) // SEAT_SIZE if alive else None,
+                    "keys": report.keys if alive else None,
+                    "bytes": report.bytes if alive else None,
+                    "disk": space_to_wire(report.space) if alive else None,
+                    "warnings": _warnings(report) + health.warnings(id) if alive else [],
+                    **({} if alive else {"replaceable": id not in irreplaceable}),
+                }
+            )
+        return members
+
+    def _own_report(self) -> Report:
+        """Return what this node tells others of itself."""
+        store, warnings = self.cluster.store, self.runner.task(Alarms).sentences()
+        return Report(*store.usage(), self.cluster.replica.journal.last, warnings, store.space())
+
+
+def _warnings(report: Report) -> list[str]:
+    if report.is_nearly_full and FULL not in report.warnings:
+        return [NEARLY_FULL, *report.warnings]
+    return report.warnings

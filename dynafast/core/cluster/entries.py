@@ -1,0 +1,309 @@
+"""The members of the cluster, as far as this node has heard: one entry per node, merged by gossip.
+
+Source: Dynamo (SOSP 2007), section 4.8. Only the node itself writes its entry, except that others may mark it as
+removed. So (generation, version) orders the entries of one node, and the merge is commutative, associative and
+idempotent. This order cannot tell which of two starts of a node runs on an old copy of its folder: `Start` can.
+
+May not: read a clock, send anything, or decide anything about data.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Self, TypeGuard
+
+from xxhash import xxh3_64_intdigest
+
+from dynafast._ext.codec import dumps
+from dynafast.errors import PeerProtocolError
+from dynafast.protocol import ADDRESS_MAX, GONE, Status, is_label, is_uint
+
+NODE_ID_SIZE = 8
+INCARNATION_SIZE = 8
+EARLIER_MAX = 16  # starts that an entry remembers
+
+Digest = tuple[int, int]  # generation, version
+
+
+def is_node_id(value: object) -> TypeGuard[bytes]:
+    """Whether *value* can be the id of a node."""
+    return isinstance(value, bytes) and len(value) == NODE_ID_SIZE
+
+
+class Earlier(NamedTuple):
+    """What a start remembers of an earlier one: its incarnation, and the digest of its last entry in the folder."""
+
+    generation: int
+    version: int
+    incarnation: bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Start:
+    """One start of a node, with the earlier starts that its folder has seen, the oldest first.
+
+    Two copies of one folder have the same past until both are started. From then on each copy has an incarnation that
+    the other has never heard of.
+    """
+
+    generation: int
+    version: int
+    incarnation: bytes
+    earlier: tuple[Earlier, ...]
+
+    @classmethod
+    def from_wire(cls, fields: Mapping[str, Any], version: int) -> Self:
+        """Return the start that the fields of an entry or of a HELLO describe. Raises PeerProtocolError."""
+        generation, incarnation = fields.get("generation"), fields.get("incarnation", b"")
+        rows = fields.get("earlier", [])
+        if not (
+            is_uint(generation)
+            and isinstance(incarnation, bytes)
+            and len(incarnation) in (0, INCARNATION_SIZE)  # empty: written before nodes had incarnations
+            and isinstance(rows, list)
+            and len(rows) <= EARLIER_MAX
+            and all(isinstance(row, list) and len(row) == 3 for row in rows)
+            and all(is_uint(row[0]) and is_uint(row[1]) and isinstance(row[2], bytes) for row in rows)
+        ):
+            raise PeerProtocolError("malformed start of a node: generation, incarnation or earlier is wrong")
+        earlier = tuple([Earlier(*row) for row in rows])
+        return cls(generation=generation, version=version, incarnation=incarnation, earlier=earlier)
+
+    def to_wire(self) -> dict[str, object]:
+        """Return the fields that describe a start in entries and HELLOs."""
+        return {
+            "generation": self.generation,
+            "incarnation": self.incarnation,
+            "earlier": [list(start) for start in self.earlier],
+        }
+
+    def began_with(self, known: "Start") -> bool:
+        """Return whether the folder had all that *known* says when this start began, so that nothing was lost."""
+        for start in self.earlier:
+            if start.incarnation == known.incarnation:
+                return (known.generation, known.version) <= (start.generation, start.version)
+        return len(self.earlier) == EARLIER_MAX and known.generation < self.earlier[0].generation
+
+    def is_after(self, other: "Start") -> bool:
+        """Return whether this start came after *other*, on the same folder or on a copy of it."""
+        return any(start.incarnation == other.incarnation for start in self.earlier)
+
+    def may_speak(self, known: "Start") -> bool:
+        """Return whether this start may speak for its node, given that others know *known*; else its folder is old."""
+        if self.incarnation == known.incarnation or known.is_after(self):
+            # If *known* is a later start, it ran on a copy of the folder while this start went on. This start has then
+            # raised its generation above that of the copy (`Starts.hear`).
+            return self.generation >= known.generation
+        return self.began_with(known)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Entry:
+    """What one node says of itself.
+
+    Attributes:
+        id: 8 bytes.
+        address: where the node takes connections, ``HOST:PORT``.
+        generation: grows with every start of the node.
+        version: counts the changes of the entry since that start.
+        seats: the seats that the node serves or has given away, as `dynafast.core.cluster.seats.pack` writes them.
+        incarnation: 8 random bytes, drawn at every start.
+        earlier: the starts before this one, as the folder had them.
+    """
+
+    id: bytes
+    name: str
+    address: str
+    weight: int
+    zone: str
+    host: str
+    status: Status
+    generation: int
+    version: int
+    seats: bytes = b""
+    incarnation: bytes = b""
+    earlier: tuple[Earlier, ...] = ()
+
+    @property
+    def start(self) -> Start:
+        """The start of the node that wrote this entry."""
+        return Start(
+            generation=self.generation, version=self.version, incarnation=self.incarnation, earlier=self.earlier
+        )
+
+    @property
+    def digest(self) -> Digest:
+        """(generation, version), which orders the entries of one node."""
+        return (self.generation, self.version)
+
+    @property
+    def member(self) -> bool:
+        """Whether the node belongs to the cluster: it has neither left nor been removed."""
+        return self.status not in GONE
+
+    def to_wire(self) -> dict[str, object]:
+        """Return the map that is sent to other nodes and stored."""
+        return {
+            "id": self.id,
+            "name": self.name,
+            "address": self.address,
+            "weight": self.weight,
+            "zone": self.zone,
+            "host": self.host,
+            "status": self.status.value,
+            "generation": self.generation,
+            "version": self.version,
+            "seats": self.seats,
+            "incarnation": self.incarnation,
+            "earlier": [list(start) for start in self.earlier],
+        }
+
+    @classmethod
+    def from_wire(cls, fields: Mapping[str, Any]) -> Self:
+        """Return the entry in a map of `to_wire`.
+
+        Raises:
+            PeerProtocolError: a field is missing or of the wrong type.
+        """
+        try:
+            start = Start.from_wire(fields, fields["version"])
+            entry = cls(
+                id=fields["id"],
+                name=fields["name"],
+                address=fields["address"],
+                weight=fields["weight"],
+                zone=fields["zone"],
+                host=fields["host"],
+                status=Status(fields["status"]),
+                generation=start.generation,
+                version=start.version,
+                seats=fields["seats"],
+                incarnation=start.incarnation,
+                earlier=start.earlier,
+            )
+        except (KeyError, TypeError, ValueError) as error:
+            raise PeerProtocolError(f"malformed member entry: {error}") from error
+        if not (
+            is_node_id(entry.id)
+            and isinstance(entry.seats, bytes)
+            and isinstance(entry.address, str)
+            and 0 < len(entry.address) <= ADDRESS_MAX
+            and all(is_label(text) for text in (entry.name, entry.zone, entry.host))
+            and all(is_uint(number) for number in (entry.weight, entry.version))
+            and entry.weight > 0
+        ):
+            raise PeerProtocolError("malformed member entry: a field has the wrong type or is out of range")
+        return entry
+
+
+def started_again(last: Entry, incarnation: bytes, **changes: object) -> Entry:
+    """Return the first entry of a new start of a node.
+
+    Args:
+        last: the entry of the previous start, from the folder.
+        incarnation: 8 random bytes.
+        changes: fields that differ from *last*, in the form of `Entry.to_wire`.
+
+    Raises:
+        PeerProtocolError: a change is of the wrong type.
+    """
+    earlier = [*last.earlier, Earlier(last.generation, last.version, last.incarnation)][-EARLIER_MAX:]
+    start = Start(generation=last.generation + 1, version=1, incarnation=incarnation, earlier=tuple(earlier))
+    return Entry.from_wire({**last.to_wire(), **changes, "version": 1, **start.to_wire()})
+
+
+def later(ours: Entry, theirs: Entry) -> Entry:
+    """Return the entry that wins: a removed one for ever, then the higher (generation, version), then larger bytes."""
+    if (ours.status is Status.REMOVED) != (theirs.status is Status.REMOVED):
+        return ours if ours.status is Status.REMOVED else theirs
+    if ours.digest != theirs.digest:
+        return ours if ours.digest > theirs.digest else theirs
+    return max(ours, theirs, key=lambda entry: dumps(entry.to_wire()))
+
+
+def _replaces(entry: Entry, known: Entry) -> bool:
+    return Status.REMOVED in (entry.status, known.status) or entry.start.may_speak(known.start)
+
+
+def _hash_of(entry: Entry) -> int:
+    """Hash what tells two entries apart. A removal keeps the digest, and two copies of a node can reach the same."""
+    return xxh3_64_intdigest(dumps([entry.id, *entry.digest, entry.status.value, entry.incarnation]))
+
+
+class Membership:
+    """The entries that this node knows.
+
+    Attributes:
+        entries: by node id.
+        hash: the XOR of the hashes of all entries. Nodes with the same one have nothing to tell each other.
+        removed_hash: the same for the entries of removed nodes alone.
+    """
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        self.entries: dict[bytes, Entry] = {}
+        self.hash = self.removed_hash = 0
+        self.merge(entries)
+
+    def merge(self, entries: Iterable[Entry]) -> list[Entry]:
+        """Merge *entries* into those known; return the ones that were news.
+
+        An entry from an old copy of a node's folder never replaces one of which the copy does not know: members that
+        know better must be able to tell the copy (`dynafast.core.membership.incarnations`).
+        """
+        news: list[Entry] = []
+        for entry in entries:
+            known = self.entries.get(entry.id)
+            if known is None or (later(known, entry) is entry and entry != known and _replaces(entry, known)):
+                self.entries[entry.id] = entry
+                news.append(entry)
+                self._toggle(entry)
+                if known is not None:
+                    self._toggle(known)
+        return news
+
+    def _toggle(self, entry: Entry) -> None:
+        """Add an entry to the hashes, or take it out again."""
+        hashed = _hash_of(entry)
+        self.hash ^= hashed
+        if entry.status is Status.REMOVED:
+            self.removed_hash ^= hashed
+
+    def is_member(self, id: bytes) -> bool:
+        """Whether a node is known, and has neither left nor been removed."""
+        return id in self.entries and self.entries[id].member
+
+    def members(self) -> list[Entry]:
+        """Return the entries of members, sorted by id, so that every node has the same order."""
+        return [self.entries[id] for id in sorted(self.entries) if self.entries[id].member]
+
+    def removals(self) -> list[bytes]:
+        """Return the ids of all removed nodes that this node has heard of. GIVE, REMIND and CLAIM carry them."""
+        return [id for id, entry in sorted(self.entries.items()) if entry.status is Status.REMOVED]
+
+    def digests(self) -> list[list[object]]:
+        """Return ``[[id, generation, version], ...]``, with which a gossip exchange begins."""
+        return [[id, *self.entries[id].digest] for id in sorted(self.entries)]
+
+    def compare(self, digests: object, removed_hash: object = None) -> tuple[list[Entry], list[bytes]]:
+        """Return the entries that the sender of *digests* may lack, and the ids of those that this node lacks.
+
+        A removal does not change a digest. So all removed entries are among the former, unless the sender has the same
+        *removed_hash*.
+
+        Raises:
+            PeerProtocolError: *digests* is malformed.
+        """
+        theirs: dict[bytes, Digest] = {}
+        for row in digests if isinstance(digests, list) else [None]:
+            if not (isinstance(row, list) and len(row) == 3 and is_node_id(row[0]) and all(map(is_uint, row[1:]))):
+                raise PeerProtocolError("gossip digests must list [node id, generation, version]")
+            theirs[row[0]] = (row[1], row[2])
+        removals_differ = removed_hash != self.removed_hash
+        send = [
+            entry
+            for id, entry in sorted(self.entries.items())
+            if id not in theirs or entry.digest > theirs[id] or (removals_differ and entry.status is Status.REMOVED)
+        ]
+        want = [
+            id for id, digest in sorted(theirs.items()) if id not in self.entries or digest > self.entries[id].digest
+        ]
+        return send, want

@@ -1,0 +1,361 @@
+"""APPLY gives keys the states that they have in a backup or in another cluster. Any node leads it, in two steps.
+
+1. Read the keys from enough seats to meet every acknowledged write.
+2. Have a majority of seats sync a record that replaces what was read. An atomic key's leader runs an agreement instead,
+   which changes nothing unless the key still has the version that was read.
+
+Each seat checks the writer's generation in every step, and a promotion reaches a majority of seats. But a seat that has
+missed the promotion may have a later write. So once a mirror's keys are read, a majority rechecks its generation. Then
+the mirror cannot replace anything that was written after the promotion, however long its request was delayed.
+
+FENCE takes the same steps, but only raises the fencing tokens of atomic keys. APPLY_PAGE takes them in compiled code,
+for a page of states whose replicas agree (``_ext/request/loading.pyx``).
+
+A key that cannot be written now is reported as such, and the client sends it again in a new request.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Protocol
+
+from dynafast._ext.data.atomic import Register, register_of
+from dynafast._ext.keys import split_item
+from dynafast._ext.request.counting import has_seats, majority, overlapping
+from dynafast._ext.request.loading import PageBatch, accept, next_register, prepare, without_values
+from dynafast._ext.request.settle import merge_records, settle
+from dynafast._ext.request.view import Peer
+from dynafast._ext.states import StatePage
+from dynafast._ext.wire.connection import Connection
+from dynafast.access import Level
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.copies import apply_state
+from dynafast.core.copies.apply_rows import Load, RowBatch
+from dynafast.core.copies.apply_state import AGE_MAX, Row, Writer, page_of, rows_of
+from dynafast.core.copies.standby import Standby, Votes
+from dynafast.core.feed.polls import RETRY, FeedPolls
+from dynafast.core.gc.epochs import follow_refusal
+from dynafast.errors import (
+    AccessDeniedError,
+    BadRequestError,
+    DynafastError,
+    OverloadedError,
+    PeerProtocolError,
+    RefusedError,
+    RequestError,
+    StoreError,
+)
+from dynafast.protocol import ATOMIC_PREFIX, DATABASE_PREFIX, IS_COLLECTION, KEEPS_VALUE, RESERVED_PREFIX, Op
+
+REQUESTS_MAX = 16  # that a node leads at once
+ANSWER_MS = 4000
+FINAL = ("standby", "superseded")  # refusals of one seat that end a request
+
+Done = Callable[[Any, DynafastError | None], None]
+States = list[Row] | StatePage
+
+
+class Applying(BackgroundTask):
+    """Responds to APPLY, and to LOAD for the requests that other nodes lead."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._count = 0  # of the requests in progress
+        self._refused_epoch = 0  # see `follow_refusal`
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {
+            Op.APPLY: partial(self._apply, Op.APPLY),
+            Op.FENCE: partial(self._apply, Op.FENCE),
+            Op.APPLY_PAGE: partial(self._apply, Op.APPLY_PAGE),
+            Op.LOAD: self._on_load,
+        }
+
+    # ---- the node that leads a request
+
+    def _apply(self, op: Op, connection: Connection, id: int, fields: list[Any]) -> None:
+        """[writer, states or page] -> {"applied", "problem", "time"}, and without states "pristine"."""
+        was_pristine = isinstance(fields[0], list) and fields[0][4:] == [True]
+        writer = Writer.from_wire(fields[0][:4] if was_pristine else fields[0])
+        states: States = page_of(fields[1]) if op is Op.APPLY_PAGE else rows_of(fields[1])
+        self._check_rights(connection, writer, states)
+        self._check_node(op)
+        if isinstance(states, list):  # of a page, such states are left to APPLY
+            self._check_rows(op, states)
+        self.runner.task(Standby).check_writer(writer.mirror)
+        self._count += 1
+
+        def done(applied: list[bool], problem: DynafastError | None) -> None:
+            self._count -= 1
+            if isinstance(problem, RequestError) and problem.code in FINAL:
+                connection.fail(id, problem.code, str(problem))
+            else:
+                cause = None if all(applied) else str(problem or "too few replicas responded")
+                result = {"applied": applied, "problem": cause, "time": self.cluster.clock.now()}
+                connection.reply(id, result if states else result | {"pristine": self._is_pristine()})
+
+        request = _Request(self, writer, states, done, keeps_versions=was_pristine or writer.mirror is not None)
+        self.runner.admission.run(request.begin, awaited=True)
+
+    def _is_pristine(self) -> bool:
+        """Whether no key has ever had a version, and all members accept a writer that says so."""
+        cluster = self.cluster
+        for member in cluster.membership.members():
+            if member.id != cluster.own.id:
+                report = cluster.reports.get(member.id)
+                if report is None or report.keys != 0 or not cluster.knows(cluster.peers[member.id], Op.FENCE):
+                    return False
+        return not cluster.store.usage()[0] and not cluster.replica.round
+
+    def _check_rights(self, connection: Connection, writer: Writer, states: States) -> None:
+        if connection.level >= Level.ADMIN and connection.prefix is None:
+            return
+        if isinstance(states, StatePage):
+            keys, highest = states.keys(), states.highest(2**64 - 1, fences=False)
+        else:
+            keys, highest = [row.key for row in states], max((row.version for row in states), default=0)
+        allowed = self.runner.task(FeedPolls).prefixes(connection.prefix or b"")
+        if not all(key.startswith(allowed) for key in keys):
+            raise AccessDeniedError("the token is for keys with another prefix", code="forbidden")
+        if writer.mirror is not None:
+            raise AccessDeniedError("a mirror needs an admin token without a prefix", code="forbidden")
+        if self.cluster.clock.is_future(highest):  # it would become a GC epoch
+            raise AccessDeniedError("a version from the future needs an admin token", code="forbidden")
+
+    def _check_node(self, op: Op) -> None:
+        cluster, requests, name = self.cluster, self.runner.requests, self.cluster.own.name
+        if requests.starting or requests.draining:
+            raise RefusedError(f"node {name} is not serving", code="starting" if requests.starting else "stopping")
+        if cluster.clock.ahead:
+            raise RefusedError(f"the saved time of {name} is in the future: see dynafast status", code="clock-ahead")
+        if self._count >= REQUESTS_MAX:
+            raise OverloadedError(f"this node is applying {REQUESTS_MAX} batches of states", RETRY)
+        for peer in cluster.linked_peers():
+            if not cluster.knows(peer, op):
+                raise RefusedError(f"node {peer.name} runs an earlier release: upgrade it first", code="unknown-op")
+
+    def _check_rows(self, op: Op, rows: list[Row]) -> None:
+        for row in rows:
+            if (row.flags == KEEPS_VALUE) != (op is Op.FENCE):
+                raise BadRequestError(f"all states of FENCE must have the flag {KEEPS_VALUE}, and none of APPLY")
+            plain = row.key.removeprefix(ATOMIC_PREFIX)
+            is_reserved = plain.startswith(RESERVED_PREFIX)
+            if (is_reserved or row.flags & IS_COLLECTION) and not self.runner.requests.has_items:
+                raise BadRequestError(f"{row.key!r} needs the new data format: run dynafast upgrade")
+            if is_reserved and not split_item(row.key) and not row.key.startswith(ATOMIC_PREFIX + DATABASE_PREFIX):
+                raise BadRequestError(f"{row.key!r} is a reserved key")
+
+    def is_late(self, writer: Writer) -> bool:
+        """Whether GC may have taken away what would override the request."""
+        clock = self.cluster.clock
+        return writer.time < clock.floor(self.cluster.replica.round) or writer.time + AGE_MAX < clock.now()
+
+    def ask(self, peer: Peer, fields: list[Any], done: Done) -> None:
+        """Send LOAD to a node, which may be this one."""
+
+        def heard(result: Any, error: DynafastError | None) -> None:
+            if error is not None:
+                self._refused_epoch = follow_refusal(self.cluster, error, self._refused_epoch) or self._refused_epoch
+            self.runner.admission.charge(partial(done, result, error), awaited=True)
+
+        if not peer.me:
+            self.runner.call(peer, Op.LOAD, fields, ANSWER_MS, heard)
+            return
+        try:
+            self._load(fields, lambda results: heard(results, None))
+        except (RequestError, StoreError) as error:
+            heard(None, self.cluster.refusal(error) if isinstance(error, StoreError) else error)
+
+    # ---- the seats
+
+    def _on_load(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """LOAD [step, writer, round, rows] -> [round, [[seats, result], ...]]; see docs/internals/peer-protocol.md."""
+        try:
+            self.runner.admission.absorb(partial(self._load, fields, partial(connection.reply, id)))
+        except (OverflowError, TypeError, ValueError) as error:
+            raise PeerProtocolError(f"malformed LOAD: {error}") from error
+
+    def _load(self, fields: list[Any], done: Callable[[list[Any]], None]) -> None:
+        step, writer, epoch, rows = fields[0], Writer.from_wire(fields[1]), fields[2], fields[3]
+        replica, requests = self.cluster.replica, self.runner.requests
+        if requests.starting:
+            raise RefusedError(f"node {self.cluster.own.name} is starting", code="starting")
+        is_page = step in ("prepare", "accept")
+        if not is_page and not all(isinstance(key, bytes) and len(key) > 8 for key, _ in rows):
+            raise PeerProtocolError("LOAD must list [object key, argument]")
+        self.runner.task(Standby).check_writer(writer.mirror)
+        self.cluster.clock.observe(writer.time)
+        requests.commit()
+        if step not in ("read", "agree") and self._is_stale(epoch):
+            raise RefusedError("garbage collection has run meanwhile", {"round": replica.round}, code="stale-round")
+        if step == "prepare":
+            self.runner.when_synced(partial(done, [replica.round, prepare(requests, *rows)]))
+        elif step == "accept":
+            self.runner.after_flush(partial(done, [epoch, accept(requests, *rows)]))
+        elif step == "read":
+            done([replica.round, [self._read(writer, key, whole=whole) for key, whole in rows]])
+        elif step == "write":
+            results = [[self._seats(key), None] for key, _ in rows]
+            merge_records(requests, [row for row, (seats, _) in zip(rows, results, strict=True) if seats])
+            self.runner.after_flush(partial(done, [epoch, results]))
+        elif step == "agree" and rows:
+            self._agree(writer, [(key, seen, *rows_of([row])) for key, (seen, row) in rows], done)
+        else:
+            raise PeerProtocolError("the step of LOAD must be read, write, agree, prepare or accept")
+
+    def _is_stale(self, epoch: int) -> bool:
+        return epoch < self.cluster.replica.round
+
+    def _seats(self, key: bytes) -> int:
+        return self.cluster.view.own[self.cluster.partition_of(key)]
+
+    def _read(self, writer: Writer, key: bytes, *, whole: bool) -> list[Any]:
+        """Return the seats, and an atomic key's version, or another key's record, usually without its values."""
+        try:
+            record = self.cluster.replica.read(key)
+            if record is None:
+                return [self._seats(key), None]
+            if key.startswith(ATOMIC_PREFIX, 8):
+                return [self._seats(key), register_of(record).version]
+        except StoreError:  # a record that cannot be read is no response
+            return [0, None]
+        if whole or apply_state.has_arrived(writer, record):
+            return [self._seats(key), record.encode()]
+        return [self._seats(key), without_values(record).encode()]
+
+    def _agree(self, writer: Writer, rows: list[tuple[Any, ...]], done: Callable[[list[Any]], None]) -> None:
+        """Run an agreement about each key. Its result says whether the key has this state or a later one."""
+        results: dict[int, list[Any]] = {}
+
+        def settled(index: int, register: Register | None) -> None:
+            results[index] = [0, register is not None and apply_state.is_listed(writer, register)]
+            if len(results) == len(rows):
+                done([0, [results[index] for index in range(len(rows))]])
+
+        for index, (key, seen, row) in enumerate(rows):
+            change = partial(self._change, writer, row, seen)
+            settle(self.runner.requests, key, ANSWER_MS // 2, partial(settled, index), change)
+
+    def _change(self, writer: Writer, row: Row, seen: int, held: Register, stamp: int) -> Register:
+        """Return the next state of an atomic key, which had the version *seen* in the first step."""
+        if held.version != seen or apply_state.is_listed(writer, held) or self.is_late(writer):
+            return held
+        if writer.mirror is None and writer.time < held.forgotten <= self.cluster.clock.now():
+            return held  # a copy of this request may have been applied, and replaced since
+        self.cluster.clock.observe(row.version)
+        return next_register(writer, row, held, stamp)
+
+
+class Batch(Protocol):
+    """The keys of one request, and what each step does for each of them."""
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no key needs another response in this step."""
+
+    @property
+    def applied(self) -> list[bool]:
+        """After the second step, whether each state is applied."""
+
+    def reads(self) -> list[Load]:
+        """Begin the first step. A second call asks the seats about the keys that were read, only to count them."""
+
+    def writes(self, epoch: int, keeps_versions: bool) -> list[Load]:  # noqa: FBT001
+        """Begin the second step, for the keys that were read. *epoch*: the highest GC epoch of the seats."""
+
+    def heard(self, peer: Peer, keys: Any, results: Any, /) -> bool:
+        """Take in a response, and return whether it has a record. Raises TypeError or ValueError if it is malformed."""
+
+
+class _Request:
+    """One APPLY. It calls *done* once, with whether each state was applied, and the reason why one was not.
+
+    With *keeps_versions*, an atomic key without a record gets the version of its state, even if GC has passed that.
+    """
+
+    def __init__(self, task: Applying, writer: Writer, states: States, done: Done, *, keeps_versions: bool) -> None:
+        self._task, self._cluster, self._writer, self._done = task, task.cluster, writer, done
+        self._states, self._keeps_versions = states, keeps_versions
+        self._batch: Batch
+        self._step = ""
+        self._awaited = 0  # responses in this step
+        self._epoch = 0  # the lowest in which one of the records was read
+        self._collected = 0  # the highest GC epoch of a seat that was read
+        self._problem: DynafastError | None = None
+        facts = self._cluster.facts
+        least = majority(facts.replicas)
+        meeting = (
+            0 if writer.mirror else overlapping(facts.write_quorum, facts.replicas)
+        )  # a standby has no other writes
+        self._wanted = {"read": max(least, meeting), "recheck": least, "write": max(least, facts.write_quorum)}
+
+    def begin(self) -> None:
+        """Read the keys."""
+        cluster, writer = self._cluster, self._writer
+        cluster.clock.observe(writer.time)
+        self._epoch = cluster.replica.round
+        if self._task.is_late(writer) or cluster.clock.is_future(writer.time):
+            self._fail(RefusedError("the request took too long to arrive", code="late"))
+        else:
+            self._begin("read")
+
+    def _fail(self, problem: DynafastError) -> None:
+        self._step = ""
+        self._done([False] * len(self._states), problem)
+
+    def _loads(self, step: str) -> list[Load]:
+        if step == "write":
+            return self._batch.writes(self._collected, self._keeps_versions)
+        if step == "recheck":
+            return self._batch.reads()
+        requests = self._task.runner.requests
+        if isinstance(self._states, StatePage):
+            self._batch = PageBatch(requests, self._writer, self._states, self._is_enough)
+        else:
+            self._batch = RowBatch(self._cluster, requests, self._writer, self._states, self._is_enough)
+        return self._batch.reads()
+
+    def _begin(self, step: str) -> None:
+        try:
+            loads = [load for load in self._loads(step) if load[1].me or load[1].usable]
+        except StoreError as error:  # the clock cannot save a new time
+            self._fail(self._cluster.refusal(error))
+            return
+        self._step, self._awaited = step, len(loads) + 1
+        for kind, peer, rows, keys in loads:
+            self._task.ask(peer, [kind, list(self._writer), self._epoch, rows], partial(self._heard, step, peer, keys))
+        self._advance(step)
+
+    def _is_enough(self, votes: Votes, holders: tuple[Peer, ...]) -> bool:
+        hosts = len({peer.host for peer in holders})
+        return has_seats(votes, self._wanted[self._step], hosts, self._cluster.facts.replicas)
+
+    def _heard(self, step: str, peer: Peer, keys: object, response: Any, error: DynafastError | None) -> None:
+        if step != self._step:
+            return
+        if error is not None and not (isinstance(self._problem, RequestError) and self._problem.code in FINAL):
+            self._problem = error
+        with suppress(TypeError, ValueError):  # a response that is missing or malformed does not count
+            epoch, results = response
+            self._collected = max(self._collected, epoch)
+            if self._batch.heard(peer, keys, results):
+                self._epoch = min(self._epoch, epoch)
+        self._advance(step)
+
+    def _advance(self, step: str) -> None:
+        if step != self._step:  # this node's own response may have ended the step at once
+            return
+        self._awaited -= 1
+        if self._awaited and not self._batch.is_settled:
+            return
+        if step != "write":
+            self._begin("recheck" if step == "read" and self._needs_recheck() else "write")
+        else:
+            self._step, applied = "", self._batch.applied
+            self._done(applied, None if all(applied) else self._problem)
+
+    def _needs_recheck(self) -> bool:
+        """A page needs none: it replaces only a record that a majority has, one of which was read in time."""
+        return self._writer.mirror is not None and not isinstance(self._states, StatePage)

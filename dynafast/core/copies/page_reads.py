@@ -1,0 +1,370 @@
+"""PAGE reads the states of a range of the ring, with the promises of the feed's read. The node that is asked leads it.
+
+1. It reads its own records, one *extent* for each partition, and syncs them.
+2. Other seats compare each extent with their records (MATCH): by the partition's Merkle root, or else by one digest.
+   They sync before they respond. A seat that differs lists its keys.
+3. A key on which enough seats agree goes out as this node has it. Any other takes the feed's read, as does an atomic
+   key whose state may not be chosen. The page ends before the first key that cannot be read.
+
+Nothing that the first two steps have read is ever written, so GC may run meanwhile.
+"""
+
+from collections.abc import Generator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from dynafast._ext.data.listing import Listing, pack_states
+from dynafast._ext.data.record import Record
+from dynafast._ext.request.counting import has_seats, majority, overlapping
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.conversation import Ask, Await, Conversation, Conversations, Rest, Step
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.copies.standby import Votes
+from dynafast.core.feed.polls import RETRY, FeedPolls
+from dynafast.core.feed.reads import ANSWER_MS, SIZE_MAX, FeedReads, State, state_of
+from dynafast.core.requests.rights import stored_prefixes
+from dynafast.core.requests.scan import PAGE_NS
+from dynafast.core.requests.selection import Selection, select
+from dynafast.errors import (
+    BadRequestError,
+    CorruptRecordError,
+    DynafastError,
+    OverloadedError,
+    PeerProtocolError,
+    RefusedError,
+    UnavailableError,
+)
+from dynafast.protocol import FEED_KEYS_MAX, Op, cursor_at, is_uint, size_of
+from dynafast.storage.interface import SCAN_SIZE, partition_range
+
+PAGES_MAX = 16  # that a node leads at once
+MATCHES_MAX = 64  # likewise
+READS_MAX = 16  # of `BackgroundRunner.build_count` records, for one page
+COST_SIZE = 4096  # so many bytes of records count as one more record
+
+Steps = Generator[Step, Any, bool]
+
+
+@dataclass(slots=True)
+class _Extent:
+    """What one seat has in a part of a partition. Bounds are object keys, or bare positions.
+
+    Attributes:
+        after, until: it covers the keys above the first, up to and including the second.
+        root: the partition's Merkle root, if that was the same whenever a part of the extent was read.
+        seats: those that this node served at all these times, as bits.
+        votes: who has compared it.
+    """
+
+    partition: int
+    after: bytes
+    until: bytes
+    listing: Listing
+    root: int | None
+    seats: int
+    votes: Votes = ()
+
+
+@dataclass(slots=True)
+class _Budget:
+    """What a request has read so far, against its limits. A seat that compares has twice those of the leader."""
+
+    until_ns: int
+    cost_max: int
+    count_max: int
+    size_max: int
+    cost: int = 0
+    count: int = 0
+    size: int = 0
+    rested_at: int = 0
+
+    @property
+    def load(self) -> float:
+        """The used share of the tightest limit."""
+        return max(self.cost / self.cost_max, self.count / self.count_max, self.size / self.size_max)
+
+
+class PageReads(BackgroundTask):
+    """Responds to PAGE, and to MATCH for the pages of other nodes."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._pages = Conversations(runner, PAGES_MAX, answer_ms=ANSWER_MS, awaited=True)
+        self._matches = Conversations(runner, MATCHES_MAX, awaited=True)
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.PAGE: self._on_page, Op.MATCH: self._on_match}
+
+    def _on_page(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """PAGE [prefix, cursor, end, packed, relay] -> {"page", "states", "cursor", "partitions", "load"}."""
+        cluster = self.cluster
+        prefix, cursor, end, packed, relay = fields
+        is_relayed = connection.role == "peer" and isinstance(relay, list) and len(relay) == 1
+        if not (end is None or is_uint(end)) or not isinstance(packed, bool) or (relay is not None and not is_relayed):
+            raise BadRequestError("PAGE must have a prefix, a cursor or null, a position or null, a boolean and null")
+        token_prefix = relay[0] if is_relayed else connection.prefix
+        if not isinstance(token_prefix, bytes | None):
+            raise BadRequestError("a relayed PAGE must have the prefix of its token, or null")
+        wanted = self._select(prefix, cursor, token_prefix)
+        if any(cluster.lacks(member.id, Op.MATCH) for member in cluster.membership.members()):
+            raise RefusedError("some nodes run an earlier release: use SCAN and STATES", code="unknown-op")
+        if cluster.clock.ahead:  # it would leave out every value with a TTL
+            raise RefusedError("the saved time of this node is in the future: see dynafast status", code="clock-ahead")
+        self.runner.task(FeedPolls).admit(connection)
+        if self._pages.full:
+            raise OverloadedError(f"{PAGES_MAX} pages of states are being read at this node", RETRY)
+        page = _Page(self, wanted, end, packed=packed)
+        relayed = None if is_relayed else [*fields[:4], [token_prefix]]
+        self._pages.respond(connection, id, page.response(relayed))
+
+    def _select(self, prefix: object, cursor: object, token_prefix: bytes | None) -> Selection:
+        options = {"prefix": prefix, "cursor": cursor, "atomic": True, "items": True}
+        new_format = self.runner.requests.new_format
+        return select(options, self.cluster.facts, token_prefix=token_prefix, new_format=new_format)
+
+    # ---- any seat
+
+    def budget(self, *, packed: bool, scale: int = 1) -> _Budget:
+        """Return the limits of one request. States that are not *packed* cost Python code each, so there are fewer."""
+        count = scale * max(1, self.runner.build_count)
+        return _Budget(
+            self.runner.now_ns + PAGE_NS, READS_MAX * count, READS_MAX * count if packed else count, scale * SIZE_MAX
+        )
+
+    def is_spent(self, budget: _Budget) -> bool:
+        """Whether a request must end."""
+        return budget.load >= 1 or self.runner.now_ns >= budget.until_ns
+
+    def extent(self, wanted: Selection, after: bytes, until: bytes, now: int) -> _Extent:
+        """Return an extent of which nothing is read yet."""
+        partition = self.cluster.partition_of(after)
+        listing = Listing(stored_prefixes(wanted.prefix), wanted.items, now)
+        self.runner.requests.commit()
+        seats = 0 if self.runner.requests.starting else self.cluster.view.own[partition]
+        return _Extent(partition, after, until, listing, self.cluster.replica.trees.root(partition), seats)
+
+    def read(self, extent: _Extent, wanted: Selection, budget: _Budget) -> Steps:
+        """Read this node's records. Return whether that is all: once the *budget* is spent, the extent ends early.
+
+        Its seats are 0 afterwards if the node has none any more, or cannot read the range.
+        """
+        listing, after = extent.listing, extent.after
+        while True:
+            count = max(1, min(self.runner.build_count, self.cluster.store.scan_limit))
+            if budget.cost >= budget.rested_at + count:
+                budget.rested_at = budget.cost
+                yield Rest()
+            self._check_again(extent)
+            try:
+                chunk = self.cluster.replica.stored(extent.partition, after + b"\0", extent.until + b"\0", count)
+            except CorruptRecordError:
+                extent.seats = 0
+            if not extent.seats:
+                return False
+            listed, listed_size, size = listing.add(chunk)
+            budget.cost += 1 + len(chunk) + size // COST_SIZE
+            budget.count, budget.size = budget.count + listed, budget.size + listed_size
+            if (len(chunk) < count and size < SCAN_SIZE) or (after := wanted.skip(chunk[-1][0])) >= extent.until:
+                return True
+            # The caller may not learn the names of other keys.
+            bound = max(after[:8], listing.last) if wanted.bounded and not wanted.has(after) else after
+            if bound > extent.after and self.is_spent(budget):
+                extent.until = bound
+                return False
+
+    def _check_again(self, extent: _Extent) -> None:
+        """Keep only those of an extent's seats and root that still hold."""
+        self.runner.requests.commit()
+        extent.seats &= self.cluster.view.own[extent.partition]
+        if extent.root != self.cluster.replica.trees.root(extent.partition):
+            extent.root = None
+
+    def synced(self) -> Generator[Step, Any, None]:
+        """Wait until all that has been read is durable."""
+        yield Await(lambda done: self.runner.task(FeedReads).after_sync(partial(done, None)))
+
+    # ---- the other seats
+
+    def _on_match(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """MATCH [prefix, bounded, now, [[after, until, root, digest], ...]] -> [[seats, until, digests], ...]."""
+        prefix, bounded, now, rows = fields
+        if not (isinstance(bounded, bool) and is_uint(now) and isinstance(rows, list) and all(map(_is_bounds, rows))):
+            raise PeerProtocolError("MATCH must be [prefix, bounded, now, [[after, until, root, digest], ...]]")
+        wanted = self._select(prefix, None, b"" if bounded else None)
+        if self._matches.full:
+            raise OverloadedError(f"{MATCHES_MAX} pages of states are being compared at this node", RETRY)
+        self._matches.respond(connection, id, self._match(wanted, now, rows))
+
+    def _match(self, wanted: Selection, now: int, rows: list[list[Any]]) -> Generator[Step, Any, list[object]]:
+        results: list[object] = []
+        budget = self.budget(packed=True, scale=2)
+        for after, until, root, digest in rows:
+            extent, digests = self.extent(wanted, after, until, now), None
+            if extent.seats and (root is None or root != extent.root):
+                is_whole = yield from self.read(extent, wanted, budget)
+                if not is_whole or extent.listing.digest != digest:
+                    digests = [list(pair) for pair in extent.listing.digests().items()]
+            results.append([extent.seats, extent.until, digests])
+            if extent.until != until:
+                break
+        yield from self.synced()
+        return results
+
+
+@dataclass(slots=True)
+class _Page:
+    """One PAGE, up to the position *end*.
+
+    Attributes:
+        extents: what the page covers so far; each begins where the previous one ends.
+        unsure: the object keys that need the feed's read.
+    """
+
+    task: PageReads
+    wanted: Selection
+    end: int | None
+    packed: bool = field(kw_only=True)
+    extents: list[_Extent] = field(default_factory=list)
+    unsure: set[bytes] = field(default_factory=set)
+
+    def response(self, relayed: list[Any] | None) -> Generator[Step, Any, object]:
+        """Return the response. A node that cannot read the first partition sends *relayed* to one that can."""
+        task, facts = self.task, self.task.cluster.facts
+        yield Rest()
+        now, budget = task.runner.requests.time, task.budget(packed=self.packed)
+        partition, after = self.wanted.start
+        after = after or partition_range(partition, facts.partitions)[0]
+        end = partition_range(0, 1)[1] if self.end is None else self.end.to_bytes(8, "big")
+        if after >= end:
+            raise BadRequestError("the cursor of PAGE must lie before its end")
+        yield from self._read(after, end, now, budget)
+        if not self.extents:
+            return (yield from self._relay(partition, relayed))
+        yield from task.synced()
+        yield from self._match(now)
+        states = yield from self._resolve(budget.size)
+        if not self.extents or (until := self.extents[-1].until) <= after:
+            raise UnavailableError(f"too few replicas of partition {partition} responded", {"partition": partition})
+        yield Rest()
+        records = self._confirmed(until)
+        if not self.packed:
+            live = [(key, record) for key, record in records if record.expiry() > now]
+            states = sorted(states + [(key, state_of(key, record, facts.cluster)) for key, record in live])
+        return {
+            "page": pack_states(records if self.packed else [], now),
+            "states": [[key[8:], state] for key, state in states],
+            "cursor": None if until == end else cursor_at(facts.cluster, task.cluster.partition_of(until), until),
+            "partitions": facts.partitions,
+            "load": round(100 * max(budget.load, len(self.extents) / task.runner.scan_partitions)),
+        }
+
+    def _read(self, after: bytes, end: bytes, now: int, budget: _Budget) -> Conversation:
+        """Read extents, until the budget is spent or this node lacks a partition."""
+        task, cluster = self.task, self.task.cluster
+        while after < end and len(self.extents) < task.runner.scan_partitions:
+            until = min(end, partition_range(cluster.partition_of(after), cluster.facts.partitions)[1])
+            extent = task.extent(self.wanted, after, until, now)
+            is_whole = yield from task.read(extent, self.wanted, budget)
+            if extent.seats:
+                extent.votes = ((cluster.me.host, extent.seats),)
+                self.extents.append(extent)
+                self.unsure.update(extent.listing.unsure)
+            if not is_whole or task.is_spent(budget):
+                return
+            after = until
+
+    def _relay(self, partition: int, fields: list[Any] | None) -> Generator[Step, Any, object]:
+        for peer in self.task.cluster.view.holders[partition]:
+            if fields is not None and not peer.me and peer.usable:
+                with suppress(DynafastError):
+                    return (yield Ask(peer, Op.PAGE, fields))
+        raise UnavailableError(f"no replica of partition {partition} could lead the read", {"partition": partition})
+
+    def _match(self, now: int) -> Conversation:
+        """Ask one seat after the other, until each extent has enough. The page ends before one that has too few."""
+        holders = self.task.cluster.view.holders
+        for peer in dict.fromkeys(peer for extent in self.extents for peer in holders[extent.partition]):
+            asked = [one for one in self.extents if peer in holders[one.partition] and not self._has_enough(one)]
+            if asked and not peer.me and peer.usable:
+                rows = [[one.after, one.until, one.root, one.listing.digest] for one in asked]
+                with suppress(DynafastError):
+                    results = yield Ask(peer, Op.MATCH, [self.wanted.prefix, self.wanted.bounded, now, rows])
+                    for extent, result in zip(asked, results if isinstance(results, list) else (), strict=False):
+                        self._take(peer, extent, result)
+        if lacking := [extent for extent in self.extents if not self._has_enough(extent)]:
+            self._end_at(lacking[0].after)
+
+    def _take(self, peer: Peer, extent: _Extent, result: object) -> None:
+        match result:
+            case [0, _, _]:
+                return
+            case [int(seats), until, None] if until == extent.until and 0 < seats < 256:
+                pass
+            case [int(seats), bytes(until), list(rows)] if all(map(_is_digest, rows)) and 0 < seats < 256:
+                differing = extent.listing.digests().items() ^ dict(rows).items()
+                self.unsure.update(key for key, _ in differing if key > extent.after and self.wanted.has(key))
+                if until < extent.until:
+                    self._end_at(until)
+            case _:
+                raise PeerProtocolError("a response to MATCH must list [seats, until, null or digests]")
+        extent.votes += ((peer.host, seats),)
+
+    def _has_enough(self, extent: _Extent) -> bool:
+        cluster = self.task.cluster
+        hosts = len({peer.host for peer in cluster.view.holders[extent.partition]})
+        return has_seats(extent.votes, self._quorum(), hosts, cluster.facts.replicas)
+
+    def _quorum(self) -> int:
+        """Return how many seats must be heard: a majority, and enough to meet every acknowledged write."""
+        facts = self.task.cluster.facts
+        return max(majority(facts.replicas), facts.read_quorum, overlapping(facts.write_quorum, facts.replicas))
+
+    def _end_at(self, until: bytes) -> None:
+        """Shorten the page. The last extent's digest may then cover too much, which makes the next seat list it."""
+        self.extents = [extent for extent in self.extents if extent.after < until]
+        if self.extents:
+            self.extents[-1].until = min(until, self.extents[-1].until)
+
+    def _resolve(self, size: int) -> Generator[Step, Any, list[tuple[bytes, State]]]:
+        """Return the states of the unsure keys, by the feed's read. *size*: of the page's values so far."""
+        until = self.extents[-1].until if self.extents else b""
+        keys, found = sorted(key for key in self.unsure if key <= until), list[tuple[bytes, State]]()
+        until_ns = self.task.runner.now_ns + PAGE_NS
+        while some := keys[len(found) : len(found) + FEED_KEYS_MAX]:
+            count = len(found)
+            if not found or (size < 2 * SIZE_MAX and self.task.runner.now_ns < until_ns):
+                read = partial(self.task.runner.task(FeedReads).read, [key[8:] for key in some], self._quorum())
+                for key, state in zip(some, (yield Await(read)), strict=True):
+                    if state is None:
+                        break
+                    found.append((key, state))
+                    size += size_of(state)
+            if len(found) == count:
+                before = [key for extent in self.extents for key in extent.listing.records if key < some[0]]
+                self._end_at(max([self.extents[0].after, *before[-1:], *keys[:count][-1:]]))
+                break
+        return found
+
+    def _confirmed(self, until: bytes) -> list[tuple[bytes, Record]]:
+        records: list[tuple[bytes, Record]] = []
+        for extent in self.extents:
+            records += extent.listing.records.items()
+        if self.unsure or self.extents[-1].listing.last > until:
+            return [pair for pair in records if pair[0] <= until and pair[0] not in self.unsure]
+        return records
+
+
+def _is_bounds(row: object) -> bool:
+    match row:
+        case [bytes(after), bytes(until), root, digest]:
+            return len(after) >= 8 and after < until and (root is None or is_uint(root)) and is_uint(digest)
+    return False
+
+
+def _is_digest(row: object) -> bool:
+    return type(row) is list and len(row) == 2 and type(row[0]) is bytes and type(row[1]) is int

@@ -1,0 +1,6 @@
+"""The change feed at a node (docs/internals/feed.md).
+
+* `log`: the keys that this node has written.
+* `polls`: serves that log to consumers, and trims it.
+* `reads`: reads the states of those keys from a quorum.
+"""

@@ -1,0 +1,197 @@
+"""Serves this node's log to the consumers of the change feed, by long polls, and trims it.
+
+Only synced entries are served: a power cut could take back any other, and with it the position of a consumer.
+
+May not: remember anything about a consumer beyond its waiting poll.
+"""
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from dynafast._ext.request.counting import majority
+from dynafast._ext.wire.connection import Connection
+from dynafast.advice import no_feed
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.identity import ClusterFacts
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.feed.log import FeedLog
+from dynafast.core.requests.rights import listed_prefixes, narrowed, stored_prefixes
+from dynafast.errors import BadRequestError, OverloadedError, RefusedError, StoreError
+from dynafast.limits import KEY_MAX, TIMEOUT_MAX_MS
+from dynafast.protocol import ATOMIC_PREFIX, LOG_START, RESERVED_PREFIX, Op, is_uint
+
+POLLS_MAX = 1024  # at once
+UNSENT_MAX = 1024 * 1024  # bytes that a consumer has not read, above which it gets no more
+TRIMS_PER_RETENTION = 64
+TRIM_MAX_NS = 60_000_000_000  # between two trims by age
+RETRY = {"retry_after_ms": 100}
+
+
+def smallest_quorum(facts: ClusterFacts) -> int:
+    """Return how many replicas suffice for some write: W for an ordinary key, and a majority for an atomic one."""
+    return min(facts.write_quorum, majority(facts.replicas))
+
+
+@dataclass(slots=True)
+class _Poll:
+    """One FEED. *position* moves on while the poll passes over other keys."""
+
+    connection: Connection
+    id: int
+    position: bytes | None
+    prefixes: tuple[bytes, ...]
+    until_ns: int
+
+
+class FeedPolls(BackgroundTask):
+    """Responds to FEED.
+
+    Attributes:
+        log: the log of this node, which `Node` sets; None: the feed is off.
+    """
+
+    urgent = True
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self.log: FeedLog | None = None
+        self._waiting: list[_Poll] = []  # for an entry
+        self._count = 0  # of all polls in progress
+        self._synced = LOG_START  # the newest position that is known to be durable
+        self._copies = 0  # see `_write_quorum`; 0: not computed
+        self._trim_ns = 0
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.FEED: self._poll}
+
+    def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - any change may do it
+        """See `BackgroundTask`."""
+        self._copies = 0
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        log = self.log
+        if log is None:
+            return {}
+        limits = {"bytes_max": log.limits.size, "retention_s": log.limits.retention_ms // 1000}
+        age_s = log.age_ms(self.runner.requests.time) // 1000
+        return {"feed": {"bytes": log.size, "age_s": age_s, "polls": self._count, **limits}}
+
+    def tick(self, now_ns: int) -> None:
+        """Continue the polls for which there are entries or whose time is over, and trim the log."""
+        log = self.log
+        if log is None:
+            return
+        waiting, self._waiting = self._waiting, []
+        for poll in waiting:
+            if poll.position != log.writer.head or self._is_over(poll):
+                self._after_sync(log, poll)
+            else:
+                self._waiting.append(poll)
+        if now_ns >= self._trim_ns or log.size > log.limits.size:
+            self._trim_ns = now_ns + min(TRIM_MAX_NS, log.limits.retention_ms * 1_000_000 // TRIMS_PER_RETENTION)
+            log.trim(self.runner.requests.time)
+
+    def admit(self, connection: Connection) -> None:
+        """Raise the reason why a consumer's request is refused now, if there is one."""
+        for member in self.cluster.membership.members():
+            if self.cluster.lacks(member.id, Op.CONFIRM):
+                message = f"node {member.name} runs a release without the change feed: upgrade it, and add --feed"
+                raise RefusedError(message, {"name": member.name}, code="no-feed")
+        name = self.cluster.own.name
+        if self.runner.requests.starting:
+            raise RefusedError(f"node {name} is starting", code="starting")
+        if self.runner.requests.draining:
+            raise RefusedError(f"node {name} is stopping", code="stopping")
+        if connection.unsent > UNSENT_MAX:
+            raise OverloadedError("the connection has too many unread responses", RETRY)
+
+    def prefixes(self, prefix: bytes) -> tuple[bytes, ...]:
+        """Return what the stored keys begin with that a plain *prefix* covers: in every database, and items."""
+        return listed_prefixes(prefix) if self.runner.requests.new_format else stored_prefixes(prefix)
+
+    def _poll(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """FEED [prefix, position or null, wait]."""
+        prefix, position, wait_ms = fields
+        if (
+            not isinstance(prefix, bytes)
+            or len(prefix) > KEY_MAX
+            or prefix.startswith((ATOMIC_PREFIX, RESERVED_PREFIX))
+        ):
+            raise BadRequestError(
+                f"the prefix must be a byte string of at most {KEY_MAX} bytes, and not a reserved one"
+            )
+        if position is not None and not (isinstance(position, bytes) and len(position) == len(LOG_START)):
+            raise BadRequestError("the position must be null, or one that this node has returned")
+        if not is_uint(wait_ms) or wait_ms > TIMEOUT_MAX_MS:
+            raise BadRequestError(f"the wait must be in 0..{TIMEOUT_MAX_MS} milliseconds")
+        if connection.prefix is not None:
+            prefix = narrowed(prefix, connection.prefix)
+        log, name = self.log, self.cluster.own.name
+        if log is None:
+            raise RefusedError(no_feed(name), {"name": name}, code="no-feed")
+        self.admit(connection)
+        if self._count >= POLLS_MAX:
+            raise OverloadedError(f"{POLLS_MAX} polls of the feed are in progress at this node", RETRY)
+        self._count += 1
+        until_ns = self.runner.now_ns + wait_ms * 1_000_000
+        poll = _Poll(connection, id, position, self.prefixes(prefix), until_ns)
+        if wait_ms and position is not None:  # until the next tick at least, so that a steady load comes in batches
+            self._waiting.append(poll)
+        else:
+            self._after_sync(log, poll)
+
+    def _is_over(self, poll: _Poll) -> bool:
+        return self.runner.now_ns >= poll.until_ns or poll.connection.lost or self.runner.requests.draining
+
+    def _after_sync(self, log: FeedLog, poll: _Poll) -> None:
+        """Serve a poll once all entries that exist now are durable."""
+        head = log.writer.head
+
+        def synced() -> None:
+            self._synced = max(self._synced, head)
+            self.runner.admission.run(partial(self._serve, log, poll), awaited=True)
+
+        if self._synced >= head or not self.cluster.store.unsynced_bytes:
+            synced()
+        else:
+            self.runner.after_flush(synced)
+
+    def _serve(self, log: FeedLog, poll: _Poll) -> None:
+        head = self._synced
+        try:
+            found = None if poll.position is None else log.read(poll.position, head, poll.prefixes)
+        except StoreError as error:
+            self._count -= 1
+            poll.connection.fail(poll.id, "store-error", str(self.cluster.refusal(error)))
+            return
+        position, tags = found or (head, {})
+        if found is not None and not tags and not self._is_over(poll):
+            poll.position = position
+            if position < head:
+                self.runner.admission.later(partial(self._serve, log, poll), awaited=True)
+            else:
+                self._waiting.append(poll)
+            return
+        self._count -= 1
+        entries = sorted(self.cluster.membership.entries.items())
+        response = {
+            "node": self.cluster.own.id,
+            "lost": found is None and poll.position is not None,
+            "position": position,
+            "head": head,
+            "keys": list(tags),
+            "tags": list(tags.values()),
+            "w": self._write_quorum(),
+            "members": [[id, one.generation, one.host, one.address if one.member else None] for id, one in entries],
+        }
+        poll.connection.reply(poll.id, response)
+
+    def _write_quorum(self) -> int:
+        """Return on how many hosts each acknowledged write is logged at least, which is fewer if fewer serve it."""
+        if not self._copies:
+            hosts = min(len({peer.host for peer in holders}) for holders in set(self.cluster.view.holders))
+            self._copies = max(1, min(hosts, smallest_quorum(self.cluster.facts)))
+        return self._copies

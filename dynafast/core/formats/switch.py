@@ -1,0 +1,178 @@
+"""The switch to the new data format, which ``dynafast upgrade`` drives through any one node.
+
+The command has all members reserve the prefix, scans for keys that use it, and then asks for the switch. That takes
+several rounds, each of which needs every member: check that the reservation still holds, and then for each format raise
+the store to it and enable it. So new kinds of data exist only once no member can be started with a release that would
+misread them. A switch that is interrupted is finished by running the command again.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.formats.stages import Stage, load_stage, save_stage
+from dynafast.errors import BadRequestError, DynafastError, RefusedError, RequestError, StoreError
+from dynafast.protocol import Op, is_uint
+from dynafast.storage.interface import NEW_FORMAT
+
+ANSWER_MS = 3000
+# What a client can ask for -> the rounds in which all members take part.
+ROUNDS = {
+    "reserve": ("support-5", "reserve"),
+    "release": ("release",),
+    "switch": ("support-5", "check", "raise", "enable", "raise-4", "enable-4", "raise-5", "enable-5"),
+}
+STEPS = {
+    **dict.fromkeys(("support-5", "support-4", "check", "release"), Stage.OLD),  # earlier releases refuse the first
+    "reserve": Stage.RESERVED,
+    "raise": Stage.RAISED,
+    "enable": Stage.ENABLED,
+    "raise-4": Stage.RAISED_4,
+    "enable-4": Stage.ENABLED_4,
+    "raise-5": Stage.RAISED_5,
+    "enable-5": Stage.ENABLED_5,
+}
+# What a node tells its peers once it has reached a stage.
+FOLLOW = {"follow": Stage.ENABLED, "follow-4": Stage.ENABLED_4, "follow-5": Stage.ENABLED_5}
+EARLIER = "it runs an earlier release: install the current one there"
+
+Done = Callable[[Stage | None, DynafastError | None], None]
+
+
+class Upgrade(BackgroundTask):
+    """Answers UPGRADE, and keeps nodes of earlier releases out of a cluster that has switched.
+
+    Attributes:
+        reserved: whether this node refuses keys with the reserved prefix.
+        enabled: whether the clients of this node may use what format 3 adds.
+    """
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._enter(load_stage(cluster.store))
+
+    def _enter(self, stage: Stage) -> None:
+        self.stage = stage
+        self.reserved, self.enabled = stage >= Stage.RESERVED, stage >= Stage.ENABLED
+        self.runner.requests.reserves_prefix = self.reserved
+        self.runner.requests.new_format = stage >= Stage.RAISED
+        self.runner.requests.has_items = self.enabled
+        self.runner.requests.has_ranks = stage >= Stage.ENABLED_4
+        self.runner.requests.ranks_once = stage >= Stage.ENABLED_5
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.UPGRADE: self._answer}
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        return {"format": self.stage.enabled}
+
+    def told(self) -> dict[str, object]:
+        """Return the fields of this node's HELLOs: the newest format that it knows, and its stage."""
+        return {"formats": NEW_FORMAT, "stage": int(self.stage)}
+
+    def check_peer(self, hello: Mapping[Any, Any]) -> None:
+        """Check the HELLO of a node of this cluster, and follow it if it has switched. Raises RefusedError."""
+        known = hello.get("formats")
+        if self.stage >= Stage.RAISED and not (is_uint(known) and known >= self.stage.stored):
+            raise RefusedError(
+                f"the cluster uses data format {self.stage.stored}, which the release of the other node does not know:"
+                " install the current release there",
+                code="version-mismatch",
+            )
+        ops = hello.get("ops")
+        if self.runner.requests.write_guard is not None and not (isinstance(ops, list) and Op.STANDBY in ops):
+            message = "this cluster is a standby, and the release of the other node would take writes: upgrade it"
+            raise RefusedError(message, code="version-mismatch")
+        if is_uint(stage := hello.get("stage")) and stage >= Stage.ENABLED:
+            self._follow(max(enabled for enabled in FOLLOW.values() if enabled <= stage))
+
+    def _follow(self, stage: Stage) -> None:
+        """Switch because a peer has. Its requests may be about items, whose positions depend on the format."""
+        try:
+            self._advance(stage)
+        except StoreError as error:  # the next HELLO tries again
+            self.runner.requests.new_format = True
+            self.runner.trace("store.refused", what="data format", error=str(error))
+
+    def _advance(self, stage: Stage) -> None:
+        if stage > self.stage:
+            save_stage(self.cluster.store, stage)
+            self._enter(stage)
+            self.runner.trace("format.changed", stage=stage.name.lower())
+            for step, reached in FOLLOW.items():
+                if stage == reached:  # a node that has joined during the switch has missed its rounds
+                    peers = self.cluster.linked_peers()
+                    self.runner.call_all(peers, Op.UPGRADE, [step, False], ANSWER_MS, lambda _answered: None)
+
+    def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """UPGRADE [step, whether for all members] -> {"stage": that of this node, or the lowest of all}."""
+
+        def done(stage: Stage | None, error: DynafastError | None) -> None:
+            if stage is not None:
+                connection.reply(id, {"stage": stage.name.lower()})
+            else:
+                connection.fail(id, error.code if isinstance(error, RequestError) else "unavailable", str(error))
+
+        match fields:
+            case [str(request), True] if request in ROUNDS:
+                self._round(ROUNDS[request], done)
+            case [str(step), False] if connection.peer is not None and step in STEPS:
+                self._do(step, done)
+            case [str(step), False] if connection.peer is not None and step in FOLLOW:
+                self._follow(FOLLOW[step])
+                done(self.stage, None)
+            case _:
+                raise BadRequestError("UPGRADE must be [reserve, release or switch, true]")
+
+    def _do(self, step: str, done: Done) -> None:
+        """Do one step at this node."""
+        if step == "release" and self.stage == Stage.RESERVED:
+            self._enter(Stage.OLD)
+        if (step == "check" or STEPS[step] >= Stage.RAISED) and self.stage == Stage.OLD:
+            done(None, RefusedError("it has restarted or joined since the keys were checked", code="conflict"))
+            return
+        try:
+            self._advance(STEPS[step])
+        except StoreError as error:
+            done(None, self.cluster.refusal(error))
+        else:
+            self.runner.after_flush(lambda: done(self.stage, None))
+
+    def _round(self, steps: Sequence[str], done: Done) -> None:
+        """Have all members do the first of *steps*, and continue with the rest if all have."""
+        members = self.cluster.members()
+        stages: list[Stage] = []
+        problems: list[str] = []
+
+        def heard(name: str, stage: Stage | None, error: DynafastError | None) -> None:
+            if stage is None:
+                problems.append(f"{name} cannot take part: {error}")
+            else:
+                stages.append(stage)
+            if len(stages) + len(problems) < len(members):
+                return
+            if problems:
+                done(None, RefusedError("; ".join(sorted(problems)), code="unreachable"))
+            elif steps[1:]:
+                self._round(steps[1:], done)
+            else:
+                done(min(stages), None)
+
+        def answered(name: str, result: Any, error: DynafastError | None) -> None:
+            told = str(result.get("stage")) if isinstance(result, dict) else ""
+            error = RefusedError(EARLIER) if isinstance(error, BadRequestError) else error
+            heard(name, Stage.__members__.get(told.upper()), error)
+
+        for entry in members:
+            peer = self.cluster.peers[entry.id]
+            if peer.me:
+                self._do(steps[0], partial(heard, entry.name))
+            elif peer.link is not None and not self.cluster.knows(peer, Op.UPGRADE):
+                heard(entry.name, None, RefusedError(EARLIER))
+            else:
+                self.runner.call(peer, Op.UPGRADE, [steps[0], False], ANSWER_MS, partial(answered, entry.name))

@@ -1,0 +1,214 @@
+"""The fence: all members enter a new GC epoch, and report where an old value could still come from.
+
+Once the replicas of a key have its tombstone, an old value can be left in three places. A fence deals with each, and
+looks at no key to do so:
+
+* In a frame. It carries an earlier epoch, so every member refuses it from now on.
+* In a request that is in flight. Each member reports the keys of its requests as *busy*.
+* On a node that is no replica, as a hint or as the rest of a transfer. It reports that partition as *unclear*. So does
+  a replica with a corrupt record, which may be the tombstone.
+
+A member enters the epoch and makes its report in the same turn. The node that began the fence tells all members the
+result, so one fence serves every leader. That matters because each new epoch makes the writes in flight retry.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from xxhash import xxh32_intdigest
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.data.reaping import count_clearances
+from dynafast._ext.data.replica import MODE_NONE
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc import epochs
+from dynafast.core.gc.page_steps import TIMEOUT_MS, Responses
+from dynafast.errors import PeerProtocolError
+from dynafast.protocol import Op, is_uint
+from dynafast.storage.interface import partition_range
+
+FENCES_PER_REST = 12  # tombstones rest for a minute, so fences are five seconds apart,
+SPACING_TRIPS = 30  # or this many round trips on a slow network, where a retry is costly
+SPACING_MAX_NS = 30_000_000_000
+PAUSE_NS = 200_000_000  # the least time between two fences; it doubles with each failure,
+DOUBLINGS_MAX = 5
+PAUSE_RANDOM_NS = 800_000_000  # and up to this much is added, so that two leaders seldom begin at once
+HINT_SEEKS_MAX = 64  # for one report. The partitions that they do not reach count as unclear
+
+
+@dataclass(frozen=True, slots=True)
+class Fence:
+    """A fence that every member has made durable.
+
+    Attributes:
+        epoch, view: the new GC epoch, and the `view_hash` that all members had.
+        marks: node id -> its `Fences.mark` at the fence.
+        busy: the hashes of the busy keys.
+        unclear: the unclear partitions.
+    """
+
+    epoch: int
+    view: int
+    marks: dict[bytes, int]
+    busy: frozenset[int]
+    unclear: frozenset[int]
+
+    def without_busy(self, keys: list[bytes]) -> list[bytes]:
+        """Return those of *keys* for which no member had a request in flight."""
+        return [key for key in keys if xxh32_intdigest(key) not in self.busy] if self.busy else keys
+
+
+class Fences(BackgroundTask):
+    """Begins fences, and takes part in those of other nodes.
+
+    Attributes:
+        on_fence: is called with each fence that succeeds, whichever node has begun it.
+        problem: why the last one failed, or None.
+        healed: how many corrupt records repair has replaced or deleted here. What it puts in their place may be older.
+    """
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self.on_fence: Callable[[Fence], None] = lambda _fence: None
+        self.problem: str | None = None
+        self.healed = 0
+        self._is_leading = False
+        self._failures = 0  # in a row
+        self._entered_ns = 0  # when this node last entered a fence
+        self._trip_ns = 0  # how long that fence took
+        self._pause_until_ns = 0
+        self._spacing_ns = 0  # how much longer a leader waits unless it is in a hurry
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.GC_FENCE: self._handle_fence, Op.GC_FENCED: self._handle_result}
+
+    def mark(self) -> int:
+        """Return a number that changes when this node may have lost a record: by a restart, healing or clearance."""
+        replica = self.cluster.replica
+        return (replica.boot + self.healed + count_clearances(replica)) % 2**64
+
+    # ---- the leader
+
+    def is_due(self, *, hurry: bool) -> bool:
+        """Whether the last fence was long enough ago."""
+        return not self._is_leading and self.runner.now_ns >= self._pause_until_ns + (0 if hurry else self._spacing_ns)
+
+    def begin(self, newest: int) -> None:
+        """Begin a fence for records with timestamps up to *newest*. Raises StoreError."""
+        cluster, runner = self.cluster, self.runner
+        epoch, view, members = self._next_epoch(newest), epochs.view_hash(cluster), cluster.view.peers
+        self._pause()
+        cluster.replica.raise_round(epoch)
+        report = self._report()
+        self._is_leading = True
+        runner.trace("round.begun", number=epoch)
+        responses = Responses(len(members), partial(self._conclude, epoch, view))
+        for peer in members:
+            if not peer.me:
+                runner.call(peer, Op.GC_FENCE, [epoch, view], TIMEOUT_MS, partial(responses.add, peer))
+        runner.after_flush(partial(responses.add, cluster.me, report, None))
+
+    def _next_epoch(self, newest: int) -> int:
+        """Cover what is ripe at other leaders too, but no more: a put that was sent before the epoch is late."""
+        replica = self.cluster.replica
+        return max(replica.round + 1, newest, replica.gc.over - from_ms(self.runner.rest_ms))
+
+    def _conclude(self, epoch: int, view: int, responses: Responses) -> None:
+        self._is_leading = False
+        for error in responses.errors.values():
+            epochs.catch_up(self.cluster, error)
+        reports = [[peer.id, report] for peer, report in responses.results.items()]
+        if responses.problem is not None:
+            self._fail(responses.problem)
+        elif view != epochs.view_hash(self.cluster):
+            self._fail("the members have changed")
+        elif (fence := _read_fence(epoch, view, reports)) is None:
+            self._fail("a member has sent a malformed report")
+        else:
+            self.runner.trace("round.agreed", number=epoch, busy=len(fence.busy), unclear=len(fence.unclear))
+            others = [peer for peer in responses.results if not peer.me]
+            self.runner.call_all(others, Op.GC_FENCED, [epoch, view, reports], TIMEOUT_MS, lambda _count: None)
+            self._succeed(fence)
+
+    def _fail(self, problem: str) -> None:
+        self.problem, self._failures = problem, min(self._failures + 1, DOUBLINGS_MAX)
+        self._pause()
+        self.runner.trace("round.failed", reason=problem)
+
+    def _succeed(self, fence: Fence) -> None:
+        before_ns, self._trip_ns = self._trip_ns, self.runner.now_ns - self._entered_ns
+        trips_ns = SPACING_TRIPS * min(before_ns, self._trip_ns)  # one slow fence may be due to a stall
+        self._spacing_ns = max(self.runner.rest_ms * 1_000_000 // FENCES_PER_REST, min(trips_ns, SPACING_MAX_NS))
+        self.problem, self._failures = None, 0
+        self.on_fence(fence)
+
+    def _pause(self) -> None:
+        random_ns = self.runner.random64() % PAUSE_RANDOM_NS
+        self._pause_until_ns = self.runner.now_ns + (PAUSE_NS << self._failures) + random_ns
+
+    # ---- the members
+
+    def _handle_fence(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        epoch, view = fields
+        if not (is_uint(epoch) and epoch < 2**63 and is_uint(view)):
+            raise PeerProtocolError("GC_FENCE must be [epoch, hash of the view]")
+        epochs.enter(self.cluster, epoch, view)
+        self._pause()
+        self.runner.after_flush(partial(connection.reply, id, self._report()))
+
+    def _handle_result(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        if (fence := _read_fence(*fields)) is None:
+            raise PeerProtocolError("GC_FENCED must be [epoch, hash of the view, [[node, report], ...]]")
+        connection.reply(id, None)
+        self._succeed(fence)
+
+    def _report(self) -> list[object]:
+        self._entered_ns = self.runner.now_ns
+        cluster = self.cluster
+        unseated = (partition for partition, seats in enumerate(cluster.view.own) if not seats)
+        foreign = [partition for partition in unseated if cluster.me not in epochs.verifiers(cluster, partition)]
+        unclear = self._corrupt() | self._left_over(foreign) | self._hinted(foreign)
+        return [self.mark(), sorted(map(xxh32_intdigest, self.runner.requests.busy_keys())), sorted(unclear)]
+
+    def _corrupt(self) -> set[int]:
+        replica = self.cluster.replica
+        return replica.broken.union(map(self.cluster.partition_of, replica.damaged))
+
+    def _left_over(self, partitions: list[int]) -> set[int]:
+        return {partition for partition in partitions if self.cluster.replica.mode(partition) != MODE_NONE}
+
+    def _hinted(self, partitions: list[int]) -> set[int]:
+        """Return those of the ascending *partitions* in which this node may keep a hint."""
+        hints, count = self.cluster.replica.hints, self.cluster.facts.partitions
+        found, seeks = set(), 0
+        for target in sorted(hints.pending):
+            following = -1  # the partition of the next hint for this target
+            for partition in partitions:
+                if following < partition and seeks < HINT_SEEKS_MAX:
+                    seeks += 1
+                    keys = hints.keys(target, partition_range(partition, count)[0], 1)
+                    following = self.cluster.partition_of(keys[0]) if keys else count
+                if following <= partition:
+                    found.add(partition)
+        return found
+
+
+def _read_fence(epoch: object, view: object, reports: object) -> Fence | None:
+    """Combine the reports of all members. Return None if anything is malformed."""
+    if not (is_uint(epoch) and is_uint(view) and isinstance(reports, list)):
+        return None
+    marks, busy, unclear = {}, set(), set()
+    for row in reports:
+        match row:
+            case [bytes(id), [mark, [*hashes], [*partitions]]] if all(map(is_uint, [mark, *hashes, *partitions])):
+                marks[id] = mark
+                busy.update(hashes)
+                unclear.update(partitions)
+            case _:
+                return None
+    return Fence(epoch, view, marks, frozenset(busy), frozenset(unclear))

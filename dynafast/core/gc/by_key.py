@@ -1,0 +1,499 @@
+"""Garbage collection (GC) in rounds, in which every member looks at every key.
+
+Most tombstones go in pages instead (`dynafast.core.gc.by_page`). Rounds trim long contexts. They also
+take the tombstones for which a fence is not enough, and all of them while a member runs a release without fences.
+
+If one replica deletes a tombstone while an older value is left anywhere, that value comes back. The same happens if one
+replica drops an entry of a context. So one target of a partition leads a *collection* (a round, in the code): it lists
+keys with the digests of their records, and every member responds for each key, after a sync. A member agrees if it has
+nothing at all stored under the key, or exactly that record without a hint, and no request for the key is in flight.
+Targets must have exactly that record, and all members must have the same view of the cluster. Then each member deletes
+the record, or drops the entries from its context, if its record is still the same.
+
+Records need no collection if everything that they have ever held has expired or expires soon: see the module `sweep`.
+
+Two things could undo a deletion:
+
+* A frame in flight. So each frame with versions carries the GC epoch that its sender had when it read them. A member
+  that agrees to a collection first raises its own epoch to that of the collection, durably, and from then on refuses
+  frames with a lower epoch. A member whose epoch is that high already does not agree, since it may have sent frames
+  with that epoch.
+* A client's put that a node reads late. So an epoch is a timestamp, not before that of anything that the collection
+  deletes. A put that was first sent before that time is refused as late.
+
+A collection that fails costs nothing but time. A member that is away delays GC, and does not break it. Once the members
+have agreed to a deletion, it stays right permanently: the leader retries it until every member has done it, and a
+replica that is sent the record again does not merge it (`TombstoneCollection.reaped`).
+
+This task leads the collections in the partitions that this node leads, and takes part in
+those of others. It may not decide anything by the age of a record. The simulator has an injected bug for each
+safeguard: `trim-early`, `reap-targets-only`, `late-frame`, `late-put`, `confirm-before-flush` and `lead-unverified`.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from dynafast._ext.data.gc import HOLDS_HINT, HOLDS_NOTHING, HOLDS_OTHER, HOLDS_SAME
+from dynafast._ext.data.record import CONTEXT_MAX_COUNT, Record
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc import epochs
+from dynafast.core.gc.backlog import Backlog
+from dynafast.errors import CorruptRecordError, DynafastError, PeerProtocolError, StoreError
+from dynafast.limits import KEY_MAX
+from dynafast.protocol import Op, is_uint
+
+REST_NS = 2_000_000_000  # how long a record is left alone after it was found, and after it changed
+ROUND_KEYS_MAX = 1024  # in one collection
+ROUND_BYTES_MAX = 256 * 1024  # bytes of all keys in one collection, about
+WAITING_MAX = 8192  # records waiting for a collection; others are offered again later
+PAUSE_NS = 200_000_000  # between collections: after each, the writes in flight must be retried
+PAUSE_RANDOM_MS = 800  # added to it, so that two leaders do not meet again and again
+SPACING_TRIPS = (
+    30  # on a slow network that retry is costly: the collections of all leaders are so many round trips apart,
+)
+SPACING_MAX_NS = 30_000_000_000  # unless that makes a leader wait longer than this, or with a full collection
+AGAIN_NS = 1_000_000_000
+AGAIN_DOUBLINGS = 5  # a key is retried after 1, 2, 4, ... 32 s, and a failed collection after 0.4, 0.8, ... 6.4 s
+ANSWER_MS = 3_000
+
+HOLDS_BUSY = 4  # a request for the key is in flight; the other HOLDS_ numbers are those of `GarbageCollector.compare`
+
+OBJECTIONS = {
+    HOLDS_NOTHING: "does not have the tombstone yet",
+    HOLDS_OTHER: "has a different record",
+    HOLDS_HINT: "keeps a hint",
+    HOLDS_BUSY: "has a request in flight",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """What GC does to one key: delete its record (*actors* is None), or drop the context entries of *actors*."""
+
+    key: bytes
+    digest: int
+    actors: tuple[int, ...] | None
+
+    def to_wire(self) -> list[object]:
+        """Return the list that travels in REAP."""
+        return [self.key, self.digest, None if self.actors is None else list(self.actors)]
+
+
+@dataclass(slots=True)
+class _Waiting:
+    """A record that waits for a collection."""
+
+    digest: int
+    due_ns: int
+    tries: int = 0
+    reason: str | None = None  # why the last try failed
+
+
+@dataclass(slots=True)
+class _Round:
+    """A collection that this node leads."""
+
+    number: int
+    view: int
+    items: list[Item]
+    members: list[bytes]
+    answers: dict[bytes, bytes] = field(default_factory=dict)  # node -> a HOLDS_ number for each item
+    agreed: list[Item] | None = None  # what all members have agreed to; None: not decided yet
+    unreaped: set[bytes] = field(default_factory=set)  # nodes that have not carried out the collection yet
+    asked: set[bytes] = field(default_factory=set)  # those of them whose response to REAP is awaited
+    again_ns: int = 0  # when to send REAP again
+    asked_ns: int = 0  # when ROUND was sent
+
+
+def plan(record: Record, ended: int = 0) -> tuple[int, ...] | None:
+    """Return what GC should do to a record: None to delete it, else the actors whose context entries are to go.
+
+    A record goes if it has only tombstones, and values that expired at the timestamp *ended* or before. An empty tuple
+    means that nothing is to be done. If the context has more than CONTEXT_MAX_COUNT entries, the surplus goes: the
+    oldest of the entries that no version needs any more.
+    """
+    if record.expiry() <= ended:
+        return None
+    too_many = max(0, len(record.context) - CONTEXT_MAX_COUNT)
+    oldest = sorted((time, actor) for actor, _, time in record.dead())[:too_many]
+    return tuple(sorted(actor for _, actor in oldest))
+
+
+class TombstoneCollection(BackgroundTask):
+    """Leads the collections in some partitions, and takes part in the collections of other nodes."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._waiting: dict[bytes, _Waiting] = {}
+        self._led = bytearray(cluster.facts.partitions)  # for each partition: whether this node leads its collections
+        self._round: _Round | None = None
+        self._prefetching = False  # whether the members are loading the records of the next collection
+        self._fails = 0  # collections that have failed in a row, at most AGAIN_DOUBLINGS
+        self._next_round_ns = 0
+        self._trip_ns = 0  # how long the members took to respond to the last ROUND
+        self._spaced_ns = 0  # until when only a full collection begins
+        self._reason: str | None = None  # why no collection could begin
+        self._news: dict[bytes, dict[bytes, Item]] = {}  # node -> deletions by earlier collections that it has missed
+        self.changed(set(range(cluster.facts.partitions)))
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.ROUND: self._answer_round, Op.REAP: self._answer_reap, Op.PREFETCH: self._answer_prefetch}
+
+    @property
+    def waiting(self) -> int:
+        """How many records wait for a collection."""
+        return len(self._waiting)
+
+    @property
+    def reason(self) -> str | None:
+        """Why they wait, if anything has failed."""
+        reasons = [self._reason, *(waiting.reason for waiting in self._waiting.values())]
+        return next(filter(None, reasons), None) if self._waiting else None
+
+    def changed(self, partitions: set[int]) -> None:
+        """See `BackgroundTask`."""
+        for partition in partitions:
+            self._led[partition] = self.leads(partition)
+
+    def tick(self, now_ns: int) -> None:
+        """Continue the collection in progress, or begin one."""
+        if self._news:
+            self._tell()
+        if self._prefetching:
+            return
+        if self._round is not None:
+            if self._round.agreed is not None and now_ns >= self._round.again_ns:
+                self._round.again_ns = now_ns + AGAIN_NS
+                self._reap(self._round)
+        elif now_ns >= self._next_round_ns and len(self._waiting) >= (
+            ROUND_KEYS_MAX if now_ns < self._spaced_ns else 1
+        ):
+            self._next_round_ns = now_ns + PAUSE_NS
+            if self.cluster.store.is_slow and epochs.obstacle(self) is None:
+                self._prefetch(now_ns)
+            else:
+                self._begin(now_ns)
+
+    def reaped(self, peer: bytes, key: bytes, record: Record) -> bool:
+        """Whether GC has deleted exactly this record, which *peer* has sent. The caller must not merge it then.
+
+        The record counts as merged, since nothing older is left anywhere. The peer has missed the deletion, and
+        is told of it at the next tick.
+        """
+        known = self.cluster.replica.gc.reaped.get(key)
+        if known is None or known[0] != record.digest():
+            return False
+        items = self._news.setdefault(peer, {})
+        if len(items) < ROUND_KEYS_MAX:
+            items[key] = Item(key, *known)
+        return True
+
+    def add(self, key: bytes, digest: int) -> None:
+        """Queue a record that is ripe, unless the queue is full."""
+        known = self._waiting.get(key)
+        if len(self._waiting) < WAITING_MAX and (known is None or known.digest != digest):
+            self._waiting[key] = _Waiting(digest, self.runner.now_ns + REST_NS)
+
+    def leads(self, partition: int) -> bool:
+        """Whether this node leads GC in *partition*: each has one leader, so that collections seldom clash."""
+        holders = self.cluster.view.holders[partition]
+        return bool(holders) and holders[0].me and self.cluster.own.id in self.cluster.targets(partition)
+
+    # ---- leading
+
+    def _prefetch(self, now_ns: int) -> None:
+        """Have all members load the records that are due at *now_ns*, and then begin their collection.
+
+        A member cannot wait for its disk once ROUND has come: it must raise its epoch and judge all keys in one turn.
+        """
+        cluster, runner = self.cluster, self.runner
+        keys = self._due_keys(now_ns)
+
+        def begin() -> None:
+            self._prefetching = False
+            self._begin(now_ns)
+
+        others = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
+        asked = [peer for peer in others if keys and cluster.knows(peer, Op.PREFETCH)]
+        self._prefetching = True
+        runner.call_all(asked, Op.PREFETCH, [keys], ANSWER_MS, lambda _answered: runner.prefetch(keys, begin))
+
+    def _begin(self, now_ns: int) -> None:
+        """Begin a collection of the records that have rested long enough, if every member can be asked."""
+        cluster, runner = self.cluster, self.runner
+        self._reason = epochs.obstacle(self)
+        if self._reason is not None:
+            return
+        items, newest = self._due(now_ns)
+        if not items:
+            return
+        busy = runner.requests.busy_keys()
+        own = [self._judge(item.key, item.digest, busy) for item in items]
+        for item, holds in zip(items, own, strict=True):
+            if holds != HOLDS_SAME:
+                self._put_off(item.key, f"{cluster.own.name} {OBJECTIONS[holds]}")
+        items = [item for item, holds in zip(items, own, strict=True) if holds == HOLDS_SAME]
+        if not items:
+            return
+        number = max(cluster.replica.round + 1, newest)
+        cluster.replica.raise_round(number)
+        others = [entry.id for entry in cluster.membership.members() if entry.id != cluster.own.id]
+        this = _Round(number=number, view=epochs.view_hash(cluster), items=items, members=[cluster.own.id, *others])
+        this.answers[cluster.own.id] = bytes([HOLDS_SAME]) * len(items)
+        self._round = this
+        runner.trace("round.begun", number=number, keys=len(items))
+        runner.after_flush(lambda: self._ask(this))
+
+    def _due_keys(self, now_ns: int) -> list[bytes]:
+        """Return the waiting keys that are due, as many as fit into one collection."""
+        keys: list[bytes] = []
+        size = 0
+        for key, waiting in self._waiting.items():
+            if len(keys) == ROUND_KEYS_MAX or size > ROUND_BYTES_MAX:
+                break
+            if waiting.due_ns <= now_ns:
+                keys.append(key)
+                size += len(key)
+        return keys
+
+    def _due(self, now_ns: int) -> tuple[list[Item], int]:
+        """Return the items of the next collection, and the newest time of anything that it would delete.
+
+        Drops a record from the queue if this node has nothing to do with it, if it has changed, or if its rank still
+        lies in the future. The index offers it again once it is ripe.
+        """
+        items: list[Item] = []
+        newest = 0
+        for key in self._due_keys(now_ns):
+            waiting, record = self._waiting[key], None
+            if self._led[self.cluster.partition_of(key)]:
+                with suppress(CorruptRecordError):
+                    record = self.cluster.replica.gc.read(key)
+            actors = () if record is None else plan(record, self.cluster.replica.gc.over)
+            rank = record.top_stamp() if record is not None and actors is None else 0
+            if record is None or actors == () or record.digest() != waiting.digest or rank > self.cluster.clock.now():
+                del self._waiting[key]
+            else:
+                items.append(Item(key, waiting.digest, actors))
+                times = [time for actor, _, time in record.context if actors is None or actor in actors]
+                newest = max(newest, rank, *times)
+        return items, newest
+
+    def _ask(self, this: _Round) -> None:
+        """Ask the other members, now that this node's GC epoch and records are on disk."""
+        this.asked_ns = self.runner.now_ns
+        request = {
+            "round": this.number,
+            "view": this.view,
+            "keys": [[item.key, item.digest] for item in this.items],
+        }
+        for id in this.members[1:]:
+            if self._round is this and this.agreed is None:
+                self.runner.call(self.cluster.peers[id], Op.ROUND, [request], ANSWER_MS, self._heard(this, id))
+        if len(this.members) == 1:
+            self._decide(this)
+
+    def _heard(self, this: _Round, id: bytes) -> Callable[[Any, DynafastError | None], None]:
+        name = self.cluster.peers[id].name
+
+        def done(result: Any, error: DynafastError | None) -> None:
+            if self._round is not this or this.agreed is not None:
+                return
+            if error is None and isinstance(result, bytes) and len(result) == len(this.items):
+                this.answers[id] = result
+                if len(this.answers) == len(this.members):
+                    self._decide(this)
+                return
+            epochs.catch_up(self.cluster, error)
+            self._fail(f"{name}: {error}")
+
+        return done
+
+    def _fail(self, reason: str) -> None:
+        """End a collection without a result. The next one comes a little later, and later each time that one fails."""
+        self._round = None
+        self._reason = reason
+        self._fails = min(self._fails + 1, AGAIN_DOUBLINGS)
+        self._pause(PAUSE_NS << self._fails)
+        self.runner.trace("round.failed", reason=reason)
+
+    def _pause(self, least_ns: int) -> None:
+        random_ns = self.runner.random64() % PAUSE_RANDOM_MS * 1_000_000
+        self._next_round_ns = max(self._next_round_ns, self.runner.now_ns + least_ns + random_ns)
+
+    def _space(self, this: _Round) -> None:
+        """Delay the next collection by the round-trip time. One slow response does not count: it may be a stall."""
+        now_ns, before_ns = self.runner.now_ns, self._trip_ns
+        self._trip_ns = now_ns - this.asked_ns
+        spacing_ns = SPACING_TRIPS * len(this.members) * min(before_ns, self._trip_ns)
+        self._spaced_ns = now_ns + min(spacing_ns, SPACING_MAX_NS)
+
+    def _decide(self, this: _Round) -> None:
+        """Every member has responded: collect the records to which all agree."""
+        self._space(this)
+        if epochs.view_hash(self.cluster) != this.view:
+            self._fail("the members have changed")
+            return
+        this.agreed = []
+        self._reason = None
+        objections = []
+        for index, item in enumerate(this.items):
+            objection = self._objection(this, index, item)
+            if objection is None:
+                this.agreed.append(item)
+            else:
+                self._put_off(item.key, objection)
+                objections.append((item.key[8:], objection))
+        if objections:
+            self.runner.trace("round.objections", count=len(objections), key=objections[0][0], reason=objections[0][1])
+        agreed = set(this.agreed)
+        this.unreaped = {
+            id
+            for id, answer in this.answers.items()
+            if any(holds == HOLDS_SAME and item in agreed for holds, item in zip(answer, this.items, strict=True))
+        }
+        self.runner.trace("round.agreed", number=this.number, keys=len(agreed), of=len(this.items))
+        self._reap(this)
+
+    def _objection(self, this: _Round, index: int, item: Item) -> str | None:
+        """Return which member does not agree to collect an item, and why; None if all agree.
+
+        Targets must have the record. Other members must have the same record, or nothing at all.
+        """
+        targets = self.cluster.targets(self.cluster.partition_of(item.key))
+        for id in this.members:
+            holds = this.answers[id][index]
+            if holds == HOLDS_SAME or (holds == HOLDS_NOTHING and id not in targets):
+                continue
+            return f"{self.cluster.peers[id].name} {OBJECTIONS.get(holds, 'does not agree')}"
+        return None
+
+    def _put_off(self, key: bytes, reason: str) -> None:
+        waiting = self._waiting[key]
+        waiting.reason = reason
+        waiting.due_ns = self.runner.now_ns + (AGAIN_NS << waiting.tries)
+        waiting.tries = min(waiting.tries + 1, AGAIN_DOUBLINGS)
+
+    def _reap(self, this: _Round) -> None:
+        """Let every member, this node too, carry out what was agreed, unless it has done so."""
+        cluster = self.cluster
+        items = this.agreed or []
+        for id in sorted(this.unreaped - this.asked):
+            if id == cluster.own.id:
+                try:
+                    self._take_away(items)
+                except StoreError as error:
+                    self._reason = str(error)
+                else:
+                    this.unreaped.discard(id)
+            elif not cluster.membership.entries[id].member:
+                this.unreaped.discard(id)
+            else:
+                this.asked.add(id)
+                fields = [{"keys": [item.to_wire() for item in items]}]
+                self.runner.call(cluster.peers[id], Op.REAP, fields, ANSWER_MS, self._done(this, id))
+        self._finish(this)
+
+    def _done(self, this: _Round, id: bytes) -> Callable[[Any, DynafastError | None], None]:
+        def done(_result: Any, error: DynafastError | None) -> None:
+            this.asked.discard(id)
+            if error is None:
+                this.unreaped.discard(id)
+                self._finish(this)
+            else:
+                self._reason = f"{self.cluster.peers[id].name} has not confirmed the last garbage collection"
+
+        return done
+
+    def _finish(self, this: _Round) -> None:
+        if self._round is not this or this.unreaped:
+            return
+        for item in this.agreed or []:
+            self._waiting.pop(item.key, None)
+        self._round = None
+        self._fails = 0
+        self._pause(PAUSE_NS)
+
+    # ---- taking part
+
+    def _judge(self, key: bytes, digest: int, busy: set[bytes]) -> int:
+        return HOLDS_BUSY if key in busy else self.cluster.replica.gc.compare(key, digest)
+
+    def _answer_prefetch(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        keys = fields[0]
+        if not isinstance(keys, list) or len(keys) > ROUND_KEYS_MAX or not all(map(_is_object_key, keys)):
+            raise PeerProtocolError(f"a PREFETCH lists up to {ROUND_KEYS_MAX} object keys")
+        self._pause(PAUSE_NS)  # another node is about to lead
+        self.runner.prefetch(keys, lambda: connection.reply(id, None))
+
+    def _answer_round(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        cluster, runner = self.cluster, self.runner
+        number, view, keys = _read_round(fields[0])
+        epochs.enter(cluster, number, view)
+        busy = runner.requests.busy_keys()
+        answer = bytes(self._judge(key, digest, busy) for key, digest in keys)
+        self._pause(PAUSE_NS)  # another node leads now
+        runner.after_flush(lambda: connection.reply(id, answer))
+
+    def _answer_reap(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        self._take_away(_read_reap(fields[0]))
+        self.runner.after_flush(lambda: connection.reply(id, None))
+
+    def _take_away(self, items: list[Item]) -> None:
+        """Carry out what was agreed. Raises StoreError: a part is not done, and the leader must ask again."""
+        done = []
+        for item in items:
+            with suppress(CorruptRecordError):  # `CorruptionRepair` replaces it, or finds that no replica has it
+                if self.cluster.replica.gc.reap(item.key, item.digest, item.actors):
+                    done.append(item)
+        if done:
+            self.runner.task(Backlog).note_reaped([item.key for item in done if item.actors is None])
+            self.runner.trace("round.reaped", keys=len(done))
+
+    def _tell(self) -> None:
+        """Send the end of earlier collections again to the nodes that have missed it."""
+        news, self._news = self._news, {}
+        for id, items in sorted(news.items()):
+            peer = self.cluster.peers.get(id)
+            if peer is not None and peer.usable:
+                fields = [{"keys": [item.to_wire() for item in items.values()]}]
+                self.runner.call(peer, Op.REAP, fields, ANSWER_MS, lambda _result, _error: None)
+
+
+def _read_round(request: object) -> tuple[int, int, list[tuple[bytes, int]]]:
+    """Return epoch, view and keys with digests of a ROUND. Raises PeerProtocolError."""
+    if not isinstance(request, dict):
+        raise PeerProtocolError("a ROUND must carry a map")
+    number, view, rows = request.get("round"), request.get("view"), request.get("keys")
+    if not is_uint(number) or number >= 2**63 or not is_uint(view) or not isinstance(rows, list):
+        raise PeerProtocolError("a ROUND must carry its number, the hash of the view, and keys")
+    if len(rows) > ROUND_KEYS_MAX or not all(isinstance(row, list) and len(row) == 2 for row in rows):
+        raise PeerProtocolError(f"a ROUND lists up to {ROUND_KEYS_MAX} [key, digest]")
+    if not all(_is_object_key(key) and is_uint(digest) for key, digest in rows):
+        raise PeerProtocolError("a ROUND lists [key, digest]")
+    return number, view, [(key, digest) for key, digest in rows]
+
+
+def _read_reap(request: object) -> list[Item]:
+    """Return the items of a REAP. Raises PeerProtocolError."""
+    rows = request.get("keys") if isinstance(request, dict) else None
+    if not isinstance(rows, list) or len(rows) > ROUND_KEYS_MAX:
+        raise PeerProtocolError(f"a REAP must carry a map with up to {ROUND_KEYS_MAX} keys")
+    items: list[Item] = []
+    for row in rows:
+        if not (isinstance(row, list) and len(row) == 3 and _is_object_key(row[0]) and is_uint(row[1])):
+            raise PeerProtocolError("a REAP lists [key, digest, actors]")
+        actors = row[2]
+        if actors is not None and not (isinstance(actors, list) and all(map(is_uint, actors))):
+            raise PeerProtocolError("the actors of a REAP are a list of integers, or null")
+        items.append(Item(row[0], row[1], None if actors is None else tuple(actors)))
+    return items
+
+
+def _is_object_key(key: object) -> bool:
+    return isinstance(key, bytes) and 8 < len(key) <= 8 + KEY_MAX

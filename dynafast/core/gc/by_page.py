@@ -1,0 +1,315 @@
+"""Garbage collection (GC) of tombstones in pages. Each partition has one leader, and all leaders work at once.
+
+If a tombstone is deleted while an older value is left anywhere, that value comes back. So a page takes three steps:
+
+1. **Verify.** Every owner and target of a key's partition confirms that it has exactly this record. From then on, a
+   replica can neither send an older value nor take one in. Other members are not asked.
+2. **Fence.** All members enter a new GC epoch, and rule out the other places of older values (module `fence`).
+3. **Reap.** The replicas delete those records that are still the same.
+
+The order matters. A replica that verifies only after it has entered the epoch may have sent an older value under that
+epoch, which nobody would refuse. Such a page waits for the next fence.
+
+A page mixes all partitions of its leader, and each replica gets its share of the keys. In a large cluster few keys have
+the same replicas, so pages of only those would be tiny.
+
+A node that is no replica cannot verify: it may have nothing now, and get a hint just before the fence. So where a fence
+leaves a partition unclear, the keys go to a round (`dynafast.core.gc.by_key`), which judges each of them at the
+very moment of the new epoch. All keys do while a member runs a release without fences.
+"""
+
+from collections import deque
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+from dynafast._ext.data import reaping
+from dynafast._ext.data.gc import HOLDS_SAME
+from dynafast._ext.request.triage import Page, PageQueue
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc import by_key, epochs
+from dynafast.core.gc.backlog import Backlog
+from dynafast.core.gc.barrier import Fence, Fences
+from dynafast.core.gc.by_key import OBJECTIONS, TombstoneCollection
+from dynafast.core.gc.page_steps import WINDOW_PAGES, PageSteps, Responses, route
+from dynafast.errors import BadRequestError
+from dynafast.protocol import Op, is_uint
+
+QUEUE_BYTES = 24 << 20  # about 100,000 short keys
+RETRY_NS = 1_000_000_000
+SEALS_PER_REST = 8  # so an incomplete page waits up to 7.5 s, and is still reaped before it is overdue
+CONFIRMED_KEYS_MAX = 8192  # that a replica still remembers after all replicas have reaped them
+
+
+class _Witness(NamedTuple):
+    """A replica at the moment when it verified a page: its GC epoch, and its `Fences.mark`."""
+
+    id: bytes
+    epoch: int
+    mark: int
+
+
+@dataclass(slots=True)
+class _Verified:
+    """Those *keys* of a page that all its replicas have, under one view."""
+
+    page: Page
+    keys: list[bytes]
+    view: int
+    witnesses: list[_Witness] = field(default_factory=list)
+
+    def has_same_replicas(self, fence: Fence) -> bool:
+        """Whether no seat has moved between the verification and the fence."""
+        return self.view == fence.view
+
+    def is_intact(self, fence: Fence) -> bool:
+        """Whether no replica can have lost a tombstone meanwhile, and so have taken an older value in again."""
+        return all(witness.mark == fence.marks.get(witness.id) for witness in self.witnesses)
+
+    def precedes(self, fence: Fence) -> bool:
+        """Whether every replica has verified before it entered the fence."""
+        return all(witness.epoch < fence.epoch for witness in self.witnesses)
+
+    def is_covered(self, fence: Fence) -> bool:
+        """Whether the fence makes the retries of all these writes late. Nothing else could recognise them."""
+        return self.page.newest <= fence.epoch
+
+
+@dataclass(slots=True)
+class _Reap:
+    """The keys of a page that may go, by replica, until it has confirmed that they are gone."""
+
+    page: Page
+    unconfirmed: dict[Peer, list[bytes]]
+    retry_ns: int | None = None  # None: the request is in flight
+
+
+class PageCollection(BackgroundTask):
+    """Collects the pages in its `queue`, and verifies and reaps those of other leaders."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self.queue = PageQueue(cluster.facts.partitions, QUEUE_BYTES, mixes=True)
+        self._steps, self._fences = runner.task(PageSteps), runner.task(Fences)
+        self._rounds, self._backlog = runner.task(TombstoneCollection), runner.task(Backlog)
+        self._fences.on_fence = self._pass_fence
+        self._sealed_ns = 0
+        self._verifying = 0
+        self._verify_ns = 0  # after a failure: when to verify again
+        self._verified: list[_Verified] = []
+        self._fenced: deque[tuple[_Verified, Fence]] = deque()
+        self._reaps: dict[int, _Reap] = {}  # by their slot in the window
+        self._failure: str | None = None  # of the last verification
+        self._objection: str | None = None  # why it has left keys behind
+        self._memory = _ReapedPages(cluster.replica.gc.reaped)
+        self.changed(set(range(cluster.facts.partitions)))
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return self._steps.serve({Op.GC_VERIFY: self._verify, Op.GC_REAP: self._reap})
+
+    def changed(self, partitions: set[int]) -> None:
+        """See `BackgroundTask`."""
+        for p in partitions:
+            self.queue.routes[p] = route(epochs.verifiers(self.cluster, p)) if self._rounds.leads(p) else None
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        waiting = len(self.queue) + self._rounds.waiting
+        reason = self._hindrance() or self._rounds.reason or self._objection
+        return {"tombstones": {"waiting": waiting, "reason": reason if waiting or self._backlog.total else None}}
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a review of the backlog should wait for this task. Expired values do not wait for its failures."""
+        if not self.queue.is_crowded or epochs.obstacle(self) is not None:
+            return False
+        return self._backlog.expired == 0 or self._hindrance() is None
+
+    def seal(self) -> None:
+        """The sweep has found all that is due. Take the incomplete page now and then, and less often under load.
+
+        A page costs each of its replicas two syncs, however small it is.
+        """
+        rest_ns, is_queueing = self.runner.rest_ms * 1_000_000, self.queue.ready or self._fenced
+        pause_ns = rest_ns if is_queueing else rest_ns // SEALS_PER_REST
+        if self.runner.now_ns >= self._sealed_ns + pause_ns and self.queue.seal():
+            self._sealed_ns = self.runner.now_ns
+
+    def _hindrance(self) -> str | None:
+        for reap in self._reaps.values():
+            if reap.retry_ns is not None:
+                return f"{next(iter(reap.unconfirmed)).name} has not confirmed the last garbage collection"
+        return epochs.obstacle(self) or self._failure or self._fences.problem
+
+    def tick(self, now_ns: int) -> None:
+        """Take each page as far as it can go."""
+        if not self.queue.size:
+            return
+        for slot, reap in list(self._reaps.items()):
+            if reap.retry_ns is not None and now_ns >= reap.retry_ns:
+                self._ask_to_reap(slot)
+        self._reap_next()
+        if epochs.obstacle(self) is not None:
+            return
+        if not all(map(self._knows_pages, self.cluster.view.peers)):
+            self._leave_to_rounds()
+            return
+        self._verify_next()
+        if self._verified and self._fences.is_due(hurry=self.queue.is_crowded):
+            self._fences.begin(max(verified.page.newest for verified in self._verified))
+
+    def _knows_pages(self, peer: Peer) -> bool:
+        return peer.me or self.cluster.knows(peer, Op.GC_FENCE)
+
+    def _leave_to_rounds(self) -> None:
+        ready = self.queue.ready
+        ready.extend(verified.page for verified in self._verified)
+        self._verified, self._failure, self._fences.problem = [], None, None
+        while ready and self._rounds.waiting + len(ready[0].digests) <= by_key.WAITING_MAX:
+            for key, digest in ready[0].digests.items():
+                self._rounds.add(key, digest)
+            self.queue.release(ready.popleft())
+
+    # ---- the leader verifies
+
+    def _verify_next(self) -> None:
+        ready, now_ns = self.queue.ready, self.runner.now_ns
+        rest_ns = by_key.REST_NS - self.runner.rest_ms * 1_000_000  # what ripe records still lack of it
+        while ready and self._verifying < WINDOW_PAGES and now_ns >= max(self._verify_ns, ready[0].found_ns + rest_ns):
+            page = ready.popleft()
+            if not self.queue.is_current(page):
+                self.queue.release(page)
+                continue
+            self._verifying += 1
+            verified = _Verified(page, sorted(page.digests), epochs.view_hash(self.cluster))
+            shares = page.shares(verified.keys, self.cluster.replica)
+            requests = {peer: [keys, page.pack(keys), verified.view] for peer, keys in shares.items()}
+            self._steps.ask(Op.GC_VERIFY, requests, partial(self._take_verdicts, verified, shares))
+
+    def _take_verdicts(self, verified: _Verified, shares: dict[Peer, list[bytes]], responses: Responses) -> None:
+        self._verifying -= 1
+        self._failure, self._objection = responses.problem, None
+        disputed: set[bytes] = set()
+        for peer, result in responses.results.items():
+            match result:
+                case [int(epoch), int(mark), bytes(verdicts)] if len(verdicts) == len(shares[peer]):
+                    verified.witnesses.append(_Witness(peer.id, epoch, mark))
+                    disputed.update(self._disputed(peer, shares[peer], verdicts))
+                case _:
+                    self._failure = f"{peer.name} has sent a malformed response"
+        if self._failure is not None:
+            self._verify_ns = self.runner.now_ns + RETRY_NS
+            self.queue.ready.append(verified.page)
+            return
+        verified.keys = [key for key in verified.keys if key not in disputed]
+        if verified.keys:
+            self._verified.append(verified)
+        else:
+            self.queue.release(verified.page)
+        self._verify_next()
+
+    def _disputed(self, peer: Peer, keys: list[bytes], verdicts: bytes) -> list[bytes]:
+        """Return the keys of which a replica does not have exactly the leader's record, and note why."""
+        others = verdicts.replace(bytes([HOLDS_SAME]), b"")
+        if not others:
+            return []
+        disputed = [key for key, holds in zip(keys, verdicts, strict=True) if holds != HOLDS_SAME]
+        self._objection = f"{peer.name} {OBJECTIONS.get(others[0], 'does not agree')}"
+        self.runner.trace("round.objections", count=len(disputed), key=disputed[0][8:], reason=self._objection)
+        return disputed
+
+    # ---- the leader reaps
+
+    def _pass_fence(self, fence: Fence) -> None:
+        waiting, self._verified = self._verified, []
+        for verified in waiting:
+            if not (verified.has_same_replicas(fence) and verified.is_intact(fence)):
+                self.queue.ready.append(verified.page)
+            elif verified.precedes(fence) and verified.is_covered(fence):
+                self._fenced.append((verified, fence))
+            else:
+                self._verified.append(verified)
+        self._reap_next()
+
+    def _reap_next(self) -> None:
+        for slot in range(WINDOW_PAGES):
+            if self._fenced and slot not in self._reaps:
+                verified, fence = self._fenced.popleft()
+                shares = verified.page.shares(self._cleared(verified, fence), self.cluster.replica)
+                self._reaps[slot] = _Reap(verified.page, shares)
+                self._ask_to_reap(slot)
+
+    def _cleared(self, verified: _Verified, fence: Fence) -> list[bytes]:
+        """Return the keys that the fence lets go. Give those of unclear partitions to a round."""
+        keys = fence.without_busy(verified.keys)
+        if len(keys) < len(verified.keys):
+            self._objection = "a member has a request in flight"
+        if fence.unclear.isdisjoint(verified.page.partitions):
+            return keys
+        cleared = []
+        for key in keys:
+            if self.cluster.partition_of(key) in fence.unclear:
+                self._rounds.add(key, verified.page.digests[key])
+            else:
+                cleared.append(key)
+        return cleared
+
+    def _ask_to_reap(self, slot: int) -> None:
+        reap, members = self._reaps[slot], self.cluster.view.peers
+        reap.retry_ns = None
+        requests = {
+            peer: [keys, reap.page.pack(keys), slot]
+            for peer, keys in reap.unconfirmed.items()
+            if peer in members and self._knows_pages(peer)
+        }
+        if requests:
+            self._steps.ask(Op.GC_REAP, requests, partial(self._take_confirmations, slot))
+        else:
+            self.queue.release(self._reaps.pop(slot).page)
+
+    def _take_confirmations(self, slot: int, responses: Responses) -> None:
+        if responses.errors:
+            reap = self._reaps[slot]
+            reap.unconfirmed = {peer: reap.unconfirmed[peer] for peer in responses.errors}
+            reap.retry_ns = self.runner.now_ns + RETRY_NS
+        else:
+            self.queue.release(self._reaps.pop(slot).page)
+            self._reap_next()
+
+    # ---- the replicas
+
+    def _verify(self, _leader: bytes, keys: list[bytes], digests: bytes, view: int) -> list[object]:
+        epochs.check_view(self.cluster, view)
+        replica = self.cluster.replica
+        return [replica.round, self._fences.mark(), reaping.verify(replica, keys, digests)]
+
+    def _reap(self, leader: bytes, keys: list[bytes], digests: bytes, slot: int) -> None:
+        if not (is_uint(slot) and slot < WINDOW_PAGES):
+            raise BadRequestError(f"the slot of a GC_REAP must be below {WINDOW_PAGES}")
+        if reaped := reaping.reap(self.cluster.replica.trees, keys, digests):
+            self._memory.add((leader, slot), reaped)
+            self._backlog.note_reaped(list(reaped))
+            self.runner.trace("round.reaped", keys=len(reaped))
+
+
+class _ReapedPages:
+    """Keeps a page in `GarbageCollector.reaped` while another replica may have it, so that repair does not spread it.
+
+    A leader reuses a slot of its window only when every replica has confirmed the page that was in it.
+    """
+
+    def __init__(self, reaped: dict[bytes, tuple[int, tuple[int, ...] | None]]) -> None:
+        self._reaped = reaped
+        self._unconfirmed: dict[tuple[bytes, int], list[bytes]] = {}  # by leader and slot
+        self._confirmed: deque[bytes] = deque()  # oldest first; repair may have read them just before they went
+
+    def add(self, slot: tuple[bytes, int], page: dict[bytes, tuple[int, None]]) -> None:
+        """Remember a page in the place of the one that had its *slot*."""
+        self._confirmed.extend(self._unconfirmed.get(slot, ()))
+        for _ in range(len(self._confirmed) - CONFIRMED_KEYS_MAX):
+            self._reaped.pop(self._confirmed.popleft(), None)
+        self._unconfirmed[slot] = list(page)
+        self._reaped.update(page)

@@ -1,0 +1,147 @@
+"""Deletes the records that have expired, and finds those that garbage collection may delete, from the expiry index.
+
+Values with a TTL expire in great numbers, and also while a member is away. So they go without an agreement. A record
+knows when everything that it has ever held has expired (`Record.last`). Each node then deletes the record by itself. A
+copy that is still in flight has expired too, wherever it arrives, and is not merged (`Replica.is_over`).
+
+This rests on clocks. Nodes tell each other their timestamps in heartbeats and when they connect, and follow the one
+that is ahead. MARGIN_MS covers the time until a peer has heard it.
+
+May not: delete anything that a client could still see anywhere. The simulator has an injected bug for each safeguard:
+`ends-apart`, `ended-put`, `end-of-newest` and `endless-context`.
+"""
+
+from contextlib import suppress
+from functools import partial
+
+from dynafast._ext.data.gc import STEP_COST
+from dynafast._ext.request.triage import PAGE_KEYS, Triage
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc import epochs
+from dynafast.core.gc.atomic_expiry import AtomicExpiry
+from dynafast.core.gc.backlog import Backlog
+from dynafast.core.gc.by_key import TombstoneCollection
+from dynafast.core.gc.by_page import PageCollection
+from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.errors import StoreError
+
+MARGIN_MS = 6_000  # longer than a connection lasts whose other end is silent
+REVIEW_NS = 10_000_000_000  # between two passes through the candidates,
+CANDIDATE_NS = 100_000  # plus this for each of them, so that a mass deletion is not read again and again,
+REVIEW_MAX_NS = 600_000_000_000  # but no more than this
+WARNING_NS = 10_000_000_000  # between two warnings of lowered ranks
+
+
+class Sweep(BackgroundTask):
+    """Reads the pages of the index whose time has come, and now and then those with candidates for GC.
+
+    Every replica keeps a tombstone in its index until it is collected, since any of them may come to lead.
+    """
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._expiry, self._collection = runner.task(AtomicExpiry), runner.task(PageCollection)
+        self._backlog, self._timekeeper = runner.task(Backlog), runner.task(Timekeeper)
+        self._triage = Triage(
+            runner.requests,
+            expired=self._expiry.queue,
+            tombstones=self._collection.queue,
+            trim=runner.task(TombstoneCollection).add,
+            unverified=self._timekeeper.unverified,
+        )
+        self._offer, self._admission = self._triage.offer, runner.admission
+        self._waiting = False  # whether the next step waits for a gap, or for its records
+        self._prefetched: set[bytes] = set()  # the keys of the last step on a slow disk
+        self._after: bytes | None = b""  # how far the pass through the candidates has come; None: there is none
+        self._again = False  # whether seats have moved since it began
+        self._reviewed_ns = 0  # when the last pass ended
+        self._was_blocked = False  # whether GC has had to wait for a member since it began
+        self._lowered = self._warned_ns = 0  # `Replica.lowered` at the last warning, and when that was
+
+    def changed(self, partitions: set[int]) -> None:
+        """Review the candidates soon, since this node may lead their collection now."""
+        self._again = self._again or bool(partitions)
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        return {"expired": self.cluster.replica.gc.expired}
+
+    def tick(self, now_ns: int) -> None:
+        """Read some more pages. Only GC may forget a rank, so warn if a write has done that."""
+        if (lowered := self.cluster.replica.lowered) > self._lowered and now_ns >= self._warned_ns + WARNING_NS:
+            self.runner.trace("rank.lowered", writes=lowered - self._lowered)
+            self._lowered, self._warned_ns = lowered, now_ns
+        if self._waiting:
+            return
+        if self._admission.waiting:
+            self._waiting = True
+            self._admission.collect(self._resume)
+        else:  # usually nothing is due, which is not worth a slice
+            self._step()
+
+    def _step(self, *, prefetched: bool = False) -> None:
+        self._waiting = False
+        now = self._timekeeper.expired_by(MARGIN_MS)
+        if now is None or (self.cluster.store.is_slow and not prefetched and self._prefetch(now)):
+            return
+        self._triage.rest_ms = self.runner.rest_ms
+        self._expiry.queue.page_keys = self._collection.queue.page_keys = self._admission.piece_size(PAGE_KEYS)
+        try:
+            self._waiting = self._read_pages(now)
+        finally:
+            if self._waiting:
+                self._admission.collect(self._resume)
+            else:
+                self._expiry.seal()
+                self._collection.seal()
+
+    def _read_pages(self, now: int) -> bool:
+        """Read a page that is due, and one of candidates. Return whether more are to come."""
+        if self._expiry.is_behind:
+            return False
+        swept = self.cluster.replica.gc.sweep(now, self._offer, self._admission.piece_size(STEP_COST))
+        return self._review(now) or swept
+
+    def _resume(self, *, prefetched: bool = False) -> None:
+        with suppress(StoreError):  # the next tick meets the error again, and reports it
+            self._step(prefetched=prefetched)
+
+    def _prefetch(self, now: int) -> bool:
+        """Have threads load the records of the next step, and take that step afterwards. False: it needs none."""
+        gc, after = self.cluster.replica.gc, self._review_position()
+        keys = gc.keys_to_sweep(now) + ([] if after is None else gc.keys_to_review(after))
+        wanted = [key for key in keys if key not in self._prefetched]  # a page may take several steps
+        self._prefetched = set(keys)
+        if wanted:
+            self._waiting = True
+            self.runner.prefetch(wanted, partial(self._admission.collect, partial(self._resume, prefetched=True)))
+        return self._waiting
+
+    def _review_position(self) -> bytes | None:
+        """Begin a pass through the candidates if one is due. Return where it continues; None: that is of no use now."""
+        if self._after is None:
+            if not (self._again or self._is_review_due()):
+                return None
+            self._after, self._again, self._was_blocked = b"", False, False
+        return None if self._collection.is_behind or self._backlog.is_counting else self._after
+
+    def _is_review_due(self) -> bool:
+        """While a member is away, a pass helps only expired values. Once it is back, the tombstones need one."""
+        waited_ns = self.runner.now_ns - self._reviewed_ns
+        if not REVIEW_NS <= waited_ns < REVIEW_MAX_NS:
+            return waited_ns >= REVIEW_MAX_NS
+        has_paused = waited_ns >= REVIEW_NS + self._backlog.total * CANDIDATE_NS
+        if epochs.obstacle(self) is None:
+            return has_paused or self._was_blocked
+        self._was_blocked = True
+        return has_paused and self._backlog.expired > 0
+
+    def _review(self, now: int) -> bool:
+        """Offer the next page of candidates, if that is of any use now. Return whether more are to come."""
+        after = self._review_position()
+        if after is None:
+            return False
+        self._after = self.cluster.replica.gc.review(after, now, self._offer, self._backlog.note_unlisted)
+        self._reviewed_ns = self.runner.now_ns
+        return self._after is not None

@@ -1,0 +1,83 @@
+"""Counts the partitions that can be read and written with the cluster's quorums, as one node sees its peers.
+
+Keys are spread evenly, so their share is that of the keys.
+"""
+
+from collections import Counter
+from collections.abc import Collection
+
+from dynafast._ext.request.counting import has_seats, majority, shortfall
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.runner import BackgroundTask
+from dynafast.core.health.alarms import Alarms
+
+Seats = tuple[tuple[Peer, int], ...]  # the replicas of a partition, each with its seats as bits
+Counts = dict[str, dict[str, int]]  # "ordinary" or "atomic" -> "read" or "write" -> partitions
+
+
+class _Voters:
+    """The nodes that can take part in reads, or those that can take part in writes."""
+
+    def __init__(self, peers: Collection[Peer]) -> None:
+        self._peers = set(peers)
+        self._hosts = {peer.host for peer in peers}
+
+    def votes(self, seats: Seats) -> list[tuple[int, int]]:
+        """Return the votes that a partition's own replicas can cast."""
+        return [(peer.host, bits) for peer, bits in seats if peer in self._peers]
+
+    def have_quorum(self, seats: Seats, vacant: tuple[int, ...], quorum: int, most: int) -> bool:
+        """Whether the replicas make a quorum, with another host as the fallback for each missing one.
+
+        *vacant* has the bits of `ClusterState.vacancies`, and *most* is `View.most`.
+        """
+        hosts = {peer.host for peer, _ in seats}
+        missing = [bits for peer, bits in seats if peer not in self._peers]
+        spread = len(hosts)
+        if sum(bits for _, bits in seats).bit_count() < quorum:
+            missing += vacant
+            spread = max(spread, min(most, spread + len(vacant)))
+        fallbacks = zip(self._hosts - hosts, missing, strict=False)
+        return shortfall([*self.votes(seats), *fallbacks], quorum, spread) is None
+
+    def have_majority(self, seats: Seats, replicas: int) -> bool:
+        """Whether the replicas can agree."""
+        return has_seats(self.votes(seats), majority(replicas), len({peer.host for peer, _ in seats}), replicas)
+
+
+class Availability(BackgroundTask):
+    """Adds ``available_partitions`` to STATUS."""
+
+    _voters: tuple[list[Peer], list[Peer]] | None = None  # the readers and writers for which `_counts` was computed
+    _counts: Counts
+
+    def changed(self, partitions: set[int]) -> None:  # noqa: ARG002 - it is empty if only the members have changed
+        """See `BackgroundTask`."""
+        self._voters = None
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        unwritable = self.runner.task(Alarms).unwritable
+        readers = [peer for peer in self.cluster.view.peers if peer.usable]
+        writers = [peer for peer in readers if not (unwritable if peer.me else peer.full)]
+        if self._voters != (readers, writers):
+            self._voters, self._counts = (readers, writers), self._compute(_Voters(readers), _Voters(writers))
+        return {"available_partitions": self._counts}
+
+    def _layout(self, partition: int) -> tuple[Seats, tuple[int, ...]]:
+        return tuple(self.cluster.view.seats(partition)), tuple(bits for _, bits in self.cluster.vacancies(partition))
+
+    def _compute(self, readers: _Voters, writers: _Voters) -> Counts:
+        facts, most = self.cluster.facts, self.cluster.view.most
+        layouts = Counter(map(self._layout, range(facts.partitions)))
+        ordinary, atomic = {"read": 0, "write": 0}, {"read": 0, "write": 0}
+        for (seats, vacant), count in layouts.items():
+            if readers.votes(seats) and readers.have_quorum(seats, vacant, facts.read_quorum, most):
+                ordinary["read"] += count
+            if writers.have_quorum(seats, vacant, facts.write_quorum, most):
+                ordinary["write"] += count
+            if readers.have_majority(seats, facts.replicas):
+                atomic["read"] += count
+            if writers.have_majority(seats, facts.replicas):
+                atomic["write"] += count
+        return {"ordinary": ordinary, "atomic": atomic}

@@ -1,0 +1,240 @@
+"""Failure detector: suspects peers whose answers to heartbeats are overdue. The suspicion is local to this node.
+
+Source: Dynamo (SOSP 2007), section 4.8.3, with accrual detection (Hayashibara et al., 2004): a peer is suspected when
+it has been silent for much longer than it usually takes to answer. Its next answer ends the suspicion. A slow peer is
+suspected once at most, since its first late answer lengthens the silence that is allowed to it. Any answer to a request
+of this node counts as a sign of life. Requests of the peer do not: they do not prove that it hears this node.
+
+A link is *congested* while a long message moves on it and holds up all responses (see `Progress`). It stays open. The
+peer is suspected only if the other nodes can serve without it, since a slow quorum is better than none.
+
+A peer whose disk does not finish a flush says so in its answers. It is suspected while that lasts, since it could not
+acknowledge a write.
+
+A suspected peer gets no requests of clients. Suspicion moves no seats, and other nodes are not told of it.
+"""
+
+from collections import deque
+from typing import Any
+
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState, Report
+from dynafast.core.health.alarms import Alarms, told_sentences
+from dynafast.core.health.disk_space import space_from_wire, space_to_wire
+from dynafast.core.health.doubt import Doubt
+from dynafast.core.health.hint_reports import HintReports
+from dynafast.core.health.monitor import Health
+from dynafast.core.health.timekeeper import Timekeeper
+from dynafast.errors import DynafastError
+from dynafast.protocol import Op, is_uint
+
+# How often to look at each peer, and how often to send it a heartbeat. With many peers the period is the second number
+# times the number of peers.
+LOOK_NS = 100_000_000
+LOOK_EACH_NS = 1_000_000
+PING_NS = 250_000_000
+PING_EACH_NS = 10_000_000
+
+PATIENCE_MIN_NS = 600_000_000
+PATIENCE_MAX_NS = 3_000_000_000
+STALL_NS = 1_000_000_000  # a peer whose flush takes longer is suspected
+HOPELESS_NS = 5_000_000_000  # a connection that is silent for this long is closed and made anew
+HELLO_NS = 3_000_000_000  # so is a connection on which the hello is not answered for this long
+PAUSE_NS = 350_000_000  # longer than an idle node sleeps: if this node had no tick for so long, it was away itself
+ANSWER_MS = 10_000  # longer than `HOPELESS_NS`
+
+MUTE = "it accepts connections, but does not respond"
+
+
+class Watch:
+    """How one peer usually answers, and whether an answer is due."""
+
+    __slots__ = ("congested", "look_ns", "mean_ns", "peer", "sent_ns", "spread_ns", "stalled", "waits")
+
+    def __init__(self, peer: Peer) -> None:
+        self.peer = peer
+        self.waits = False  # whether a heartbeat is not answered yet
+        self.sent_ns = 0  # when the last heartbeat was sent
+        self.look_ns = 0  # when to look at the peer next
+        self.mean_ns = self.spread_ns = 0  # of the times that the peer took to answer, averaged as in TCP
+        self.congested = False  # whether a long message has held up the heartbeat that is not answered yet
+        self.stalled = False  # whether the peer's disk does not finish a flush
+
+    def patience_ns(self) -> int:
+        """Return how long the peer may be silent before it is suspected."""
+        return min(PATIENCE_MAX_NS, max(PATIENCE_MIN_NS, 2 * self.mean_ns + 8 * self.spread_ns))
+
+    def silence_ns(self, now_ns: int) -> int:
+        """Return for how long the peer has been silent although a heartbeat waits for its answer; 0 if none waits."""
+        return now_ns - max(self.sent_ns, self.peer.heard_ns) if self.waits else 0
+
+    def answered(self, took_ns: int) -> None:
+        """Learn from an answer that took *took_ns*."""
+        if self.mean_ns:
+            self.spread_ns += (abs(took_ns - self.mean_ns) - self.spread_ns) // 4
+            self.mean_ns += (took_ns - self.mean_ns) // 8
+        else:
+            self.mean_ns, self.spread_ns = took_ns, took_ns // 2
+
+
+class FailureDetector(BackgroundTask):
+    """Sends and answers heartbeats, and sets `Peer.suspected`. Peers also tell of themselves in their answers."""
+
+    urgent = True
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._watches: dict[bytes, Watch] = {}
+        self._round: deque[Watch] = deque()  # sorted by the time of the next look
+        self._dialled: dict[Connection, int] = {}  # connection on which no hello was answered yet -> when it was opened
+        self._mute: set[bytes] = set()  # peers whose unanswered hello was logged
+        self._ticked_ns = 0
+        self._stalled_since_ns = 0  # when this node first saw its unfinished flush; 0: no flush is unfinished
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.PING: self._ping}
+
+    def dialled(self, connection: Connection) -> None:
+        """A connection to a peer was opened. The peer should answer the hello soon."""
+        self._dialled[connection] = self.runner.now_ns
+
+    def linked(self, peer: Peer) -> None:
+        """A peer has answered this node's hello. It is alive, and gets its first heartbeat with the next tick."""
+        self._forget(peer)
+        self._mute.discard(peer.id)
+        watch = self._watches[peer.id] = Watch(peer)
+        self._round.appendleft(watch)
+        report = self.cluster.reports.get(peer.id)
+        if report is not None:  # the peer may have started again, and count anew
+            self.cluster.reports[peer.id] = report._replace(sequence=None)
+        self._judge(watch, self.runner.now_ns)
+
+    def tick(self, now_ns: int) -> None:
+        """Look at the peers whose turn it is."""
+        pause = now_ns - self._ticked_ns
+        if pause > PAUSE_NS:
+            for watch in self._watches.values():
+                watch.sent_ns += pause if watch.waits else 0  # while this node was away, no peer could answer it
+        self._ticked_ns = now_ns
+        if self._dialled:
+            self._hang_up(now_ns)
+        if not self._round or self._round[0].look_ns > now_ns:
+            return
+        look_ns = max(LOOK_NS, LOOK_EACH_NS * len(self._round))
+        ping_ns = max(PING_NS, PING_EACH_NS * len(self._round))
+        outliers = self.runner.task(Health).outliers
+        while self._round and self._round[0].look_ns <= now_ns:
+            watch = self._round.popleft()
+            if self._watches.get(watch.peer.id) is not watch or watch.peer.link is None:
+                continue  # the peer has a new connection, and a new watch; or it has none, and cannot be asked
+            watch.look_ns = now_ns + look_ns
+            self._round.append(watch)
+            self._judge(watch, now_ns)
+            if not watch.waits and (now_ns - watch.sent_ns >= ping_ns or outliers.was_late(watch.peer.id)):
+                self._send(watch, now_ns)
+
+    def ping_all(self) -> None:
+        """Send a heartbeat to every peer that owes no response, whether or not one is due."""
+        for watch in self._watches.values():
+            if not watch.waits and watch.peer.link is not None:
+                self._send(watch, self.runner.now_ns)
+
+    def _hang_up(self, now_ns: int) -> None:
+        """Close connections without an answered hello: a new connection may get through where an old one is stuck."""
+        for connection, since_ns in list(self._dialled.items()):
+            if connection.lost or connection.closing or connection.peer.link is connection:
+                del self._dialled[connection]
+            elif now_ns - since_ns > HELLO_NS:
+                del self._dialled[connection]
+                if connection.peer.id not in self._mute:
+                    self._mute.add(connection.peer.id)
+                    self.runner.trace("peer.unreachable", peer=connection.peer.name, reason=MUTE)
+                connection.close()
+
+    def _forget(self, peer: Peer) -> None:
+        earlier = self._watches.pop(peer.id, None)
+        if earlier is not None and earlier in self._round:
+            self._round.remove(earlier)
+
+    def _judge(self, watch: Watch, now_ns: int) -> None:
+        peer, silence_ns = watch.peer, watch.silence_ns(now_ns)
+        progress, patience_ns = self.runner.progress, watch.patience_ns()
+        if silence_ns > patience_ns:
+            silence_ns = min(silence_ns, now_ns - progress.alive_ns(peer))
+            watch.congested = watch.congested or silence_ns <= patience_ns
+        suspected = watch.stalled or silence_ns > patience_ns or (watch.congested and progress.can_spare(peer))
+        if suspected != peer.suspected:
+            if suspected:
+                self.runner.requests.suspect(peer)
+            else:
+                peer.suspected = False
+            self.runner.trace(
+                "peer.suspected" if suspected else "peer.recovered",
+                peer=peer.name,
+                silent_ms=silence_ns // 1_000_000,
+                stalled=watch.stalled,
+                congested=watch.congested,
+            )
+        if silence_ns > HOPELESS_NS and peer.link is not None and not peer.link.closing:
+            self.runner.trace("peer.silent", peer=peer.name)
+            peer.link.close()
+
+    def _send(self, watch: Watch, now_ns: int) -> None:
+        watch.waits, watch.sent_ns = True, now_ns
+        requested_ns = now_ns  # `sent_ns` moves if this node is paused
+
+        def done(result: Any, error: DynafastError | None) -> None:
+            watch.waits = False
+            was_congested, watch.congested = watch.congested, False
+            if self._watches.get(watch.peer.id) is not watch or error is not None or not isinstance(result, dict):
+                return
+            now_ns = self.runner.now_ns
+            if not was_congested:
+                watch.answered(now_ns - watch.sent_ns)
+            flow = self.runner.progress.flows[watch.peer.id]
+            flow.echoed_ns, flow.pauses_gc = requested_ns, result.get("pause_gc") is True
+            watch.stalled = is_uint(stalled := result.get("stalled_ms")) and stalled * 1_000_000 > STALL_NS
+            keys, size, sequence = (
+                number if is_uint(number := result.get(name)) else None for name in ("keys", "bytes", "sequence")
+            )
+            warnings, space = told_sentences(result.get("warnings")), space_from_wire(result.get("disk"))
+            self.cluster.hear(watch.peer.id, Report(keys, size, sequence, warnings, space))
+            watch.peer.full = result.get("full") is True
+            self.runner.task(Health).hear(watch.peer, result.get("health"), max(0, now_ns - watch.sent_ns))
+            self.runner.task(Timekeeper).hear(watch.peer, result, requested_ns)
+            self.runner.task(Doubt).hear(watch.peer, result, requested_ns)
+            self.runner.task(HintReports).hear(watch.peer, result, requested_ns)
+            self._judge(watch, now_ns)
+
+        self.runner.call(watch.peer, Op.PING, [], ANSWER_MS, done)
+
+    def _ping(self, connection: Connection, id: int, _fields: list[Any]) -> None:
+        """Answer a heartbeat with the size of this node's store; tell peers also what their background tasks need."""
+        keys, size = self.cluster.store.usage()
+        answer: dict[str, object] = {"keys": keys, "bytes": size}
+        if connection.role == "peer":
+            if self._stalled_since_ns == 0 and self.runner.requests.flush_wanted:
+                self._stalled_since_ns = self.runner.now_ns
+                self.runner.after_flush(self._flushed)
+            stalled_ns = self.runner.now_ns - self._stalled_since_ns if self._stalled_since_ns else 0
+            answer |= {
+                "sequence": self.cluster.replica.journal.last,
+                "stalled_ms": stalled_ns // 1_000_000,
+                "warnings": self.runner.task(Alarms).sentences(),
+                "disk": space_to_wire(self.cluster.store.space()),
+                "full": self.runner.task(Alarms).unwritable,
+                "health": self.runner.task(Health).report(),
+                "settled": self.runner.task(Doubt).is_settled(),
+                **self.runner.task(Timekeeper).report(to_peer=True),
+            }
+            if not answer["settled"]:
+                answer["hinted"] = sorted(self.cluster.replica.hints.pending)
+            if self.runner.now_ns < self.runner.progress.pauses_gc_until_ns:
+                answer["pause_gc"] = True
+        connection.reply(id, answer)
+
+    def _flushed(self) -> None:
+        self._stalled_since_ns = 0

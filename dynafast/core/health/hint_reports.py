@@ -1,0 +1,49 @@
+"""Tells from heartbeats whether a reachable member holds hints for this node.
+
+Such a hint is a write that this node has missed, so it cannot be a settled home yet (`dynafast.core.requests.home_handover`).
+"""
+
+from typing import Any
+
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.entries import is_node_id
+from dynafast.core.cluster.state import ClusterState
+
+NEVER_NS = -1
+
+
+class HintReports(BackgroundTask):
+    """What each peer has last said about its hints."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._holders: set[Peer] = set()  # of hints for this node, by their latest responses
+        self._clear_ns: dict[Peer, int] = {}  # peer -> when the last heartbeat was sent to which it reported none
+        self._hinted_ns = 0  # the last time at which a peer may still have had such hints
+
+    def hear(self, peer: Peer, response: dict[str, Any], requested_ns: int) -> None:
+        """Take the response to a heartbeat."""
+        if self._may_hold_hints(response):
+            self._holders.add(peer)
+            self._hinted_ns = self.runner.now_ns
+        elif peer in self._holders:  # it may have passed them on to a node that has responded already
+            self._holders.remove(peer)
+            self._hinted_ns = self.runner.now_ns
+        else:
+            self._clear_ns[peer] = requested_ns
+
+    def clear_ns(self) -> int:
+        """Return the latest time since which every reachable member has reported no hint for this node, or NEVER_NS."""
+        peers = [peer for peer in self.cluster.view.peers if peer.usable and not peer.me]
+        oldest_ns = min((self._clear_ns.get(peer, NEVER_NS) for peer in peers), default=self.runner.now_ns)
+        return oldest_ns if oldest_ns >= self._hinted_ns else NEVER_NS
+
+    def _may_hold_hints(self, response: dict[str, Any]) -> bool:
+        if response.get("settled") is True:
+            return False
+        targets = response.get("hinted")
+        if not isinstance(targets, list) or not all(map(is_node_id, targets)):
+            return True  # earlier releases do not list them
+        # Hints for a former member are about to become hints for the present replicas.
+        return self.cluster.own.id in targets or not all(map(self.cluster.membership.is_member, targets))

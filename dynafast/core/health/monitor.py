@@ -1,0 +1,202 @@
+"""Decides whether clients are better off at another node, and which members are slow.
+
+* A node whose store refuses writes keeps its clients, and relays their writes (`relays_writes` in ``relay.pyx``).
+* A node that is busy with requests keeps its clients, and slows them down (`dynafast.core.redis.backpressure`).
+* A node with a lasting `Fault` *steps down*: it sends Redis clients elsewhere (`dynafast.core.redis.failover`).
+
+Only a fault of the node's own counts. With two of four nodes down, the other two stay, and serve the keys that they
+can. A node cannot tell that it is slow, so each one reports its `Outliers` in heartbeats, and the majority decides.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from enum import Enum
+from typing import Any, NamedTuple
+
+from dynafast._ext.request.counting import majority
+from dynafast._ext.request.view import Peer
+from dynafast.address import Address, host_of, is_loopback
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.health.alarms import Alarms
+from dynafast.core.health.outliers import Outliers
+from dynafast.protocol import Status, is_uint
+
+CHECK_NS = 500_000_000
+LASTING_NS = 2_000_000_000  # a node steps down once a fault has lasted this long
+RETURN_NS = 10_000_000_000  # and returns after this long without one, so that a flapping link attracts no clients
+RELAY_NS = 5_000_000_000  # writes are relayed for this long after the store has last refused one
+BAD_LINKS_MIN = 2  # one broken or slow link is the fault of neither end
+REDIS_SETTINGS = ("redis", "resp")
+
+
+class Fault(Enum):
+    """Why a node steps down. The value is the warning that operators see."""
+
+    CUT_OFF = "this node reaches too few hosts for a quorum: check its network, and whether the others are up"
+    PARTLY_CUT_OFF = "this node reaches fewer hosts than its peers do: check its network"
+    CLOCK_AHEAD = "the saved time of this node is in the future"
+    SLOW = "this node responds much more slowly than its peers: check its CPU and its network"
+
+
+class _Report(NamedTuple):
+    """What a peer's last heartbeat has said: see `Health.report`."""
+
+    hosts: int
+    slow: frozenset[bytes]
+    ports: dict[str, int]
+    redis_hosts: dict[str, str]
+
+
+class Health(BackgroundTask):
+    """The health of this node, and the cluster's verdict on slow members, which it sets as `Peer.slow`.
+
+    Attributes:
+        fault: the lasting fault that this node has now, if any.
+        stepped_down: whether it has such a fault, or had one lately.
+        redis_is_closed: whether it takes no more Redis clients, because it stops or leaves.
+        reached_hosts: how many hosts it reaches, including its own.
+        outliers: its own opinion of its peers.
+        redis_hosts: setting -> host, for the Redis ports that do not listen at the host of this node's address. It is
+            empty for a port on all interfaces of another IP version.
+    """
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self.fault: Fault | None = None
+        self.stepped_down = self.redis_is_closed = False
+        self.reached_hosts = 1
+        self.outliers = Outliers()
+        self.redis_hosts: dict[str, str] = {}
+        self._reports: dict[bytes, _Report] = {}
+        self._check_ns = self._return_ns = 0
+        self._faulty_since_ns: int | None = None
+        self._relay_until_ns: int | None = None
+
+    # ---- what peers exchange in responses to heartbeats
+
+    def report(self) -> list[object]:
+        """Return this node's reached hosts, slow peers, ports for Redis clients, time as busy, and `redis_hosts`."""
+        requests = self.runner.requests
+        serves = self.cluster.own.status is Status.UP and not (requests.starting or requests.draining)
+        ports = {}
+        if serves and not (self.stepped_down or self.redis_is_closed):
+            ports = {name: port for name, port in self.redis_ports().items() if self._can_peers_name(name)}
+        return [self.reached_hosts, list(self.outliers.slow), ports, self.runner.admission.busy_ns, self.redis_hosts]
+
+    def _can_peers_name(self, setting: str) -> bool:
+        """Whether the clients of other nodes could reach a port. On loopback they can only if the nodes are too."""
+        host = self.redis_hosts.get(setting)
+        if host is None:
+            return True
+        return bool(host) and (not is_loopback(host) or is_loopback(host_of(self.cluster.own.address)))
+
+    def hear(self, peer: Peer, report: Any, took_ns: int) -> None:
+        """Take in the `report` of a peer, and the round-trip time of its heartbeat. Earlier releases send no report."""
+        tells_load = isinstance(report, list) and len(report) > 3 and is_uint(report[3])
+        self.outliers.record(peer.id, took_ns, report[3] if tells_load else 0)
+        match report:
+            case [int(hosts), list(slow), dict(ports), *later] if all(map(is_uint, ports.values())):
+                told = later[1] if len(later) > 1 and isinstance(later[1], dict) else {}
+                redis_hosts = {name: host for name, host in told.items() if isinstance(host, str)}
+                self._reports[peer.id] = _Report(hosts, frozenset(filter(is_node_id, slow)), ports, redis_hosts)
+            case _:
+                self._reports.pop(peer.id, None)
+
+    def redis_ports(self) -> dict[str, int]:
+        """Return the ports on which this node listens for Redis clients, by the names of their settings."""
+        ports = {}
+        for name in REDIS_SETTINGS:
+            setting = self.runner.settings.get(name)
+            if address := setting["value"] if isinstance(setting, dict) else setting:
+                ports[name] = int(str(address).rpartition(":")[2])
+        return ports
+
+    def redis_address(self, setting: str) -> Address:
+        """Return where a Redis port of this node listens. The host may be empty: see `redis_hosts`."""
+        return Address(
+            self.redis_hosts.get(setting, host_of(self.cluster.own.address)), self.redis_ports().get(setting, 0)
+        )
+
+    def successors(self, setting: str) -> Iterator[tuple[Entry, Address]]:
+        """Yield the healthy members on other hosts that have the Redis port of *setting*, each with its address."""
+        for id, report in self._reports.items():
+            entry = self.cluster.membership.entries[id]
+            if setting in report.ports and entry.host != self.cluster.own.host and self._is_usable(id):
+                yield entry, Address(report.redis_hosts.get(setting, host_of(entry.address)), report.ports[setting])
+
+    def _is_usable(self, id: bytes) -> bool:
+        return id in self.cluster.peers and self.cluster.peers[id].usable
+
+    # ---- verdicts
+
+    def tick(self, now_ns: int) -> None:
+        """Renew the verdicts."""
+        if now_ns < self._check_ns:
+            return
+        self._check_ns = now_ns + CHECK_NS
+        cluster, members = self.cluster, self.cluster.members()
+        connected = [entry for entry in members if cluster.peers[entry.id].link is not None]
+        self._reports = {entry.id: self._reports[entry.id] for entry in connected if entry.id in self._reports}
+        self.outliers.judge([entry for entry in connected if entry.host != cluster.own.host], now_ns)
+        self.reached_hosts = len({entry.host for entry in members if self._is_usable(entry.id)})
+        slow = self._count_votes(members)
+        for id, peer in cluster.peers.items():
+            peer.slow = id in slow
+        self._follow(self._diagnose(hosts=len({entry.host for entry in members})), now_ns)
+        self._check_store(now_ns)
+
+    def _count_votes(self, members: list[Entry]) -> set[bytes]:
+        votes = Counter(self.outliers.slow.keys())
+        for report in self._reports.values():
+            votes.update(report.slow)
+        voters = [entry for entry in members if entry.id in self._reports or entry.id == self.cluster.own.id]
+        return {
+            entry.id
+            for entry in members
+            if votes[entry.id] >= BAD_LINKS_MIN
+            and 2 * votes[entry.id] > sum(voter.host != entry.host for voter in voters)
+        }
+
+    def _diagnose(self, *, hosts: int) -> Fault | None:
+        if self.cluster.clock.ahead:
+            return Fault.CLOCK_AHEAD
+        # The hosts that this node cannot reach may all be dead. But it has no majority for any key then either.
+        if self.reached_hosts < majority(self.cluster.view.most) <= hosts - self.reached_hosts:
+            return Fault.CUT_OFF
+        most_hosts = max((report.hosts for id, report in self._reports.items() if self._is_usable(id)), default=0)
+        if most_hosts >= self.reached_hosts + BAD_LINKS_MIN:
+            return Fault.PARTLY_CUT_OFF
+        return Fault.SLOW if self.cluster.me.slow else None
+
+    def _follow(self, fault: Fault | None, now_ns: int) -> None:
+        """Step down if *fault* has lasted, and return once there has been none for a while."""
+        if fault is None:
+            self.fault = self._faulty_since_ns = None
+            if self.stepped_down and now_ns >= self._return_ns:
+                self.stepped_down = False
+                self.runner.trace("node.recovered")
+            return
+        if self._faulty_since_ns is None:
+            self._faulty_since_ns = now_ns
+        lasting = fault is Fault.SLOW or now_ns - self._faulty_since_ns >= LASTING_NS  # a vote takes seconds itself
+        if lasting and not self.stepped_down:
+            self.stepped_down = True
+            self.runner.trace("node.stepped-down", problem=fault.value)
+        if self.stepped_down:
+            self.fault, self._return_ns = fault, now_ns + RETURN_NS
+
+    def _check_store(self, now_ns: int) -> None:
+        """Keep `Peer.full` of this node set while its store fails. The request path sets it too, at the first error."""
+        me = self.cluster.me
+        if self.runner.task(Alarms).unwritable or (me.full and self._relay_until_ns is None):
+            me.full, self._relay_until_ns = True, now_ns + RELAY_NS
+        elif self._relay_until_ns is not None and now_ns >= self._relay_until_ns:
+            me.full, self._relay_until_ns = False, None
+
+    def warnings(self, id: bytes) -> list[str]:
+        """Return what ``status`` says about a member, beyond that member's `Alarms`."""
+        if id == self.cluster.own.id and self.fault in (Fault.CUT_OFF, Fault.PARTLY_CUT_OFF):
+            return [self.fault.value]
+        return [Fault.SLOW.value] if self.cluster.peers[id].slow else []

@@ -1,0 +1,9 @@
+"""How nodes become members, hear of each other, and leave.
+
+* `gossip`: spreads the members' entries.
+* `incarnations`: decides which process may speak for a node, if its data directory was copied.
+* `join`, `join_server`: the new node's side of a join, and the member's.
+* `reachability`: gives no seat to a node before a member has reached it.
+* `member_changes`: the requests to leave, to remove a dead node, and to set a weight.
+* `leave`: empties a node that was told to leave.
+"""

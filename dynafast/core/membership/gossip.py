@@ -1,0 +1,201 @@
+"""Gossip: spreads member entries between the nodes.
+
+Source: Dynamo (SOSP 2007), section 4.8. Once a second a node compares a hash of all its entries with a random peer. If
+the hashes differ, the two compare digests, and exchange the entries that differ. After news the next exchanges follow
+quickly and begin with the digests, so that a change reaches all nodes of a small cluster in a fraction of a second.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.identity import put_entries
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.incarnations import Starts
+from dynafast.errors import DynafastError, PeerProtocolError, RefusedError, StoreError
+from dynafast.protocol import Op, Status
+from dynafast.storage.interface import Batch
+
+PERIOD_NS = 1_000_000_000
+QUICK_PERIOD_NS = 50_000_000  # after news, for `QUICK_ROUNDS` exchanges
+QUICK_ROUNDS = 6
+ANSWER_MS = 3_000
+TELL_MS = 1_000  # for a peer to confirm a removal
+
+
+class Gossip(BackgroundTask):
+    """One node's part in gossip."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._quick_left = 0  # how many of the next exchanges are quick ones
+        self._round_ns = 0  # when the last exchange began
+        self._next_round_ns = 0
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.GOSSIP: self._answer}
+
+    def _answer(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        answer = self.receive(fields[0])
+        if answer:
+            connection.reply(id, answer)
+        else:  # a node that tells of a removal counts the peers that have it on disk
+            self.runner.after_flush(lambda: connection.reply(id, answer))
+
+    def hurry(self) -> None:
+        """Make the next exchanges quick, since there is news. Further news until the first of them travels with it."""
+        self._quick_left = QUICK_ROUNDS
+        self._next_round_ns = min(self._next_round_ns, self._round_ns + QUICK_PERIOD_NS)
+
+    def tick(self, now_ns: int) -> None:
+        """Begin an exchange with a random peer if one is due."""
+        if now_ns >= self._next_round_ns:
+            self._next_round_ns = now_ns + (QUICK_PERIOD_NS if self._quick_left else PERIOD_NS)
+            begin = self._exchange if self._quick_left else self._compare_hashes
+            self._quick_left = max(0, self._quick_left - 1)
+            linked = self.cluster.linked_peers()
+            if linked:
+                self._round_ns = now_ns
+                begin(linked[self.runner.random64() % len(linked)])
+
+    def receive(self, message: object) -> dict[str, object]:
+        """Respond to a peer: to a hash whether it matches, to digests what differs, and to entries with an empty map.
+
+        Raises:
+            PeerProtocolError: the message is malformed.
+            StoreError: the store has refused the entries. They count, but a restart will forget them.
+        """
+        if not isinstance(message, dict):
+            raise PeerProtocolError("a gossip message must be a map")
+        if "hash" in message:
+            return {"same": message["hash"] == self.cluster.membership.hash}
+        if "entries" in message:
+            if not self._take(message["entries"]):
+                raise StoreError("the member entries could not be written")
+            return {}
+        send, want = self.cluster.membership.compare(message.get("digests"), message.get("removed"))
+        return {"entries": [entry.to_wire() for entry in send], "want": want}
+
+    def lacks(self, removals: object) -> bool:
+        """Return whether this node has not heard of all *removals* of a peer. Raises PeerProtocolError if malformed."""
+        return not _node_ids(removals) <= set(self.cluster.membership.removals())
+
+    def check_heard(self, asker: bytes, removals: object) -> None:
+        """Refuse a node that asks for a seat if it has not heard of every removal known here; tell it of the others.
+
+        A removed node may live on. The asker would count the seats of that node together with the seat that it asks
+        for, while other nodes serve these seats already. No reader would meet such a write quorum.
+
+        Args:
+            asker: the id of the node that asks.
+            removals: the removals that the asker has heard of, as it sent them.
+
+        Raises:
+            RefusedError: the asker has not heard of all removals.
+            PeerProtocolError: *removals* is malformed.
+        """
+        heard = _node_ids(removals)
+        lacking = [self.cluster.membership.entries[id] for id in self.cluster.membership.removals() if id not in heard]
+        if not lacking:
+            return
+        peer = self.cluster.peers.get(asker)
+        if peer is not None:
+            entries = [entry.to_wire() for entry in lacking]
+            self.runner.call(peer, Op.GOSSIP, [{"entries": entries}], ANSWER_MS, lambda _result, _error: None)
+        raise RefusedError(f"{lacking[0].name} was removed, and the caller does not know that yet", code="view-differs")
+
+    def ask_everybody(self, done: Callable[[], None]) -> None:
+        """Exchange entries with all peers that can be reached. Call ``done()`` when each has answered or failed."""
+        peers = self.cluster.linked_peers()
+        left = len(peers)
+
+        def one() -> None:
+            nonlocal left
+            left -= 1
+            if left == 0:
+                done()
+
+        for peer in peers:
+            self._exchange(peer, one)
+        if not peers:
+            done()
+
+    def mark_removed(self, entry: Entry, done: Callable[[bool], None]) -> None:
+        """Mark a dead node as removed, for ever. When that is on the disk, go on with `tell_removed` and *done*."""
+        removed = replace(entry, status=Status.REMOVED)
+        batch = Batch()
+        put_entries(batch, [removed])
+        self.cluster.write(batch)
+
+        def durable() -> None:
+            self.cluster.learn([removed])
+            self.tell_removed(removed, done)
+
+        self.runner.after_flush(durable)
+
+    def tell_removed(self, removed: Entry, done: Callable[[bool], None]) -> None:
+        """Tell all members that can be reached of a removal, since this node may be lost next.
+
+        ``done(kept)`` is called when each has answered or has had its time. *kept* says whether more than half of them
+        and this node together have the removal on disk.
+        """
+        members = self.cluster.membership.entries
+        peers = [peer for peer in self.cluster.linked_peers() if members[peer.id].member]
+        fields = [{"entries": [removed.to_wire()]}]
+        self.runner.call_all(
+            peers, Op.GOSSIP, fields, TELL_MS, lambda answered: done(2 * (answered + 1) > len(peers) + 1)
+        )
+
+    def _compare_hashes(self, peer: Peer) -> None:
+        def done(result: Any, _error: DynafastError | None) -> None:
+            if isinstance(result, dict) and result.get("same") is True:
+                self.cluster.learn([])  # writes the entries that the store has refused so far
+                self.runner.task(Starts).heard()
+            elif peer.link is not None:
+                self._exchange(peer)
+
+        # Earlier releases take this for an empty delivery of entries. Their response lacks "same".
+        self.runner.call(peer, Op.GOSSIP, [{"hash": self.cluster.membership.hash, "entries": []}], ANSWER_MS, done)
+
+    def _exchange(self, peer: Peer, then: Callable[[], None] = lambda: None) -> None:
+        def done(result: Any, error: DynafastError | None) -> None:
+            try:
+                take(result, error)
+            finally:
+                then()
+
+        def take(result: Any, error: DynafastError | None) -> None:
+            if error is not None or not isinstance(result, dict):
+                return  # a later exchange asks again
+            self._take(result.get("entries", []))
+            self.runner.task(Starts).heard()
+            want = result.get("want")
+            wanted = [
+                self.cluster.membership.entries[id].to_wire()
+                for id in (want if isinstance(want, list) else [])
+                if isinstance(id, bytes) and id in self.cluster.membership.entries
+            ]
+            if wanted:
+                self.runner.call(peer, Op.GOSSIP, [{"entries": wanted}], ANSWER_MS, lambda _result, _error: None)
+
+        membership = self.cluster.membership
+        message = {"digests": membership.digests(), "removed": membership.removed_hash}
+        self.runner.call(peer, Op.GOSSIP, [message], ANSWER_MS, done)
+
+    def _take(self, entries: object) -> bool:
+        if not isinstance(entries, list):
+            raise PeerProtocolError("gossip entries must be a list")
+        if not all(isinstance(fields, dict) for fields in entries):
+            raise PeerProtocolError("gossip entries must be maps")
+        return self.cluster.learn([Entry.from_wire(fields) for fields in entries])
+
+
+def _node_ids(message: object) -> set[bytes]:
+    if not isinstance(message, list) or not all(map(is_node_id, message)):
+        raise PeerProtocolError("removals must be a list of node ids")
+    return set(message)

@@ -1,0 +1,145 @@
+"""The beginning of a node: it creates a cluster, or asks a member to let it into one. Also the HELLO of every node.
+
+``net/start.py`` and ``sim/machines/joining.py`` send the messages of the joining node. `JoinServer` answers.
+May not: connect, or wait.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace as changed
+from typing import Any
+
+from dynafast._ext.clock import to_ms
+from dynafast._ext.codec import frame
+from dynafast.core.cluster.entries import Entry
+from dynafast.core.cluster.identity import ClusterFacts, Identity, save, save_clock
+from dynafast.core.cluster.seats import Seat, pack
+from dynafast.core.formats.stages import NEWEST_STAGE, Stage, save_stage
+from dynafast.errors import PeerProtocolError, RefusedError
+from dynafast.limits import WIRE_VERSION
+from dynafast.protocol import HASH_NAME, Op, Status, error_for, is_uint
+from dynafast.storage.interface import NEW_FORMAT, Store
+
+
+def hello(own: Entry, *, cluster: bytes | None, to: bytes | None) -> dict[str, object]:
+    """Return the fields of the HELLO that a node sends to another one.
+
+    Args:
+        own: the entry of the node.
+        cluster: the id of its cluster; None while it joins.
+        to: the id of the node that it means to call; None while it joins.
+    """
+    return {
+        "version": WIRE_VERSION,
+        "role": "peer",
+        "cluster": cluster,
+        "node": own.id,
+        "to": to,
+        "name": own.name,
+        "formats": NEW_FORMAT,
+        "ops": [op.value for op in Op],
+        **own.start.to_wire(),
+    }
+
+
+def asking(
+    own: Entry, *, replace: str | None, wishes: Mapping[str, int | None], replace_host: str | None = None
+) -> bytes:
+    """Return the frames of a HELLO and a JOIN. The JOIN has the request id 1.
+
+    Args:
+        own: the entry that the node wants to join with.
+        replace: the name of the dead member whose place the node takes; None: it replaces no member.
+        wishes: the ``partitions``, ``replicas``, ``r`` and ``w`` that the cluster must have; None or missing: any.
+        replace_host: the dead host whose place the node's machine takes; None: it replaces no host.
+    """
+    request = {
+        "node": own.id,
+        "name": own.name,
+        **{wish: wishes.get(wish) for wish in ("partitions", "replicas", "r", "w")},
+        "hash": HASH_NAME,
+        "replace": replace,
+    }
+    if replace_host is not None:
+        request["replace_host"] = replace_host
+    return frame([int(Op.HELLO), 0, hello(own, cluster=None, to=None)]) + frame([int(Op.JOIN), 1, request])
+
+
+def answer_in(message: list[Any]) -> dict[str, Any] | None:
+    """Return the answer to the JOIN, or None if *message* is another one. Raises RefusedError for an error answer."""
+    if message[0] == Op.ERROR and len(message) == 5:
+        error = error_for(message[2], message[3], message[4])
+        raise RefusedError(str(error), error.details, code=error.code)
+    if message[0] == Op.OK and message[1] == 1 and isinstance(message[2], dict):
+        return message[2]
+    return None
+
+
+def hello_in(message: list[Any]) -> dict[str, Any] | None:
+    """Return the fields of the HELLO with which a node answers a caller, or None if *message* is another one."""
+    return message[2] if message[0] == Op.HELLO and len(message) == 3 and isinstance(message[2], dict) else None
+
+
+def create(store: Store, entry: Entry, facts: ClusterFacts, stage: Stage = NEWEST_STAGE) -> tuple[Identity, Entry]:
+    """Create a cluster whose only node is that of *entry*. It serves every seat. All is synced to the empty *store*."""
+    every = [Seat(partition, seat, 1) for partition in range(facts.partitions) for seat in range(facts.replicas)]
+    entry = changed(entry, status=Status.UP, seats=pack(every))
+    return _remember(store, Identity(node=entry.id, facts=facts), [entry], stage=stage), entry
+
+
+def inherit(entry: Entry, answer: dict[str, Any], *, replace: str | None, given: Collection[str]) -> Entry:
+    """Return *entry* with the host and the zone that it takes from other nodes. Raises PeerProtocolError.
+
+    The replacement of a worker stays on that worker's host. Otherwise two replacements on one machine would count as
+    two hosts, and could acknowledge a write alone. A node takes the zone of its host, or of the host that it replaces.
+
+    Args:
+        entry: the entry that the node has asked to join with.
+        answer: the response to its JOIN.
+        replace: the name of the node or host that it replaces, if any.
+        given: the settings that the user has chosen, which are kept.
+    """
+    known = _entries_in(answer)
+    # A seed names the predecessor unless it runs release 0.2.0 or older, or that node had been removed already.
+    predecessors = [other for other in known if other.id == answer.get("replaced")]
+    predecessors = predecessors or [
+        other for other in known if other.name == replace and other.status is Status.REMOVED
+    ]
+    machines = {other.host for other in known if other.host != other.name}
+    worker = next((other for other in predecessors if other.name == replace and other.host in machines), None)
+    if worker is not None and "host" not in given:
+        entry = changed(entry, host=worker.host)
+    models = [other for other in known if other.member and other.host == entry.host]
+    models += [other for other in predecessors if other.host in machines or entry.host != entry.name]
+    return changed(entry, zone=models[0].zone) if models and "zone" not in given else entry
+
+
+def _entries_in(answer: dict[str, Any]) -> list[Entry]:
+    entries = answer.get("entries")
+    if not isinstance(entries, list) or not all(isinstance(fields, dict) for fields in entries):
+        raise PeerProtocolError("the response to a JOIN must have member entries")
+    return [Entry.from_wire(fields) for fields in entries]
+
+
+def enter(store: Store, entry: Entry, answer: dict[str, Any]) -> Identity:
+    """Enter the cluster that has let the node of *entry* in. *answer* is that to its JOIN.
+
+    Raises:
+        PeerProtocolError: the answer is malformed, or the cluster places keys by another hash function.
+    """
+    facts, number = ClusterFacts.from_wire(answer), answer.get("round")
+    if not is_uint(number):
+        raise PeerProtocolError("the response to a JOIN must have the GC epoch")
+    stage = answer.get("stage")  # nodes of earlier releases tell none
+    members = [*_entries_in(answer), entry]
+    if is_uint(time := answer.get("time")) and time < 2**63:  # the system clock of the new node may be wrong
+        save_clock(store, time, to_ms(time))
+    return _remember(
+        store, Identity(node=entry.id, facts=facts), members, number=number, stage=stage if is_uint(stage) else 0
+    )
+
+
+def _remember(store: Store, identity: Identity, entries: list[Entry], *, stage: int, number: int = 0) -> Identity:
+    save(store, identity, entries, number=number)
+    save_stage(store, stage)
+    store.sync()
+    return identity

@@ -1,0 +1,222 @@
+"""The member's side of a join: checks which nodes may join, and tells them the cluster's facts and members.
+
+If the joining node replaces a dead member or a dead host, that member or all members of that host are removed first.
+"""
+
+from functools import partial
+from typing import Any
+
+from dynafast._ext.clock import from_ms
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.formats.switch import Upgrade
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.member_changes import Changes
+from dynafast.errors import PeerProtocolError, RefusedError, RequestError
+from dynafast.protocol import Op, is_label
+
+REMEMBER_NS = 600_000_000_000  # how long to remember replaced nodes of which this node may hear only later
+LOOK_NS = 1_000_000_000
+# A member that still has the name of a replaced node is removed after it was away this long. The wait rules out that it
+# is a later node, which has replaced the successor: by then this node would be connected to it, or know that the
+# successor has gone.
+AWAY_NS = 3_000_000_000
+RESERVE_NS = 10_000_000_000  # how long a name is kept for a node that was admitted with it, and not heard of yet
+
+_FIXED = ("partitions", "replicas", "r", "w", "hash")
+
+
+class JoinServer(BackgroundTask):
+    """Answers JOIN requests."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._promised: dict[str, tuple[bytes, int]] = {}  # name -> (admitted node that has it, until when)
+        self._replaced: dict[str, tuple[bytes, int]] = {}  # name of a replaced node -> (its successor, until when)
+        self._away_ns: dict[bytes, int] = {}  # replaced node that is still a member -> since when it is away
+        self._next_ns = 0
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.JOIN: self._receive}
+
+    def tick(self, now_ns: int) -> None:
+        """Remove replaced nodes of which this node has heard only after they were replaced."""
+        if not self._replaced or now_ns < self._next_ns:
+            return
+        self._next_ns = now_ns + LOOK_NS
+        entries = self.cluster.membership.entries
+        self._replaced = {
+            name: (heir, until)
+            for name, (heir, until) in self._replaced.items()
+            if until > now_ns and (heir not in entries or entries[heir].member)  # else it may have been replaced itself
+        }
+        found: dict[bytes, int] = {}
+        for name, (heir, _) in sorted(self._replaced.items()):
+            dead = self._member(name, heir)
+            if dead is None or dead.id == self.cluster.own.id or self.cluster.peers[dead.id].link is not None:
+                continue
+            found[dead.id] = self._away_ns.get(dead.id, now_ns)
+            if now_ns - found[dead.id] >= AWAY_NS:
+                self.runner.task(Changes).remove(dead, lambda _error: None, accept_loss=False, replaced=True)
+        self._away_ns = found
+
+    def _receive(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """JOIN [request] -> the cluster's facts, round number and member entries."""
+        request = fields[0]
+        if not isinstance(request, dict) or not is_label(request.get("name")):
+            raise PeerProtocolError("a JOIN must carry a map with the node's name")
+        name, asker, replaced = request["name"], request.get("node"), request.get("replace")
+        if not is_node_id(asker):
+            raise PeerProtocolError("a JOIN must carry the node's id")
+        if replaced is not None and not is_label(replaced):
+            raise PeerProtocolError("a JOIN must name the node that it replaces, or null")
+        host = request.get("replace_host")
+        if host is not None and not is_label(host):
+            raise PeerProtocolError("a JOIN must name the host that it replaces, or null")
+        self._check_facts(request)
+        if self.cluster.clock.ahead:
+            raise RefusedError(
+                f"the clock of {self.cluster.own.name} is wrong: join through another node", code="clock-ahead"
+            )
+        if host is not None:
+            self.runner.task(Gossip).ask_everybody(partial(self._replace_host, connection, id, name, asker, host))
+        elif replaced is None:
+            self._check_name(name, asker)
+            self._admit(connection, id, name, asker)
+        elif self._member(replaced, asker) is not None:
+            self._replace(connection, id, name, asker, replaced)
+        else:  # the replaced node has gone already, or only other members have heard of it
+            again = partial(self._replace, connection, id, name, asker, replaced)
+            self.runner.task(Gossip).ask_everybody(again)
+
+    def _replace(self, connection: Connection, id: int, name: str, asker: bytes, replaced: str) -> None:
+        dead = self._member(replaced, asker)
+        if dead is None and self._is_only_a_dead_host(replaced):
+            self._replace_host(connection, id, name, asker, replaced)
+            return
+
+        def removed(error: RequestError | None) -> None:
+            try:
+                if error is not None:
+                    raise error
+                if dead is None:
+                    self._check_unknown(replaced)
+                self._check_name(name, asker)  # another node may have joined with the name meanwhile
+            except RequestError as refusal:
+                connection.fail(id, refusal.code, str(refusal), refusal.details)
+            else:
+                # This node may hear only later of the node that was to be replaced, even if it has removed `dead`:
+                # another node may have had the name after that.
+                self._replaced[replaced] = (asker, self.runner.now_ns + REMEMBER_NS)
+                self._admit(connection, id, name, asker, predecessor=dead)
+
+        if dead is None:
+            removed(None)
+        else:
+            self.runner.task(Changes).remove(dead, removed, accept_loss=False, replaced=True)
+
+    def _is_only_a_dead_host(self, name: str) -> bool:
+        """Whether no node ever had this name, but a host has, of which no member responds."""
+        cluster = self.cluster
+        if any(entry.name == name for entry in cluster.membership.entries.values()):
+            return False
+        peers = [cluster.peers[entry.id] for entry in cluster.members() if entry.host == name]
+        return bool(peers) and not any(peer.me or peer.usable for peer in peers)
+
+    def _replace_host(self, connection: Connection, id: int, name: str, asker: bytes, host: str) -> None:
+        """Remove all members of *host*, and admit the first node of the machine that takes its place."""
+        changes = self.runner.task(Changes)
+        known = [entry for _, entry in sorted(self.cluster.membership.entries.items()) if entry.host == host]
+        dead = [] if self._has_joined(asker) else [entry for entry in known if entry.member]
+
+        def removed(error: RequestError | None) -> None:
+            try:
+                if error is not None:
+                    raise error
+                self._check_name(name, asker)
+            except RequestError as refusal:
+                connection.fail(id, refusal.code, str(refusal), {**refusal.details, "host": host})
+            else:
+                self._admit(connection, id, name, asker, predecessor=(dead or known)[0])
+
+        try:
+            if not known:
+                raise self._unknown_host(host)
+            if all(entry.name != name for entry in dead):
+                self._check_name(name, asker)
+            changes.check_replaceable(dead)
+        except RefusedError as refusal:
+            removed(refusal)
+        else:
+            changes.remove_replaced(dead, removed)
+
+    def _has_joined(self, asker: bytes) -> bool:
+        """Whether a JOIN is a late duplicate. The members of the host that it names may then be the new workers."""
+        return asker in self.cluster.membership.entries
+
+    def _unknown_host(self, host: str) -> RefusedError:
+        remedy = "dynafast status lists the hosts. To add a machine, omit --replace"
+        for entry in self.cluster.members():
+            if entry.name == host:
+                remedy = f"to replace the machine of that node, pass --replace {entry.host}"
+        return RefusedError(f"the cluster has no host named {host!r}: {remedy}", {"name": host}, code="unknown-node")
+
+    def _check_unknown(self, name: str) -> None:
+        """Refuse to replace a node that is unknown here, while a member that may know it cannot be asked."""
+        cluster = self.cluster
+        if any(entry.name == name for entry in cluster.membership.entries.values()):
+            return  # the node is known, and has left or was removed
+        away = [entry.name for entry in cluster.membership.members() if not cluster.peers[entry.id].usable]
+        away = [other for other in away if other != cluster.own.name]
+        if away:
+            raise RefusedError(
+                f"{cluster.own.name} knows of no node named {name!r}, and {away[0]} cannot be reached: try again",
+                {"name": name},
+                code="unavailable",
+            )
+
+    def _admit(
+        self, connection: Connection, id: int, name: str, asker: bytes, *, predecessor: Entry | None = None
+    ) -> None:
+        self._promised[name] = (asker, self.runner.now_ns + RESERVE_NS)
+        entries = [entry.to_wire() for _, entry in sorted(self.cluster.membership.entries.items())]
+        answer = {**self.cluster.facts.to_wire(), "round": self.cluster.replica.round, "entries": entries}
+        answer["stage"] = int(self.runner.task(Upgrade).stage)
+        if predecessor is not None:
+            answer["replaced"] = predecessor.id
+        connection.reply(id, {**answer, "time": from_ms(self.cluster.clock.steady_ms)})
+        self.runner.trace("join.admitted", name=name)
+
+    def _member(self, name: str, asker: bytes) -> Entry | None:
+        for entry in self.cluster.membership.members():
+            if entry.name == name and entry.id != asker:
+                return self.cluster.own if entry.id == self.cluster.own.id else entry
+        return None
+
+    def _check_facts(self, request: dict[str, Any]) -> None:
+        facts = self.cluster.facts.to_wire()
+        for name in _FIXED:
+            asked = request.get(name)
+            if asked is not None and asked != facts[name]:
+                raise RefusedError(
+                    f"the cluster has {name}={facts[name]}, the joining node was given {asked}: leave it unset",
+                    {"setting": name, "cluster": facts[name]},
+                    code="config-mismatch",
+                )
+
+    def _check_name(self, name: str, asker: bytes) -> None:
+        holder, until = self._promised.get(name, (asker, 0))
+        kept = holder != asker and until > self.runner.now_ns and holder not in self.cluster.membership.entries
+        member = self._member(name, asker)
+        if kept or member is not None:
+            remedy = f"--replace {name} if that one is permanently lost"
+            if member is not None and member.host != name:
+                remedy += f", or --replace {member.host} if its whole machine is"
+            raise RefusedError(
+                f"the cluster has a node named {name!r}: give this one another --name, or {remedy}",
+                {"name": name},
+                code="name-taken",
+            )

@@ -1,0 +1,573 @@
+"""Changes of the members on request, at any node: a node leaves or stays, a dead node is removed, a weight is set.
+
+Before a node leaves or is removed, the node that handles the request asks all members for a permit. Each member gives
+one permit at a time, and none that can be asked may refuse. How many permits are needed depends on the change:
+
+* To leave: more than half of all members.
+* To remove a node: at least half of all members, since the dead node gives no permit to any change.
+* To replace a node, or to remove it with accepted losses: that of the node that handles the request is enough.
+
+So two operators who act at once, one with a leave and one with a removal, cannot together leave fewer hosts than
+replicas, whatever their nodes have heard. A permit is remembered on disk. It lapses when its change is seen, or after
+ten seconds. Cancelling a departure needs no permit, since it can only add a host. It returns those of the departure,
+which a member may never have seen.
+
+A removal is answered once more than half of the members that can be reached have it on disk, since the node that
+handles the request may be lost next.
+
+Requests are normally answered within five seconds, and the work goes on in the background (`Take`, `Leave`). An error
+says that nothing was done, except for ``uncertain``: the change was begun, and this node does not know whether it will
+last. For this reason a node passes a change on to the node concerned only if that one has just answered a PING. A
+process that was paused would otherwise find the request when it goes on, long after the administrator was told that the
+node cannot be reached.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster import identity
+from dynafast.core.cluster.entries import Entry, is_node_id
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.leave import Leave
+from dynafast.errors import (
+    BadRequestError,
+    DynafastError,
+    PeerProtocolError,
+    RefusedError,
+    RequestError,
+    StoreError,
+    WriteUncertainError,
+)
+from dynafast.hosts import worker_index
+from dynafast.limits import WEIGHT_MAX
+from dynafast.protocol import Op, Status, is_label, is_uint
+from dynafast.storage.interface import Batch
+
+PERMIT_MS = 2_000  # a member that has not answered by then gives no permit
+PING_MS = 1_500
+PASS_ON_MS = 3_000  # for the node concerned, which asks for permits and flushes
+PERMIT_NS = 10_000_000_000  # after this a permit lapses
+HEARD_NS = 3_000_000_000  # a peer that has answered within this time counts as alive
+LISTED_MAX = 100  # partitions that a refusal lists
+
+Done = Callable[[RequestError | None], None]
+
+
+class Changes(BackgroundTask):
+    """Handles requests to change the members, and gives permits for changes that other nodes handle."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        holder = identity.load_permit(cluster.store)
+        self._permit: tuple[bytes, bytes] | None = None  # (node that has the permit, node that leaves or is removed)
+        if holder is not None:
+            self._permit = holder[:8], holder[8:]
+        self._until_ns: int | None = None  # when the permit lapses; None until the first tick, which tells the time
+        self._undecided = 0  # requests that this node leave, which still wait for their permits
+        self._departures = 0  # how often this node has asked for permits to leave
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {
+            Op.LEAVE: self._leave,
+            Op.STAY: self._stay,
+            Op.REMOVE: self._remove,
+            Op.WEIGHT: self._weight,
+            Op.PERMIT: self._permit_asked,
+            Op.UNPERMIT: self._permit_returned,
+        }
+
+    def tick(self, now_ns: int) -> None:
+        """Take the permit back when its change is seen, or when its time is over."""
+        if self._permit is None:
+            return
+        if self._until_ns is None:
+            self._until_ns = now_ns + PERMIT_NS
+        entry = self.cluster.membership.entries.get(self._permit[1])
+        if now_ns >= self._until_ns or entry is None or entry.status not in (Status.UP, Status.JOINING):
+            self._keep_permit(None)
+
+    # ---- requests
+
+    def _named(self, name: object) -> Entry:
+        """Return the entry of the node with that name or id (in hex), a member if there is one.
+
+        The id is needed when a node was replaced, and is still a member: then two nodes have the name. A former node
+        keeps its name, so that a repeated request does not hit the other nodes of its host. Only workers that have
+        taken its place get the name: then this raises ``unknown-node``, and the client changes the whole host.
+        """
+        if not is_label(name):
+            raise BadRequestError("the name of a node must be 1 to 64 letters, digits, dots, dashes or underscores")
+        entries = [entry for _, entry in sorted(self.cluster.membership.entries.items())]
+        found = [entry for entry in entries if name in (entry.name, entry.id.hex())]
+        on_host = [entry for entry in entries if entry.host == name]
+        if not any(entry.member for entry in on_host):
+            found = found or on_host  # so that the departure or removal of a host can be repeated
+        else:
+            found = [entry for entry in found if entry.member or not _is_succeeded_by_workers(entry, on_host)]
+        for entry in sorted(found, key=lambda entry: not entry.member):
+            return self.cluster.own if entry.id == self.cluster.own.id else entry
+        raise RefusedError(f"the cluster has no node named {name!r}", {"name": name}, code="unknown-node")
+
+    def _already(
+        self, name: str, connection: Connection, id: int, result: dict[str, object], again: Callable[[], None]
+    ) -> None:
+        """Answer that a node has left or was removed already, unless others know a new node of that name.
+
+        Args:
+            name: the name in the request.
+            connection: where to answer.
+            id: the id of the request.
+            result: the answer if the node is no member any more.
+            again: handles the request once more, for the new node.
+        """
+
+        def told(kept: bool) -> None:  # noqa: FBT001 - a callback
+            if kept:
+                connection.reply(id, result)
+            else:
+                _fail(connection, id, _little_known(name))
+
+        def asked() -> None:
+            try:
+                gone = self._named(name)
+                if gone.member:
+                    again()
+                else:  # the node that was asked first may have been lost before it told the others
+                    self.runner.task(Gossip).tell_removed(gone, told)
+            except RequestError as error:
+                _fail(connection, id, error)
+
+        self.runner.task(Gossip).ask_everybody(asked)
+
+    def _pass_on(self, entry: Entry, connection: Connection, id: int, op: Op, fields: list[Any]) -> bool:
+        """Pass a request on to the node that it is about, and answer with what that says; False if it is this node."""
+        if entry.id == self.cluster.own.id:
+            return False
+        if connection.role == "peer":
+            raise RefusedError(f"this is {self.cluster.own.name}, not {entry.name}", code="wrong-node")
+        peer = self.cluster.peers[entry.id]
+
+        def done(result: Any, error: DynafastError | None) -> None:
+            if error is None:
+                connection.reply(id, result)
+            elif isinstance(error, RequestError):
+                _fail(connection, id, error)
+            else:
+                _fail(
+                    connection,
+                    id,
+                    _uncertain(f"{entry.name} was sent the change, but has not confirmed it: {error}", entry.name),
+                )
+
+        def pinged(*, answers: bool) -> None:
+            if answers:
+                self.runner.call(peer, op, fields, PASS_ON_MS, done)
+            else:
+                reason = f"{entry.name} is not responding to {self.cluster.own.name}: nothing was changed"
+                connection.fail(id, "unreachable", reason, {"name": entry.name})
+
+        self._ping(entry, pinged)
+        return True
+
+    def _weight(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """WEIGHT [name, weight] -> {}."""
+        entry = self._named(fields[0])
+        if not entry.member:
+            raise RefusedError(f"{entry.name} has left or was removed", {"name": entry.name}, code="unknown-node")
+        if not is_uint(fields[1]) or not 1 <= fields[1] <= WEIGHT_MAX:
+            raise BadRequestError(f"the weight must be an integer in 1..{WEIGHT_MAX}")
+        if self._pass_on(entry, connection, id, Op.WEIGHT, fields):
+            return
+        if self.cluster.own.status is Status.LEAVING:
+            raise RefusedError(f"{entry.name} is leaving", code="leaving")
+        if fields[1] != self.cluster.own.weight:
+            self.cluster.change_own(Batch(), weight=fields[1])
+        self.runner.after_flush(lambda: connection.reply(id, {}))
+
+    def _leave(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """LEAVE [name] -> {}. A leave that was accepted already is accepted again."""
+        entry = self._named(fields[0])
+        if not entry.member:
+            self._already(fields[0], connection, id, {}, lambda: self._leave(connection, id, fields))
+            return
+        if self._pass_on(entry, connection, id, Op.LEAVE, fields):
+            return
+        cluster = self.cluster
+        if cluster.own.status is Status.LEAVING:
+            connection.reply(id, {})
+            return
+
+        def permitted(error: RequestError | None) -> None:
+            self._undecided -= 1
+            if cluster.own.status is Status.LEAVING:  # another request for the same leave was accepted meanwhile
+                error = None
+            elif error is None:
+                try:
+                    cluster.change_own(Batch(), status=Status.LEAVING)
+                except StoreError as refused:
+                    error = cluster.refusal(refused)
+            if error is not None:
+                _fail(connection, id, error)
+                return
+            self.runner.trace("leave.accepted")
+            self.runner.after_flush(lambda: connection.reply(id, {}))
+
+        self._check_hosts(entry)
+        self._undecided += 1
+        self._departures += 1
+        self._ask_all("leave", entry, permitted, reachable_suffice=False)
+
+    def _stay(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """STAY [name] -> {}: cancel a departure. For a member that is not leaving, this succeeds and does nothing."""
+        cluster, entry = self.cluster, self._named(fields[0])
+        if not entry.member:
+            raise _too_late(entry.name)
+        peer = cluster.peers[entry.id]
+        if peer.link is not None and not cluster.knows(peer, Op.STAY):
+            message = f"{entry.name} runs an earlier release, which cannot cancel a departure: upgrade that node first"
+            raise RefusedError(message, {"name": entry.name}, code="version-mismatch")
+        if self._pass_on(entry, connection, id, Op.STAY, fields):
+            return
+        if self._may_yet_leave():
+            raise RefusedError(f"{entry.name} is still asking for permission to leave", code="change-in-progress")
+        if not self.runner.task(Leave).can_cancel():
+            raise _too_late(entry.name)
+        if cluster.own.status is Status.LEAVING:
+            cluster.change_own(Batch(), status=Status.UP)
+            self.runner.trace("leave.cancelled")
+            self.runner.after_flush(partial(self._release_cancelled, self._departures))
+        self.runner.after_flush(lambda: connection.reply(id, {}))
+
+    def _release_cancelled(self, departure: int) -> None:
+        """Return the permits of a cancelled departure, unless a later one relies on them."""
+        if departure == self._departures:
+            self._release(self.cluster.own.id)
+
+    def _may_yet_leave(self) -> bool:
+        """Whether an earlier LEAVE could take effect after a STAY that is accepted now."""
+        return self._undecided > 0
+
+    def _remove(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """REMOVE [name, accept loss] -> {"lost": partitions that no node serves any more}."""
+        if not isinstance(fields[1], bool):
+            raise BadRequestError("REMOVE must be [name, whether to accept losses]")
+        entry = self._named(fields[0])
+        if not entry.member:
+            self._already(fields[0], connection, id, {"lost": []}, lambda: self._remove(connection, id, fields))
+            return
+        if entry.id == self.cluster.own.id:
+            raise RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive")
+        if not fields[1]:
+            self._check_hosts(entry)
+        lost = self.lost_with(entry.id)
+
+        def removed(error: RequestError | None) -> None:
+            if error is None:
+                connection.reply(id, {"lost": lost})
+            else:
+                _fail(connection, id, error)
+
+        self.remove(entry, removed, accept_loss=fields[1])
+
+    def remove(self, entry: Entry, done: Done, *, accept_loss: bool, replaced: bool = False) -> None:
+        """Remove a dead node, unless it answers a PING.
+
+        Args:
+            entry: the entry of the node.
+            done: called once, with None when the removal is certain to last, else with the reason why it is not.
+            accept_loss: remove the node although it may have the only copy of some records, and although most members
+                may be out of reach.
+            replaced: another node takes its place, so that the number of hosts does not change.
+        """
+
+        def permitted(error: RequestError | None) -> None:
+            if error is None and self.cluster.own.status is Status.LEFT:  # other nodes ignore this one from now on
+                error = RefusedError(f"{self.cluster.own.name} has left the cluster: ask another node", code="stopping")
+            if error is not None:
+                done(error)
+                return
+            known = self.cluster.membership.entries.get(entry.id, entry)
+            try:
+                self.runner.task(Gossip).mark_removed(
+                    known, lambda kept: done(None if kept else _little_known(entry.name))
+                )
+            except StoreError as refused:
+                done(self.cluster.refusal(refused))
+
+        def silent(*, answers: bool) -> None:
+            if answers:
+                done(RefusedError(f"{entry.name} is alive: use dynafast leave", {"name": entry.name}, code="alive"))
+            else:
+                # A replacement does not change the number of hosts, so it cannot clash with the change of another node.
+                kind = "accept-loss" if accept_loss else "replace" if replaced else "remove"
+                self._ask_all(kind, entry, permitted, reachable_suffice=replaced or accept_loss)
+
+        self._ping(entry, silent)
+
+    def check_replaceable(self, entries: Sequence[Entry]) -> None:
+        """Raise RefusedError if this node can tell that `remove_replaced` would stop halfway through a host."""
+        for entry in entries:
+            if entry.id == self.cluster.own.id or self.cluster.peers[entry.id].usable:
+                message = f"{entry.name} of host {entry.host} is alive: replace only its dead nodes, or stop it first"
+                raise RefusedError(message, {"name": entry.name}, code="alive")
+        for entry in entries:
+            self._check_loss(entry)
+
+    def remove_replaced(self, entries: Sequence[Entry], done: Done) -> None:
+        """`remove` the nodes of a replaced host one after another, each with its own permits. Stop at an error."""
+
+        def removed(error: RequestError | None) -> None:
+            if error is None:
+                self.remove_replaced(entries[1:], done)
+            else:
+                done(error)
+
+        if entries:
+            self.remove(entries[0], removed, accept_loss=False, replaced=True)
+        else:
+            done(None)
+
+    def lost_with(self, id: bytes) -> list[int]:
+        """Return the partitions of which node *id* alone has seats."""
+        seats = self.cluster.seats
+        return [
+            partition
+            for partition in range(self.cluster.facts.partitions)
+            if seats.owners[partition]
+            and all(owner.node == id for owner in seats.owners[partition].values())
+            and all(owner.node == id for owner in seats.moving.get(partition, {}).values())
+        ]
+
+    def _check_loss(self, entry: Entry) -> None:
+        """Raise RefusedError if the node may have the only copy of a record.
+
+        Only W of N replicas need to have an acknowledged write. So the write can be lost before the last replica is
+        removed. A node must stay while another seat of its partitions, that of a node removed earlier, has no new owner
+        yet. It must also stay while this node has damaged records of which it may have intact copies.
+        """
+        cluster = self.cluster
+        serves = partial(cluster.seats.serves, entry.id)
+        for partitions, reason in (
+            (self.lost_with(entry.id), "no other node serves"),
+            (sorted(filter(serves, cluster.seats.lost)), "are still being taken over from a node removed earlier"),
+            (sorted(filter(serves, self._corrupt_partitions())), f"have corrupt records at {cluster.own.name}"),
+        ):
+            if partitions:
+                raise RefusedError(
+                    f"{entry.name} may have the only copy of records in {len(partitions)} partitions, which {reason}:"
+                    " start it again, or remove it with --accept-loss",
+                    {"partitions": partitions[:LISTED_MAX], "count": len(partitions)},
+                    code="would-lose",
+                )
+
+    def irreplaceable(self) -> set[bytes]:
+        """Return the members that are down, and that `_check_loss` refuses now or once another such member is gone."""
+        cluster = self.cluster
+        down = {peer for peer in cluster.view.peers if not peer.usable}
+        at_risk = self._corrupt_partitions().union(cluster.seats.lost)
+        found: set[bytes] = set()
+        for partition, holders in enumerate(cluster.view.holders if down else ()):
+            dead = down.intersection(holders)
+            if len(dead) > 1 or len(holders) == 1 or partition in at_risk:
+                found.update(peer.id for peer in dead)
+        return found
+
+    def _corrupt_partitions(self) -> set[int]:
+        return {self.cluster.partition_of(key) for key in self.cluster.replica.damaged} | self.cluster.replica.broken
+
+    def _ping(self, entry: Entry, done: "Callable[..., None]") -> None:
+        peer = self.cluster.peers[entry.id]
+        if peer.link is None:
+            done(answers=False)
+            return
+        runner, sent_ns = self.runner, self.runner.now_ns
+
+        def heard(_result: object, error: DynafastError | None) -> None:
+            done(answers=error is None or runner.progress.flows[peer.id].moved_ns > sent_ns)
+
+        runner.requests.call(peer, Op.PING, [], timeout_ms=PING_MS, done=heard)  # fixed: an operator waits
+
+    # ---- permits
+
+    def is_surely_member(self) -> bool:
+        """Return whether more than half of the members have just answered this node.
+
+        If so, this node has not been removed: they would have refused their permits.
+        """
+        cluster = self.cluster
+        peers = [cluster.peers[entry.id] for entry in cluster.membership.members() if entry.id != cluster.own.id]
+        heard = [peer for peer in peers if peer.link is not None and self.runner.now_ns - peer.heard_ns < HEARD_NS]
+        return 2 * (len(heard) + 1) > len(peers) + 1
+
+    def _check_hosts(self, entry: Entry) -> None:
+        """Raise RefusedError if the cluster would lose a host with the node, and have fewer hosts than replicas."""
+        stay = self._staying(entry.id)
+        if entry.host not in stay and len(stay) < self.cluster.facts.replicas:
+            raise RefusedError(
+                f"without {entry.name} there would be {len(stay)} hosts for {self.cluster.facts.replicas} replicas:"
+                " let another node join first, or replace it",
+                {"hosts": len(stay), "replicas": self.cluster.facts.replicas},
+                code="too-few-hosts",
+            )
+
+    def _staying(self, without: bytes) -> set[str]:
+        entries = [
+            entry for entry in self.cluster.membership.members() if entry.id not in (without, self.cluster.own.id)
+        ]
+        entries += [self.cluster.own] if without != self.cluster.own.id else []
+        return {entry.host for entry in entries if entry.status is not Status.LEAVING}
+
+    def _ask_all(self, kind: str, entry: Entry, done: Done, *, reachable_suffice: bool) -> None:
+        """Ask all members for their permits, this node first.
+
+        Args:
+            kind: ``leave`` or ``remove``; ``replace`` for a removal that ignores the number of hosts; ``accept-loss``
+                for a removal that also ignores what may be lost.
+            entry: the entry of the node that leaves or is removed.
+            done: called once, with None if there are enough permits, else with the reason why there are not.
+            reachable_suffice: whether the permits of the members that can be reached are enough, however few they are.
+        """
+        cluster = self.cluster
+        try:
+            self._grant(cluster.own.id, kind, entry.id)
+        except RequestError as error:
+            done(error)
+            return
+        except StoreError as error:
+            done(cluster.refusal(error))
+            return
+        members = [member.id for member in cluster.membership.members() if member.id not in (entry.id, cluster.own.id)]
+        asked = [cluster.peers[id] for id in members if cluster.peers[id].link is not None]
+        total = len(members) + (1 if entry.id == cluster.own.id else 2)
+        needed = 1 if reachable_suffice else total // 2 + 1 if kind == "leave" else (total + 1) // 2
+        left = {peer.id for peer in asked}
+        given = 1
+        refusal: RequestError | None = None
+
+        def conclude() -> None:
+            if left:
+                return
+            error = refusal
+            if error is None and given < needed:
+                error = RefusedError(
+                    f"only {given} of {total} members agree, and {needed} are needed: the others cannot be reached",
+                    {"needed": needed, "reachable": given},
+                    code="unavailable",
+                )
+            if error is not None:
+                self._release(entry.id)
+            done(error)
+
+        def answered(id: bytes) -> Callable[[Any, DynafastError | None], None]:
+            def take(_result: Any, error: DynafastError | None) -> None:
+                nonlocal given, refusal
+                left.discard(id)
+                if error is None:
+                    given += 1
+                elif isinstance(error, RequestError) and error.code != "store-error":  # a full disk is no objection
+                    refusal = refusal or error
+                conclude()
+
+            return take
+
+        if not asked:
+            conclude()
+        for peer in asked:
+            self.runner.call(peer, Op.PERMIT, [kind, entry.id], PERMIT_MS, answered(peer.id))
+
+    def _release(self, subject: bytes) -> None:
+        if self._permit == (self.cluster.own.id, subject):
+            self._keep_permit(None)
+        for peer in self.cluster.linked_peers():
+            self.runner.call(peer, Op.UNPERMIT, [subject], PERMIT_MS, lambda _result, _error: None)
+
+    def _permit_asked(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """PERMIT [kind, node id] -> null."""
+        match fields:
+            case [("leave" | "remove" | "replace" | "accept-loss") as kind, subject] if is_node_id(subject):
+                pass
+            case _:
+                raise PeerProtocolError("PERMIT must be [kind, node id]")
+        self._grant(connection.peer, kind, subject)
+        self.runner.after_flush(lambda: connection.reply(id, None))
+
+    def _permit_returned(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """UNPERMIT [node id] -> null: the asker no longer needs its permit for the change of that node."""
+        if self._permit == (connection.peer, fields[0]):
+            self._keep_permit(None)
+        connection.reply(id, None)
+
+    def _grant(self, asker: bytes, kind: str, subject: bytes) -> None:
+        """Give *asker* a permit for a change of *subject*, or raise RefusedError."""
+        cluster = self.cluster
+        self.tick(self.runner.now_ns)
+        entry = cluster.own if subject == cluster.own.id else cluster.membership.entries.get(subject)
+        if self._permit not in (None, (asker, subject)):
+            raise RefusedError("another membership change is in progress: try again", code="change-in-progress")
+        if entry is None or not entry.member:
+            if kind == "leave":
+                raise RefusedError("not all members know the node yet: try again", code="change-in-progress")
+            return
+        if kind != "leave":
+            peer = cluster.peers[subject]
+            is_alive = peer.link is not None and self.runner.now_ns - self.runner.progress.alive_ns(peer) < HEARD_NS
+            if subject == cluster.own.id or (asker != cluster.own.id and is_alive):
+                raise RefusedError(
+                    f"{entry.name} responds to {cluster.own.name}: use dynafast leave",
+                    {"name": entry.name},
+                    code="alive",
+                )
+        if kind in ("leave", "remove"):
+            self._check_hosts(entry)
+        if kind in ("remove", "replace"):
+            self._check_loss(entry)
+        self._keep_permit((asker, subject))
+
+    def _keep_permit(self, permit: tuple[bytes, bytes] | None) -> None:
+        if permit != self._permit:
+            batch = Batch()
+            identity.put_permit(batch, None if permit is None else b"".join(permit))
+            try:
+                self.cluster.write(batch)
+            except StoreError as error:
+                if permit is not None:
+                    raise
+                self.runner.trace("store.refused", what="permit", error=str(error))  # after a restart it lapses again
+        self._permit = permit
+        self._until_ns = self.runner.now_ns + PERMIT_NS
+
+
+def _is_succeeded_by_workers(former: Entry, on_host: Sequence[Entry]) -> bool:
+    """Whether a service with workers has taken the place of a former node, under the same name.
+
+    Such a service has a worker 0, unlike nodes that were merely given names such as db1-2. It has replaced a node that
+    was removed. A node that has left may have run beside the workers, unless they have its address.
+    """
+    workers = [entry for entry in on_host if worker_index(entry.name, former.name) is not None]
+    if not any(worker.member for worker in workers):
+        return False
+    if former.status is Status.LEFT:
+        return any(worker.address == former.address for worker in workers)
+    return any(worker_index(worker.name, former.name) == 0 for worker in workers)
+
+
+def _too_late(name: str) -> RefusedError:
+    message = f"{name} has left or was removed: to bring it back, let it join with an empty data directory"
+    return RefusedError(message, {"name": name}, code="unknown-node")
+
+
+def _little_known(name: str) -> WriteUncertainError:
+    return _uncertain(f"{name} is no longer a member, but too few members have confirmed that: try again", name)
+
+
+def _uncertain(message: str, name: str) -> WriteUncertainError:
+    return WriteUncertainError(message, {"name": name})
+
+
+def _fail(connection: Connection, id: int, error: RequestError) -> None:
+    connection.fail(id, error.code, str(error), error.details)

@@ -1,0 +1,232 @@
+"""Repairs damaged records: replaces a record that cannot be read with the copies of the other seats.
+
+A damaged record is no answer, never "not found": it may have been the second copy of an acknowledged write. So this
+node replaces it only once *every* other seat of its partition has answered. The merge of their copies takes its place:
+no quorum of them could answer more. If no other seat has the record, nor a damaged copy, this node forgets it.
+
+If the copy of another seat is missing too, because it is damaged or the seat has no owner, the remaining seats may all
+lack an acknowledged write. Then this node also asks all members for copies that they still keep without a seat. If no
+copy is intact, the record stays damaged until a peer offers one, which is then taken as it is.
+
+If not even the keys of a range can be read, `dynafast.core.repair.corrupt_files` gives the partition up.
+
+What this node has promised and accepted for the atomic keys is lost with their records. So it first begins a new round,
+and each other seat takes that over before its copy is compared. Then no agreement can count the earlier votes any more.
+"""
+
+from collections.abc import Generator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from dynafast._ext.data.atomic import is_atomic_key
+from dynafast._ext.data.record import Record
+from dynafast._ext.request.view import Peer
+from dynafast.core.background.conversation import Ask, Conversation, Conversations
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask
+from dynafast.core.cluster.entries import NODE_ID_SIZE
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.gc.barrier import Fences
+from dynafast.core.repair.responses import records_of, roots_of
+from dynafast.errors import CorruptRecordError, DynafastError, RefusedError
+from dynafast.protocol import Op
+from dynafast.storage.interface import Family
+
+LOOK_NS = 200_000_000
+RETRY_NS = 1_000_000_000
+CONVERSATIONS_MAX = 4
+LOST_MAX = 100_000
+NOBODY = bytes(NODE_ID_SIZE)  # no member: what is given to it may be claimed back
+
+
+class CorruptionRepair(BackgroundTask):
+    """Replaces the damaged records of this node."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._conversations = Conversations(runner, CONVERSATIONS_MAX)
+        self._queue: list[bytes] = []  # object keys of damaged records, the next one last
+        self._lost: set[bytes] = set()  # keys of which no seat has an intact copy
+        self._told: set[int] = set()  # partitions given up whose other seats have taken over a new round
+        self._telling: set[int] = set()  # partitions given up of which the other seats are being asked to do so
+        self._next_ns = 0
+        self._retry_ns = 0
+
+    def tick(self, now_ns: int) -> None:
+        """Start the repairs that are due. Costs next to nothing while no record is damaged."""
+        replica = self.cluster.replica
+        self._conversations.tick()
+        if self._lost:
+            self._lost &= replica.damaged  # a repaired one may be damaged again, and have intact copies by then
+        if not (replica.damaged or self.cluster.given) or now_ns < self._next_ns:
+            return
+        self._next_ns = now_ns + LOOK_NS
+        if not self._queue and now_ns >= self._retry_ns:
+            self._queue = sorted(replica.damaged, reverse=True)
+            self._retry_ns = now_ns + RETRY_NS
+        while self._queue and not self._conversations.full:
+            self._heal(self._queue.pop())
+        given_up = self._given_up()
+        self._told &= given_up
+        for partition in sorted(given_up - self._told - self._telling):
+            if not self._conversations.full:
+                self._telling.add(partition)
+                self._conversations.start(self._tell_round(partition), partial(self._has_told, partition))
+
+    def figures(self) -> dict[str, object]:
+        """See `BackgroundTask`."""
+        return {"damaged": len(self.cluster.replica.damaged)}
+
+    def heals(self, partition: int) -> bool:
+        """Whether this node may not take a seat of a partition yet, since the votes that it has lost may still count.
+
+        It has damaged records there that the copies of the seats may still replace, or has given the partition up.
+        """
+        damaged = self.cluster.replica.damaged
+        if partition in self._given_up() - self._told:
+            return True
+        return bool(damaged) and any(self.cluster.partition_of(key) == partition for key in damaged - self._lost)
+
+    def offer(self, object_key: bytes, record: Record) -> bool:
+        """Replace a damaged record with that of a peer, if no seat has an intact copy; return whether it was replaced.
+
+        If not, this node soon compares the copies of the seats again, and the peer offers its record again later.
+        """
+        if object_key not in self._lost:
+            self._retry_ns = 0
+            return False
+        self._lost.discard(object_key)
+        self.cluster.replica.restore(object_key, record)
+        self.runner.task(Fences).healed += 1
+        return True
+
+    def _heal(self, object_key: bytes) -> None:
+        def done(error: DynafastError | None) -> None:
+            if error is not None:
+                self.runner.trace("record.damaged", key=object_key[8:72], error=str(error))
+
+        self._conversations.start(self._compare(object_key), done)
+
+    def _compare(self, object_key: bytes) -> Conversation:
+        """Ask every other seat for its copy of a record, and replace the damaged one with the merge of them."""
+        replica = self.cluster.replica
+        partition = self.cluster.partition_of(object_key)
+        if object_key not in replica.damaged:
+            return
+        if not replica.mode(partition) and not self._is_hinted(object_key):
+            replica.forget(object_key)  # a leftover, which counts for nothing
+            return
+        if is_atomic_key(object_key):
+            self.begin_round()
+        found, intact, answered = Record(), 0, False
+        unseen = (1 << self.cluster.facts.replicas) - 1 & ~self.cluster.view.own[partition]
+        damaged_too = 0
+        for peer, _ in self.cluster.view.seats(partition):
+            if peer.me:
+                continue
+            record = yield from self._copy_at(peer, partition, object_key)
+            answer = yield Ask(peer, Op.ROOTS, [[partition]])
+            [(_, seats)] = roots_of(answer, 1)  # asked for after the record, which speaks for these seats
+            unseen &= ~seats
+            if record is None:
+                damaged_too += 1
+                continue
+            intact += bool(record.context)
+            answered = True
+            found = found.merge(record)
+        lost = sum(1 << seat for seat in self.cluster.seats.lost.get(partition, {}))  # the seats of removed nodes
+        # A seat that was given to this node cannot answer either: it is taken only once the record is repaired.
+        silent = unseen & ~lost & ~self._seats_coming(partition)
+        if silent:
+            raise DynafastError(f"no response for {silent.bit_count()} of {self.cluster.facts.replicas} seats")
+        if unseen or damaged_too or not answered:
+            found = found.merge((yield from self._left_over(partition, object_key)))
+        if object_key not in replica.damaged:
+            return  # replaced, or dropped with its partition, meanwhile
+        with suppress(CorruptRecordError):  # a bad sector may be readable again, and hold the only copy of a write
+            found = found.merge(replica.read(object_key) or Record())
+        # If the other seats answer that they have nothing, no quorum ever acknowledged the record, or a round took it.
+        if not found.context and (damaged_too or not answered):
+            if len(self._lost) < LOST_MAX:
+                self._lost.add(object_key)
+            raise DynafastError("no seat has an intact copy")
+        if found.context:
+            replica.restore(object_key, found)
+        else:
+            replica.forget(object_key)
+        self.runner.task(Fences).healed += 1
+        self.runner.trace("record.healed", key=object_key[8:72], copies=intact, damaged_too=damaged_too)
+
+    def _copy_at(self, peer: Peer, partition: int, object_key: bytes) -> Generator[Ask, Any, Record | None]:
+        """Return the copy that a peer has of a record, empty if it has none; None if its copy is damaged too.
+
+        The peer takes over the round of this node first.
+
+        Raises:
+            DynafastError: the peer cannot be asked now, or does not know the round yet.
+        """
+        if not peer.usable:
+            raise DynafastError(f"waiting for {peer.name}")
+        replica = self.cluster.replica
+        answer = yield Ask(peer, Op.READ, [partition, [object_key], replica.round])
+        number, [(_, record)] = records_of(answer, [object_key])
+        if number < replica.round:
+            raise DynafastError(f"waiting for {peer.name}, which has not reached GC epoch {replica.round}")
+        return record
+
+    def _seats_coming(self, partition: int) -> int:
+        """Return the seats of a partition that were given to this node, and which it has not taken yet, as bits."""
+        moving = self.cluster.seats.moving.get(partition, {})
+        return sum(1 << seat for seat, owner in moving.items() if owner.node == self.cluster.own.id)
+
+    def _left_over(self, partition: int, object_key: bytes) -> Generator[Ask, Any, Record]:
+        """Return the merge of the copies that members without a seat still keep.
+
+        A node that gave its seat away keeps its records until it drops the partition.
+        """
+        cluster = self.cluster
+        found = Record()
+        holders = cluster.seats.holders(partition)
+        for entry in cluster.membership.members():
+            if entry.id == cluster.own.id or entry.id in holders:
+                continue
+            try:
+                record = yield from self._copy_at(cluster.peers[entry.id], partition, object_key)
+            except RefusedError as refusal:
+                if refusal.code != "no-seat":
+                    raise
+                continue  # it keeps nothing of the partition
+            found = found if record is None else found.merge(record)
+        return found
+
+    def _given_up(self) -> set[int]:
+        """Return the partitions of which this node has given seats to nobody."""
+        given = self.cluster.given
+        return {p for p, gifts in given.items() if any(owner == NOBODY for owner, _ in gifts.values())}
+
+    def _tell_round(self, partition: int) -> Conversation:
+        """Have the other seats of a partition take over the round that began when this node gave it up."""
+        position = -(-(partition << 64) // self.cluster.facts.partitions)
+        key = position.to_bytes(8, "big") + b"-"  # any key of the partition will do
+        for peer, _ in self.cluster.view.seats(partition):
+            if not peer.me:
+                yield from self._copy_at(peer, partition, key)
+
+    def _has_told(self, partition: int, error: DynafastError | None) -> None:
+        self._telling.discard(partition)
+        if error is None:
+            self._told.add(partition)
+
+    def begin_round(self) -> None:
+        """Take a new round number. This node has forgotten what it has promised and accepted for some atomic keys.
+
+        The other seats take the number over before they answer, and then accept nothing that goes with an older one.
+        """
+        replica = self.cluster.replica
+        replica.raise_round(max(replica.round + 1, self.runner.requests.time))
+
+    def _is_hinted(self, object_key: bytes) -> bool:
+        return any(
+            self.cluster.store.read(Family.HINTS, target + object_key) is not None
+            for target in sorted(self.cluster.replica.hints.pending)
+        )

@@ -1,0 +1,170 @@
+"""Hands the home of a partition over, so that only one node at a time decides on the updates of its keys.
+
+Views differ for a moment whenever a node starts, stops, joins, leaves or turns slow. So a node that finds itself the
+home first *claims* the partition, and then asks every reachable member with HOME. A member objects while it has a claim
+of its own, or an update that is not on a quorum yet. Of two nodes that can reach each other, the one that claims later
+is therefore refused. Updates wait meanwhile. A home that was paused for long enough to be suspected claims again.
+
+This is no consensus. A member that cannot be reached is not asked, and a claim that has waited for `PATIENCE_NS` is
+granted anyway. Writes then stay available, and concurrent updates can become siblings.
+
+A new home may have missed writes, so it reads a quorum before it decides. It *settles*, and saves that trip, after
+`PATIENCE_NS` if it reaches the partition's replicas, and every reachable member has since reported no hint for it.
+Other members may be down. If one of them holds a hint, that write can later become the sibling of an update.
+"""
+
+from enum import IntEnum
+from functools import partial
+from typing import Any
+
+from dynafast._ext.request.view import Peer
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.health.doubt import LEASE_NS
+from dynafast.core.health.hint_reports import HintReports
+from dynafast.errors import BadRequestError, DynafastError
+from dynafast.protocol import Op, is_uint
+
+PATIENCE_NS = 2_000_000_000  # also how long the writes of the previous home may take to arrive
+
+
+class Tenure(IntEnum):
+    """How far this node has come in becoming the home of a partition."""
+
+    NONE = 0
+    CLAIMED = 1
+    NEW = 2  # it decides on updates. But it may have missed writes, so it reads a quorum first
+    SETTLED = 3
+
+
+class Handover(BackgroundTask):
+    """Keeps `Homes.tenures`, and responds to HOME."""
+
+    urgent = True
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._homes = runner.requests.homes
+        self._health: list[tuple[bool, bool, bool]] = []  # of all members, when `_own` was worked out
+        self._own: set[int] = set()
+        self._reachable: set[Peer] = set()  # at that time
+        self._complete: set[int] = set()  # the partitions of `_own` whose replicas are all reachable
+        self._claims: dict[int, int] = {}  # partition -> since when
+        self._new: dict[int, int] = {}  # likewise
+        self._unopposed: set[int] = set()  # the claims in the HOME requests in flight to which nobody has objected
+        self._awaited = 0  # responses to those requests
+        self._started_ns: int | None = None
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.HOME: self._respond}
+
+    def changed(self, _partitions: set[int]) -> None:
+        """See `BackgroundTask`."""
+        self._health = []
+
+    def linked(self, _peer: Peer) -> None:
+        """The peer may have coordinated writes in this node's place while it had no connection."""
+        self._unsettle()
+
+    def tick(self, now_ns: int) -> None:
+        """Follow the view, and take the next step for each partition that is not settled."""
+        if self._started_ns is None:
+            self._started_ns = now_ns
+        if not self.runner.requests.ranks_once:
+            return
+        if now_ns >= self._homes.lease_ns:  # this node was paused, so another may have taken over
+            for partition in self._own - self._claims.keys():
+                self._enter(partition, Tenure.CLAIMED)
+        self._homes.lease_ns = now_ns + LEASE_NS
+        self._follow_view()
+        if self._claims:
+            self._grant(_overdue(self._claims, now_ns))
+            # A node that has just started may have no connection to the present home yet.
+            if now_ns - self._started_ns >= PATIENCE_NS or all(peer.usable for peer in self.cluster.view.peers):
+                self._ask()
+        if self._new and self._complete:
+            self._settle(now_ns)
+
+    def _settle(self, now_ns: int) -> None:
+        if not (candidates := self._complete.intersection(self._new)):
+            return
+        latest_ns = min(now_ns - PATIENCE_NS, self.runner.task(HintReports).clear_ns())
+        for partition in candidates:
+            if self._new[partition] <= latest_ns:
+                self._enter(partition, Tenure.SETTLED)
+
+    def _enter(self, partition: int, tenure: Tenure) -> None:
+        self._homes.tenures[partition] = tenure
+        self._claims.pop(partition, None)
+        self._new.pop(partition, None)
+        self._unopposed.discard(partition)
+        if tenure is Tenure.CLAIMED:
+            self._claims[partition] = self.runner.now_ns
+        elif tenure is Tenure.NEW:
+            self._new[partition] = self.runner.now_ns
+
+    def _follow_view(self) -> None:
+        health = [(peer.usable, peer.slow, peer.full) for peer in self.cluster.view.peers]
+        if health == self._health:
+            return
+        reachable = {peer for peer in self.cluster.view.peers if peer.usable}
+        if reachable - self._reachable:
+            self._unsettle()  # a peer that this node could not reach may not have reached this node either
+        peers, zone = self.cluster.peers, self.cluster.own.zone
+        self._homes.distant = frozenset(peers[entry.id] for entry in self.cluster.members() if entry.zone != zone)
+        own = self._homes.own()
+        for partition in own ^ self._own:
+            self._enter(partition, Tenure.CLAIMED if partition in own else Tenure.NONE)
+        self._health, self._own, self._reachable = health, own, reachable
+        self._complete = set(filter(self._reaches_replicas, own))
+
+    def _reaches_replicas(self, partition: int) -> bool:
+        return self._reachable.issuperset(self.cluster.view.holders[partition])
+
+    def _unsettle(self) -> None:
+        self._grant(self._own - self._claims.keys())
+
+    def _grant(self, partitions: set[int]) -> None:
+        for partition in partitions:
+            self._enter(partition, Tenure.NEW)
+
+    def _ask(self) -> None:
+        if self._awaited or not self._claims:
+            return
+        peers = [peer for peer in self.cluster.view.peers if peer.usable and not peer.me]
+        claims = sorted(self._claims)
+        self._unopposed, self._awaited = set(claims), len(peers)
+        for peer in peers:
+            self.runner.call(peer, Op.HOME, [claims], PATIENCE_NS // 1_000_000, partial(self._hear, peer))
+        if not peers:
+            self._grant(set(claims))
+
+    def _hear(self, peer: Peer, objections: Any, _error: DynafastError | None) -> None:
+        if _are_partitions(objections):
+            self._unopposed.difference_update(objections)
+        elif peer.usable:
+            self._unopposed.clear()
+        self._awaited -= 1
+        if not self._awaited:
+            self._grant(set(self._unopposed))
+
+    def _respond(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """HOME [partitions] -> those of them to which this node objects."""
+        if not _are_partitions(fields[0]):
+            raise BadRequestError("HOME must have a list of partitions")
+        connection.reply(id, sorted(self._objections().intersection(fields[0])))
+
+    def _objections(self) -> set[int]:
+        if self.runner.requests.ranks_once:
+            self._follow_view()
+        return self._own | self.runner.requests.updating()
+
+
+def _overdue(since: dict[int, int], now_ns: int) -> set[int]:
+    return {partition for partition, since_ns in since.items() if now_ns - since_ns >= PATIENCE_NS}
+
+
+def _are_partitions(field: object) -> bool:
+    return isinstance(field, list) and all(map(is_uint, field))

@@ -1,0 +1,180 @@
+"""Gives seats away: the owner's side of a hand-over. The other side is `Take`: a target asks for a seat.
+
+Rules that this file owns (docs/internals/architecture.md, "Seats"):
+
+* The owner first writes ``given to X`` and stops serving the seat. X hears of the gift only after a flush. X then pulls
+  what the owner has received meanwhile, and only then takes the seat, with k one higher. So no two nodes ever serve the
+  same seat.
+* If the answer to GIVE gets lost, the owner gives the seat to the same node again, and reminds that node until it has
+  taken the seat.
+* If there are fewer targets than seats, a node that is no target also gives its seats to targets that already have one.
+* An owner that is a target itself keeps its last seat. Only one seat of a partition is on its way at a time.
+* The taker must have heard of every removal that the giver knows of (`Gossip.check_heard`). And a node that is cut off
+  from most members gives no seat: it may have been removed, and others may serve its seats.
+* While another node claims a seat of a partition with this node's consent, this node gives no seat of that partition:
+  the claimant has been told with which nodes it must compare.
+* A node gets its first seat only from a node that has reached it (`dynafast.core.membership.reachability`).
+* A node gives no seat of a partition in which it has damaged records, until these are repaired.
+"""
+
+from functools import partial
+from typing import Any
+
+from dynafast._ext.data.replica import MODE_GIVEN
+from dynafast._ext.wire.connection import Connection
+from dynafast.core.background.runner import BackgroundRunner, BackgroundTask, Ops
+from dynafast.core.cluster import identity
+from dynafast.core.cluster.seats import Seat
+from dynafast.core.cluster.state import ClusterState
+from dynafast.core.membership.gossip import Gossip
+from dynafast.core.membership.member_changes import Changes
+from dynafast.core.membership.reachability import may_seat
+from dynafast.core.transfer.claim import Claim
+from dynafast.core.transfer.receiver import Take
+from dynafast.errors import PeerProtocolError, StoreError
+from dynafast.protocol import Op, is_uint
+from dynafast.storage.interface import Batch
+
+GIFTS_MAX = 1024  # partitions or seats in one GIVE or REMIND
+LOOK_NS = 100_000_000
+REMIND_NS = 1_000_000_000
+ANSWER_MS = 3_000
+
+
+class Give(BackgroundTask):
+    """Gives seats away."""
+
+    def __init__(self, cluster: ClusterState, runner: BackgroundRunner) -> None:
+        super().__init__(cluster, runner)
+        self._arrived: set[tuple[int, int]] = set()  # (partition, seat) of gifts that an entry shows as taken
+        self._next_ns = 0
+        self._remind_ns = 0
+        self._reminded: set[bytes] = set()  # nodes whose answer to a reminder is awaited
+        self.changed(set(cluster.given))
+
+    def ops(self) -> Ops:
+        """See `BackgroundTask`."""
+        return {Op.GIVE: self._give, Op.REMIND: self._reminded_by}
+
+    def changed(self, partitions: set[int]) -> None:
+        """Note which gifts have been taken."""
+        given = self.cluster.given
+        for partition in partitions & given.keys():
+            for seat, (_, k) in given[partition].items():
+                lost = self.cluster.seats.lost.get(partition, {}).get(seat, -1)
+                if self.cluster.seats.is_taken(Seat(partition, seat, k)) or lost >= k:
+                    self._arrived.add((partition, seat))
+
+    def tick(self, now_ns: int) -> None:
+        """Forget the gifts that have been taken; remind the receivers of the others."""
+        if now_ns >= self._remind_ns:
+            self._remind_ns = now_ns + REMIND_NS
+            self._remind()
+        if not self._arrived or now_ns < self._next_ns:
+            return
+        self._next_ns = now_ns + LOOK_NS
+        given = {partition: dict(gifts) for partition, gifts in self.cluster.given.items()}
+        batch = Batch()
+        for partition, seat in sorted(self._arrived):
+            if given.get(partition, {}).pop(seat, None) is not None:
+                identity.delete_given(batch, partition, seat)
+        try:
+            self.cluster.change_own(batch, given={partition: gifts for partition, gifts in given.items() if gifts})
+        except StoreError as error:  # tried again at a later tick
+            self.runner.trace("store.refused", what="gifts", error=str(error))
+        else:
+            self._arrived.clear()
+
+    def _remind(self) -> None:
+        gifts: dict[bytes, list[list[int]]] = {}
+        for partition, of in sorted(self.cluster.given.items()):
+            for seat, (to, k) in sorted(of.items()):
+                if (partition, seat) not in self._arrived:
+                    gifts.setdefault(to, []).append([partition, seat, k])
+        for to, seats in sorted(gifts.items()):
+            peer = self.cluster.peers.get(to)
+            if peer is not None and peer.link is not None and to not in self._reminded:
+                self._reminded.add(to)
+                fields = [seats[:GIFTS_MAX], self.cluster.membership.removals()]
+                self.runner.call(peer, Op.REMIND, fields, ANSWER_MS, partial(self._answered, to))
+
+    def _answered(self, to: bytes, _result: object, _error: object) -> None:
+        self._reminded.discard(to)
+
+    def _reminded_by(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """REMIND [[[partition, seat, k], ...], removals] -> null: the asker has given these seats to this node."""
+        match fields:
+            case [[*offered], removals] if len(offered) <= GIFTS_MAX:
+                gifts = self.cluster.seats.from_wire(offered)
+            case _:
+                raise PeerProtocolError(f"REMIND must list at most {GIFTS_MAX} [partition, seat, k]")
+        if not self.runner.task(Gossip).lacks(removals):  # else wait for gossip and the next reminder
+            self.runner.task(Take).remind(connection.peer, gifts)
+        connection.reply(id, None)
+
+    def _give(self, connection: Connection, id: int, fields: list[Any]) -> None:
+        """GIVE [partitions, removals] -> [[partition, seat, k], ...]: the asker's gifts in these partitions.
+
+        The answer repeats earlier gifts to the asker that are not known to have been taken.
+        """
+        match fields:
+            case [[*partitions], removals] if (
+                len(partitions) <= GIFTS_MAX
+                and all(is_uint(partition) and partition < self.cluster.facts.partitions for partition in partitions)
+                and len(set(partitions)) == len(partitions)
+            ):
+                self.runner.task(Gossip).check_heard(connection.peer, removals)
+            case _:
+                raise PeerProtocolError(f"GIVE must list at most {GIFTS_MAX} distinct partitions")
+        cluster, runner = self.cluster, self.runner
+        asker = connection.peer
+        gives = runner.task(Changes).is_surely_member() and may_seat(cluster, asker)
+        given = {partition: dict(gifts) for partition, gifts in cluster.given.items()}
+        batch = Batch()
+        answer: list[Seat] = []
+        gone: set[Seat] = set()
+        modes: dict[int, tuple[int, bytes]] = {}
+        spoiled = cluster.replica.broken | {cluster.partition_of(key) for key in cluster.replica.damaged}
+        for partition in partitions:
+            promised = [
+                Seat(partition, seat, k) for seat, (to, k) in sorted(given.get(partition, {}).items()) if to == asker
+            ]
+            seat = None if promised or partition in spoiled or not gives else self._seat_for(asker, partition)
+            if seat is not None:
+                gone.add(seat)
+                promised = [Seat(partition, seat.seat, seat.k + 1)]
+                identity.put_given(batch, partition, seat.seat, asker, seat.k + 1)
+                given.setdefault(partition, {})[seat.seat] = (asker, seat.k + 1)
+                if len(cluster.seats.seats_of(cluster.own.id, partition)) == 1:
+                    modes[partition] = (MODE_GIVEN, b"")
+            answer += promised
+        if gone:
+            cluster.change_own(
+                batch, seats=[seat for seat in cluster.own_seats() if seat not in gone], given=given, modes=modes
+            )
+            runner.trace("seats.given", to=asker, count=len(gone))
+        runner.after_flush(lambda: connection.reply(id, [list(seat) for seat in answer]))
+
+    def _seat_for(self, asker: bytes, partition: int) -> Seat | None:
+        """Return the seat that this node may give to *asker*, or None."""
+        cluster = self.cluster
+        targets = cluster.targets(partition)
+        own = cluster.seats.seats_of(cluster.own.id, partition)
+        if (
+            asker not in targets
+            or (cluster.seats.serves(asker, partition) and not self._is_left_over(partition, targets))
+            or partition in cluster.seats.moving
+            or not cluster.seats.can_give(partition, cluster.own.id, targets)
+            or self.runner.task(Claim).granted(partition)
+        ):
+            return None
+        return own[-1]
+
+    def _is_left_over(self, partition: int, targets: list[bytes]) -> bool:
+        """Whether this node's seats must go to targets that already have one.
+
+        That is so when this node is no target, there are fewer targets than seats, and every target has a seat.
+        """
+        cluster = self.cluster
+        few = len(targets) < cluster.facts.replicas
+        return few and cluster.own.id not in targets and all(cluster.seats.serves(id, partition) for id in targets)
