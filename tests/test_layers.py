@@ -196,10 +196,15 @@ def test_the_native_half_of_the_gateway_serves_the_gateway_alone() -> None:
         assert path.is_relative_to(ROOT / "dynafast/dynamodb") or dotted(NATIVE_GATEWAY).isdisjoint(
             python_imports(path)
         )
-    for name in NATIVE_GATEWAY:
-        names = cython_names(ROOT / "_ext" / f"{name}.pyx")
-        used = {room(one) for one in names.imports | names.cimports if one.startswith("dynafast.")}
-        assert used <= {"dynamodb", *ROOMS["dynamodb"]}
+
+
+def test_compiled_code_imports_from_no_higher_layer():
+    """Stubs count too. Those of the event loop's modules may name the store's classes."""
+    importing = re.compile(r"^\s*(?:from|c?import) (dynafast[\w.]*)", re.MULTILINE)
+    for path in (ROOT / "_ext").rglob("*.p[yx]*"):
+        if path.suffix != ".pyc" and path.is_file():
+            allowed = {"base", "native", "native.sim", "storage.interface", *["storage"] * (path.suffix == ".pyi")}
+            assert set(map(room, importing.findall(path.read_text()))) <= allowed, path
 
 
 def test_no_native_core_knows_the_native_half_of_the_simulator() -> None:

@@ -72,6 +72,11 @@ cdef class Dispatcher:
     cdef bint has_rung
     cdef double alarm_at
 
+    @classmethod
+    def __class_getitem__(cls, _call):
+        """Return the class: the type of its calls is for type checkers alone."""
+        return cls
+
     def __init__(self, Core core not None, resolver, call_type, type run_type not None):
         self._core = core
         self.resolver = resolver

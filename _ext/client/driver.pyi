@@ -1,27 +1,28 @@
-from collections.abc import Callable
-from typing import Any, TypeVar
+from collections.abc import Callable, Generator
+from typing import Any, Generic, Self, TypeVar
 
 from typing_extensions import disjoint_base
 
 from dynafast._ext.client.core import Core
-from dynafast.client.calls import Call, CallSteps
 
 __all__ = ["IDLE_S", "RECEIVE_S", "Driver"]
 
+_Call = TypeVar("_Call")
 _T = TypeVar("_T")
 
 IDLE_S: float
 RECEIVE_S: float
 
 @disjoint_base
-class Driver:
+class Driver(Generic[_Call]):
     _core: Core
     _resolver: Callable[[list[bytes]], bytes] | None
     _wires: Any
+    def __class_getitem__(cls, _call: object) -> type[Self]: ...
     def __init__(
         self, core: Core, resolver: Callable[[list[bytes]], bytes] | None, call_type: type, run_type: type
     ) -> None: ...
     def _begin(self, wires: Any) -> None: ...
     def _close(self) -> None: ...
     def _locked(self, function: Callable[[], object]) -> None: ...
-    def run(self, begin: Callable[[Call], CallSteps[_T]], *, size: int = 0) -> _T: ...
+    def run(self, begin: Callable[[_Call], Generator[Any, Any, _T]], *, size: int = 0) -> _T: ...

@@ -107,6 +107,11 @@ cdef class Driver:
     cdef dict logged                # `Core.down`, as it was last logged
     cdef char[RECEIVE_SIZE] buffer  # of the reader
 
+    @classmethod
+    def __class_getitem__(cls, _call):
+        """Return the class: the type of its calls is for type checkers alone."""
+        return cls
+
     def __init__(self, Core core not None, resolver, call_type, type run_type not None):
         self._core = core
         self._resolver = resolver

@@ -3,7 +3,7 @@ from typing import Any
 
 from typing_extensions import disjoint_base
 
-from dynafast.dynamodb.steps import Address, Operation
+from dynafast._ext.dynamodb.steps import Address, Operation
 
 __all__ = ["Run", "Turns"]
 

@@ -8,9 +8,8 @@ May not: touch a socket, a clock or an event loop. All waiting goes through the 
 from collections import deque
 
 from dynafast._ext.client.arguments import as_value, ttl_ms
+from dynafast._ext.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadRange, Start, Together, Write
 from dynafast._ext.keys import item_key
-from dynafast.client.calls.items import Items
-from dynafast.dynamodb.steps import Address, Follow, InTurn, Pause, Read, ReadRange, Start, Together, Write
 from dynafast.errors import PeerProtocolError, RefusedError
 
 from cpython.object cimport PyObject
@@ -201,9 +200,9 @@ cdef class Run:
         self.resume((changes, page.cursor), None)
 
     def _read_range(self, call):
-        step, items = self.step, Items(self.step.key, atomic=True)
-        return call.range_page(
-            items, step.cursor, start=step.start, stop=step.stop, reverse=step.reverse, limit=step.limit, bare=True
+        step = self.step
+        return call.atomic_rows(
+            step.key, step.cursor, start=step.start, stop=step.stop, reverse=step.reverse, limit=step.limit
         )
 
 

@@ -18,5 +18,6 @@ class Shape:
         members: dict[str, Shape | None],
         inner: Shape | None,
         further: Callable[[Any], list[Any]] | None,
+        wrong_type: Callable[[object, str], Exception],
     ) -> None: ...
     def faults(self, value: object) -> list[tuple[Any, str, bool, tuple[str, ...]]] | None: ...

@@ -1,7 +1,5 @@
 """Checks a request against botocore's model of the service. `dynafast.dynamodb.requests.shapes` words the faults."""
 
-from dynafast.dynamodb.errors import wrong_json_type
-
 __all__ = ["FAULTS_MAX", "Shape"]
 
 FAULTS_MAX = 10
@@ -17,19 +15,21 @@ cdef class Shape:
         members: of a structure: their shapes by name. None accepts anything.
         inner: of a list or a map: the shape of its values, or None.
         further: returns further faults, or is None.
+        wrong_type: makes the error for a value of another type, given the name of the expected one.
     """
 
     cdef str kind
     cdef tuple types
-    cdef object low, high, enum, pattern, further
+    cdef object low, high, enum, pattern, further, wrong_type
     cdef dict members
     cdef list required
     cdef Shape inner
 
-    def __init__(self, dict model, tuple types, pattern, dict members or None, Shape inner or None, further):
+    def __init__(self, dict model, tuple types, pattern, dict members or None, Shape inner or None, further, wrong_type):
         self.kind, self.required = model["type"], model.get("required", [])
         self.low, self.high, self.enum = model.get("min"), model.get("max"), model.get("enum")
         self.types, self.pattern, self.members, self.inner, self.further = types, pattern, members, inner, further
+        self.wrong_type = wrong_type
 
     cpdef list faults(self, value):
         """Return the faults as ``(value, constraint, is_bound, path)``, or None. Null members are removed.
@@ -39,7 +39,7 @@ cdef class Shape:
         """
         cdef list found = []
         if type(value) not in self.types and not (self.kind == "map" and isinstance(value, dict)):
-            raise wrong_json_type(value, self.kind.capitalize())
+            raise self.wrong_type(value, self.kind.capitalize())
         if self.pattern is not None and not self.pattern.fullmatch(value):
             found.append((value, f"satisfy regular expression pattern: {self.pattern.pattern}", True, ()))
         if self.low is not None or self.high is not None:

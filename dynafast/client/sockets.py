@@ -26,7 +26,7 @@ from dynafast.errors import DynafastError, NotReachedError
 from dynafast.security.filter import Filter
 
 
-class Sockets(Driver):
+class Sockets(Driver[Call]):
     """The connections of one client, and the threads that wait for them.
 
     Args:

@@ -24,7 +24,7 @@ LAST_S = 1.0  # for what a cancelled task has yet to do
 LINGER_POLL_S = 0.005
 
 
-class Streams(Dispatcher):
+class Streams(Dispatcher[Call]):
     """Runs the calls of one asynchronous client, on trio or asyncio.
 
     Args:
@@ -33,6 +33,7 @@ class Streams(Dispatcher):
         encrypt: begins the TLS of a connection; None: there is none.
     """
 
+    _loop: Loop | None
     _log_changes = staticmethod(log_changes)
 
     def __init__(self, core: Core, resolver: Resolver | None, encrypt: Callable[[], Filter] | None) -> None:

@@ -9,126 +9,23 @@ from collections.abc import Callable, Collection, Generator, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, TypeVar
 
+from dynafast._ext.dynamodb.steps import Address as Address
+from dynafast._ext.dynamodb.steps import Follow as Follow
+from dynafast._ext.dynamodb.steps import InTurn as InTurn
+from dynafast._ext.dynamodb.steps import Operation as Operation
+from dynafast._ext.dynamodb.steps import Pause as Pause
+from dynafast._ext.dynamodb.steps import Read as Read
+from dynafast._ext.dynamodb.steps import ReadRange as ReadRange
+from dynafast._ext.dynamodb.steps import Start as Start
+from dynafast._ext.dynamodb.steps import Step as Step
+from dynafast._ext.dynamodb.steps import Together as Together
+from dynafast._ext.dynamodb.steps import Write as Write
 from dynafast.errors import DynafastError
 
 _T = TypeVar("_T")
 _Y = TypeVar("_Y")
-
-
-class Address(NamedTuple):
-    """Where an atomic item is: its key, and its name under that key."""
-
-    key: bytes
-    name: bytes
-
-
-@dataclass(slots=True)
-class Read:
-    """Read an atomic item. The result is ``(value, version)``, or ``(None, 0)``.
-
-    Attributes:
-        for_update: a write of the item will follow, which then takes one round trip between the nodes instead of two.
-    """
-
-    address: Address
-    for_update: bool = False
-
-
-@dataclass(slots=True)
-class Write:
-    """Set an atomic item, or delete it if *value* is None.
-
-    The result is None if the item does not have *version*. Otherwise it is the new version, or 0 after a deletion.
-
-    Attributes:
-        version: the version that the item must have; 0: it must be absent; None: any.
-        ttl: seconds after which the value expires; None: never.
-    """
-
-    address: Address
-    value: bytes | None
-    version: int | None
-    ttl: float | None = None
-
-
-@dataclass(slots=True)
-class ReadRange:
-    """Read one page of the atomic items of a key whose names are at least *start* and less than *stop*.
-
-    The result is ``(rows, cursor)``, with at most *limit* rows of ``(name, value, version)``. Unless the cursor is
-    None, the same step with that cursor reads on. A page may be short, or empty, and still have a cursor.
-    """
-
-    key: bytes
-    start: bytes
-    stop: bytes | None
-    limit: int
-    reverse: bool = False
-    cursor: Any = None
-
-
-@dataclass(slots=True)
-class Follow:
-    """Wait for the next page of the change feed, about a second at most, for the atomic items of keys with *prefix*.
-
-    The result is ``(changes, cursor)``, with changes of ``(address, value or None)``. The same step reads on, unless it
-    has failed. A new one resumes from a cursor. Without one, its first page comes at once, and marks the beginning.
-
-    Attributes:
-        consumer: what the driver keeps between pages.
-    """
-
-    prefix: bytes
-    cursor: bytes | None = None
-    consumer: Any = None
-
-
-@dataclass(slots=True)
-class Pause:
-    """Wait for at least so many seconds."""
-
-    seconds: float
-
-
-@dataclass(slots=True)
-class Together:
-    """Run operations concurrently, each to its end. The result lists their results; or the first one's error is raised.
-
-    "First" goes by the order of *operations*. An error never cancels the others.
-    """
-
-    operations: "list[Operation[Any]]"
-
-
-@dataclass(slots=True)
-class InTurn:
-    """Run an operation after those that this gateway has queued for the same item, and return its result.
-
-    This only avoids conflicts: correctness does not depend on it.
-    """
-
-    address: Address
-    operation: "Operation[Any]"
-
-
-@dataclass(slots=True)
-class Start:
-    """Start an operation that nobody waits for. Its `DynafastError` or `ApiError` is dropped.
-
-    The result is False if it was not started: the driver runs nothing in the background, or too much already.
-
-    Attributes:
-        items: an `InTurn` for one of these waits until the operation has ended.
-    """
-
-    operation: "Operation[Any]"
-    items: Collection[Address] = ()
-
-
-Step: TypeAlias = Read | Write | ReadRange | Follow | Pause | Together | InTurn | Start
-Operation: TypeAlias = Generator[Step, Any, _T]
 
 
 @dataclass(slots=True)

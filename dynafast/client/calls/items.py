@@ -56,6 +56,10 @@ class ItemCalls(BulkCalls, ScanCalls):
 
     __slots__ = ()
 
+    def atomic_rows(self, key: bytes, cursor: bytes | None, **bounds: Any) -> Generator[Step, Any, Page[Any]]:
+        """Read the next atomic items of a range as ``(name, value, version)``. See `range_page` for *bounds*."""
+        return self.range_page(Items(key, atomic=True), cursor, bare=True, **bounds)
+
     def range_page(
         self,
         items: Items,

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from dynafast._ext.dynamodb.shapes import FAULTS_MAX, Shape
-from dynafast.dynamodb.errors import ValidationError, detected
+from dynafast.dynamodb.errors import ValidationError, detected, wrong_json_type
 
 SHOWN_MAX = 1000  # elements of a list that a message repeats
 _JSON_TYPES: dict[str, tuple[type, ...]] = {
@@ -115,6 +115,7 @@ def _compile(shapes: dict[str, Any], name: str) -> Shape | None:
         {name: _compile(shapes, member["shape"]) for name, member in shape.get("members", {}).items()},
         inner and _compile(shapes, inner["shape"]),
         table_name_faults if name == "TableArn" else None,
+        wrong_json_type,
     )
 
 
