@@ -44,11 +44,11 @@ LEVELS = {
     | {"homes", "put", "replication", "routing"}  # the coordinator's side of a write
     | {"counting", "get", "records", "table"}  # and of a read
     | {"coordinator", "reactor", "view"},  # every request passes through these
-    "-Og": {"bugs", "flusher", "gc", "hints", "limiter", "pacer", "probe", "retry"},  # cold
+    "-Og": {"bugs", "gc", "hints", "limiter", "pacer", "probe", "retry", "syncer"},  # cold
 }
 # These use inotify, per-thread timers and epoll. Elsewhere RocksDB and trio do their work, and compaction is not paced.
 # `dynafast bench` does not run there.
-LINUX_ONLY = ("wire/flusher.pyx", "pacer.pyx", "wire/reactor.pyx", "load/*.pyx")
+LINUX_ONLY = ("storage/syncer.pyx", "storage/pacer.pyx", "wire/reactor.pyx", "load/*.pyx")
 LINUX_FLAGS = [
     "-fno-plt",  # saves a jump in each call into Python or libc
     '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))',  # a module's initialisation is long, and runs once

@@ -65,8 +65,8 @@ NATIVE_ROOMS = {
 }
 NATIVE_CORE = [f"{room}/{name}".lstrip("/") for room, names in NATIVE_ROOMS.items() for name in names]
 NATIVE_HEADERS = ["recursion", "data/positions"]  # declarations and inline functions, without a module
-NATIVE_STORAGE = ["lookup", "pacer", "submit", "wire/flusher"]
-NATIVE_SHELL = ["wire/reactor", "wire/reading"]
+NATIVE_STORAGE = [f"storage/{name}" for name in ("lookup", "pacer", "submit", "syncer")]
+NATIVE_SHELL = ["wire/reactor", "storage/readers"]
 NATIVE_CLIENT = [f"client/{name}" for name in ("boottime", "dispatcher", "driver", "process")]  # they use the system
 NATIVE_GATEWAY = [f"dynamodb/{name}" for name in ("connections", "receipts", "runs", "shapes", "sized", "values")]
 NATIVE_LOAD = [f"load/{name}" for name in ("counts", "driver", "keys", "links", "native")]

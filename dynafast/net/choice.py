@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable
 from typing import Literal
 
-from dynafast._ext.wire.reading import Reader
+from dynafast._ext.storage.readers import Reader
 from dynafast.core.node import Node
 from dynafast.errors import ConfigError
 from dynafast.net.sockets import Sockets

@@ -19,8 +19,8 @@ from functools import partial
 import structlog
 import trio
 
+from dynafast._ext.storage.readers import Reader
 from dynafast._ext.wire.connection import Connection
-from dynafast._ext.wire.reading import Reader
 from dynafast.address import Address, is_loopback, parse_address
 from dynafast.config import ClusterConfig, Settings, default_name, duration_s
 from dynafast.core.cluster import identity

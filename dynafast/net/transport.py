@@ -13,8 +13,8 @@ from contextlib import suppress
 
 import trio
 
+from dynafast._ext.storage.readers import Reader
 from dynafast._ext.wire.connection import Connection
-from dynafast._ext.wire.reading import Reader
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints

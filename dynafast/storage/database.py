@@ -22,8 +22,8 @@ from typing import NamedTuple
 
 from rocksdict import Rdict, WriteBatch
 
-from dynafast._ext.lookup import Lookup
-from dynafast._ext.submit import Committer
+from dynafast._ext.storage.lookup import Lookup
+from dynafast._ext.storage.submit import Committer
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.budget import Budget
 from dynafast.storage.directory import can_open, check_present, opening_error, prepare

@@ -21,7 +21,7 @@ from dynafast.storage.rocks import RocksStore
 from dynafast.storage.throttle import Backlog
 
 if sys.platform == "linux":
-    from dynafast._ext.pacer import Pacer
+    from dynafast._ext.storage.pacer import Pacer
 
 SHARE_MIN = 1 / 8
 FULL_RATE = 8 * MIB  # bytes per second of writes that earn compaction all of the time

@@ -16,8 +16,8 @@ from typing import Any
 from rocksdict import WriteBatch
 
 from dynafast._ext.checksum import seal, take_sealed, try_unseal, unseal
-from dynafast._ext.lookup import Lookup
-from dynafast._ext.submit import StoreFlusher
+from dynafast._ext.storage.lookup import Lookup
+from dynafast._ext.storage.submit import StoreFlusher
 from dynafast.errors import CorruptRecordError, StoreBusyError, StoreError
 from dynafast.storage.blobs import BlobCollector
 from dynafast.storage.budget import Budget
@@ -39,7 +39,7 @@ from dynafast.storage.space import SpaceGauge
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":
-    from dynafast._ext.wire.flusher import LogFlusher
+    from dynafast._ext.storage.syncer import LogFlusher
 
 RESERVE_S = 0.25  # between two looks at the disk's free space
 START_BYTES = 256 * 1024  # what a node may write however short of space it is: enough to start and to serve reads

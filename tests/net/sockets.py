@@ -11,7 +11,7 @@ from typing import Any
 import cbor2
 import trio
 
-from dynafast._ext.wire.reading import Reader
+from dynafast._ext.storage.readers import Reader
 from dynafast.errors import StoreError
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import Kind, make_sockets

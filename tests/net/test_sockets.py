@@ -13,7 +13,7 @@ import pytest
 import trio
 import trio.testing
 
-from dynafast._ext.wire import reading
+from dynafast._ext.storage import readers
 from dynafast._ext.wire.connection import Connection
 from dynafast.core.connections.closures import Closures, Limit
 from dynafast.core.membership.join import hello
@@ -323,7 +323,7 @@ async def test_a_bug_in_a_reading_thread_ends_the_node(kind: Kind) -> None:
 async def test_closing_waits_for_a_read_of_a_disk_that_hangs_and_not_for_ever(
     kind: Kind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "JOIN_S", 0.2)
+    monkeypatch.setattr(readers, "JOIN_S", 0.2)
     servers = []
 
     async def end_during_a_read() -> None:

@@ -21,7 +21,7 @@ _DEADLINE_S = 60.0
 _BEGIN = """
 import ctypes, os, select, sys, time
 from pathlib import Path
-from dynafast._ext.wire import flusher as module
+from dynafast._ext.storage import syncer as module
 from dynafast.errors import StoreError
 
 folder, fault = Path(sys.argv[1]), sys.argv[2]

@@ -96,7 +96,7 @@ def test_rocksdb_finishes_its_work_while_it_is_paced(tmp_path):
 
 @linux_only
 def test_a_paced_thread_sleeps_until_the_pacer_is_gone():
-    from dynafast._ext.pacer import Pacer
+    from dynafast._ext.storage.pacer import Pacer
 
     data = bytes(MIB)
 

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from dynafast._ext.checksum import seal
-from dynafast._ext.lookup import Lookup
-from dynafast._ext.wire.reading import THREADS, THREADS_MAX, Reader
+from dynafast._ext.storage.lookup import Lookup
+from dynafast._ext.storage.readers import THREADS, THREADS_MAX, Reader
 from dynafast.storage.failures import store_error
 from dynafast.storage.interface import ON_DISK, READ_MAX
 from dynafast.storage.rocks import RocksStore

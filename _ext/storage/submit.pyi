@@ -3,7 +3,7 @@ from collections.abc import Callable
 from rocksdict import ColumnFamily, Rdict, WriteBatch
 from typing_extensions import disjoint_base
 
-from dynafast._ext.wire.flusher import LogFlusher
+from dynafast._ext.storage.syncer import LogFlusher
 from dynafast.storage.interface import Family, Journal
 
 __all__ = ["Committer", "StoreFlusher"]

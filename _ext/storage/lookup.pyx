@@ -5,7 +5,7 @@ and back costs several times that, so the event loop reads by itself. Each looku
 After a slow one, the thread's resource usage is sampled once a millisecond, to tell waiting from being preempted.
 
 Waits draw on two budgets. While either is exhausted, `glance` consults only RocksDB's memory, and reader threads
-(`dynafast._ext.wire.reading`) do the rest:
+(`dynafast._ext.storage.readers`) do the rest:
 
 * Short waits, as on a local SSD, cost less than a thread does. They may take half of the time, 2 ms in a row.
 * Long waits may take 0.5 % of the time, 5 ms in a row.

@@ -2,8 +2,8 @@ from collections.abc import Callable, Sequence
 from threading import Thread
 from typing import final
 
-from dynafast._ext.lookup import Lookup
 from dynafast._ext.request.coordinator import Coordinator
+from dynafast._ext.storage.lookup import Lookup
 from dynafast.errors import StoreError
 
 __all__ = ["JOIN_S", "THREADS", "THREADS_MAX", "Reader"]
