@@ -4,7 +4,7 @@ from typing import final
 from typing_extensions import disjoint_base
 
 from dynafast._ext.wire.connection import Connection, Handler
-from dynafast.storage.flushing import Flusher
+from dynafast.storage.syncer import Flusher
 from dynafast.storage.throttle import Throttle
 
 __all__ = ["Reactor"]

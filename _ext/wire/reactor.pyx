@@ -337,7 +337,7 @@ cdef class Reactor:
         handler: the node's request path. The reactor tells it the time, and asks what to send and whether to flush.
         most: how many connections clients may open.
         reserved: how many more the node takes, which may turn out to be from peers.
-        flusher: a `dynafast.storage.flushing.Flusher`; the caller closes it.
+        flusher: a `dynafast.storage.syncer.Flusher`; the caller closes it.
         flushed: called with the sequence number that a sync has made durable.
         read: called while requests wait for records on the disk that no thread is reading yet.
         read_fd: a descriptor that is readable when threads have read records; the caller closes it.

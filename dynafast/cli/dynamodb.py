@@ -17,7 +17,7 @@ WORKERS_MAX = 256
 
 def _count(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     if text == "auto":
-        from dynafast.net.crew import automatic_count  # here: it imports trio
+        from dynafast.net.supervisor import automatic_count  # here: it imports trio
 
         return automatic_count()
     if not text.isdecimal() or not 1 <= int(text) <= WORKERS_MAX:

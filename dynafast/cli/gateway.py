@@ -44,7 +44,7 @@ def run(listener: Listener, settings: Settings) -> None:
         return
     import trio  # here: it would take memory in every worker
 
-    from dynafast.net.crew import COMMAND, Crew, Worker
+    from dynafast.net.supervisor import COMMAND, Crew, Worker
 
     ignore_early(settings.certs)
     with tempfile.TemporaryFile() as metrics:

@@ -58,7 +58,7 @@ _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 
 # Heading in --help -> command -> the module that defines it under its name; in dynafast.cli unless it has a full name.
 _TASKS = {
-    "Run servers": {"serve": "serve", "init": "serve", "web": "web", "dynamodb": "dynamodb", "certs": "keys"},
+    "Run servers": {"serve": "serve", "init": "serve", "web": "web", "dynamodb": "dynamodb", "certs": "certs"},
     "Read and write": {
         "put": "data",
         "get": "data",

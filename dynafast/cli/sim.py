@@ -21,8 +21,8 @@ from dynafast.errors import ConfigError
 from dynafast.sim import coverage
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw_workloads, named_faults
-from dynafast.sim.film import Film
 from dynafast.sim.parallel import in_parallel
+from dynafast.sim.recorder import Film
 from dynafast.sim.registry import HAS_GATEWAY, bugs, catch, play, scenarios
 from dynafast.sim.report import as_json, excused, failure, last_line, replay, unchecked
 from dynafast.sim.run import Result, simulate

@@ -1,4 +1,4 @@
-"""``dynafast worker``: runs one worker of ``serve`` or ``dynamodb``. Only a supervisor (`dynafast.net.crew`) starts it.
+"""``dynafast worker``: runs one worker of ``serve`` or ``dynamodb``. Only a supervisor (`dynafast.net.supervisor`) starts it.
 
 The worker reads its settings as one line from stdin. Each further line lists the warnings that a node is to show. The
 supervisor keeps that pipe open as long as it lives. When the pipe closes, the supervisor has ended, in whatever way,
@@ -44,7 +44,7 @@ def worker(ctx: click.Context, *, name: str, gateway: bool) -> None:
     try:
         run()
     except DynafastError as error:
-        from dynafast.net.crew import FAILED
+        from dynafast.net.supervisor import FAILED
 
         why = {
             "message": str(error),
@@ -64,7 +64,7 @@ def _gateway(line: str) -> Callable[[], None]:
 
 def _run_node(settings: Settings, warnings: list[str]) -> None:
     from dynafast.net.server import run
-    from dynafast.net.supervision import Supervision
+    from dynafast.net.supervisor_messages import Supervision
     from dynafast.net.workers import LEFT
 
     run(settings, Supervision(partial(click.echo, LEFT), warnings))

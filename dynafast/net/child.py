@@ -11,8 +11,8 @@ from pathlib import Path
 
 from dynafast.config import load
 from dynafast.errors import ConfigError, DynafastError, WorkerFailedError
-from dynafast.net.crew import COMMAND, FAILED, USAGE
 from dynafast.net.roster import refuse_workers_folder
+from dynafast.net.supervisor import COMMAND, FAILED, USAGE
 
 FEED = "1h"  # for DynamoDB Streams. Their publisher needs little history, and can do without
 

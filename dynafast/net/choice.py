@@ -9,7 +9,7 @@ from dynafast.core.node import Node
 from dynafast.errors import ConfigError
 from dynafast.net.sockets import Sockets
 from dynafast.net.transport import StreamSockets
-from dynafast.storage.flushing import Flusher
+from dynafast.storage.syncer import Flusher
 from dynafast.storage.throttle import Throttle
 
 Kind = Literal["auto", "reactor", "streams"]

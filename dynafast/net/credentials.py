@@ -12,7 +12,7 @@ from dynafast.shell.handshakes import Handshake
 
 
 class Credentials(Keys, Protocol):
-    """What a node's process needs of `dynafast.security.keys.NodeKeys`."""
+    """What a node's process needs of `dynafast.security.credentials.NodeKeys`."""
 
     validity: Validity
     ca_count: int
@@ -34,6 +34,6 @@ def load_credentials(directory: Path | None, *, trusted: bool) -> Credentials | 
     """Return the certificates in *directory*, or None without one. Raises as `NodeKeys` does."""
     if directory is None:
         return None
-    from dynafast.security.keys import NodeKeys
+    from dynafast.security.credentials import NodeKeys
 
     return NodeKeys(directory, trusted=trusted)

@@ -21,7 +21,7 @@ from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import CHECK_NS, STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX, for_connections
-from dynafast.storage.flushing import Flusher
+from dynafast.storage.syncer import Flusher
 from dynafast.storage.throttle import Throttle
 
 PATIENCE_MS = 10  # the reactor itself waits so long for more events, which is cheaper than a round through trio

@@ -37,8 +37,8 @@ from dynafast.limits import TIMEOUT_MAX_MS
 from dynafast.log_queue import lost_lines
 from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import make_sockets
+from dynafast.net.connect import connect
 from dynafast.net.credentials import Credentials, load_credentials
-from dynafast.net.dialling import connect
 from dynafast.net.events import EventLog
 from dynafast.net.health import serve_health
 from dynafast.net.logs import configure_logging
@@ -49,13 +49,13 @@ from dynafast.net.scripts import Scripts
 from dynafast.net.signals import handled, ignore_early
 from dynafast.net.sockets import Make, Sockets
 from dynafast.net.start import Start, begin
-from dynafast.net.supervision import Supervision
+from dynafast.net.supervisor_messages import Supervision
 from dynafast.net.ticks import Ticks
 from dynafast.protocol import Status
-from dynafast.shell.duties import Duties
-from dynafast.shell.flushing import FlushInterval
 from dynafast.shell.handshakes import PAUSE_NS, Handshakes
 from dynafast.shell.sleeping import TICK_NS, Sleep
+from dynafast.shell.sync_interval import FlushInterval
+from dynafast.shell.tick_loop import Duties
 from dynafast.storage.budget import MIB, disk_size, plan, share_heap, use_huge_pages
 from dynafast.storage.cgroup import memory_limit
 from dynafast.storage.descriptors import raise_limit

@@ -23,8 +23,8 @@ from dynafast.core.cluster.identity import ClusterFacts, Identity
 from dynafast.core.membership.join import answer_in, asking, create, enter, hello_in, inherit
 from dynafast.errors import ConfigError, NotReachedError, PeerProtocolError, RefusedError
 from dynafast.limits import WIRE_VERSION
+from dynafast.net.connect import connect, receive
 from dynafast.net.credentials import Credentials
-from dynafast.net.dialling import connect, receive
 from dynafast.net.names import Names
 from dynafast.protocol import GONE, Op, Status
 from dynafast.shell.joining import PATIENCE_NS, TRY_NS, Seeds

@@ -20,7 +20,7 @@ from dynafast.core.node import GAP_MS, Node
 from dynafast.net.sockets import Make, tell_endpoints
 from dynafast.shell.stalling import STALLED_NS
 from dynafast.storage.descriptors import PEERS_MAX, for_connections
-from dynafast.storage.flushing import Flusher
+from dynafast.storage.syncer import Flusher
 from dynafast.storage.throttle import Throttle
 
 ACCEPT_PAUSE_S = 0.05

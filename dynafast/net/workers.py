@@ -1,7 +1,7 @@
 """The supervisor of ``serve --workers``. It runs one process per worker, each a node.
 
 The supervisor stores no data and serves no requests. What it must remember is in the roster (`dynafast.net.roster`).
-Beyond what `dynafast.net.crew` does for any workers, it has these duties:
+Beyond what `dynafast.net.supervisor` does for any workers, it has these duties:
 
 1. Create at most one cluster. While no worker is a member of a cluster, only the first worker starts. It creates the
    cluster, or enters one through the addresses that the user gave. The others then enter through those that are ready.
@@ -26,10 +26,10 @@ from dynafast.address import Address, parse_address
 from dynafast.config import Settings, default_name
 from dynafast.errors import ConfigError, RefusedError
 from dynafast.hosts import worker_index
-from dynafast.net.crew import COMMAND, Crew, Patience, Worker, automatic_count
 from dynafast.net.logs import configure_logging
 from dynafast.net.roster import Member, Roster
 from dynafast.net.signals import ignore_early
+from dynafast.net.supervisor import COMMAND, Crew, Patience, Worker, automatic_count
 
 LEFT = "left"  # what a worker prints at its end if its node has left the cluster
 WARNINGS_MAX = 3  # that a worker shows for its neighbours

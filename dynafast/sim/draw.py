@@ -17,7 +17,7 @@ from dynafast.core.feed.log import FeedLimits
 from dynafast.core.node import BUILD_COUNT
 from dynafast.errors import ConfigError
 from dynafast.limits import REPLICAS_MAX_COUNT, TIMEOUT_MAX_MS
-from dynafast.shell.flushing import INTERVAL_BYTES
+from dynafast.shell.sync_interval import INTERVAL_BYTES
 from dynafast.sim.faults import clock_faults, domains, failures, files, operators, restarts, sickness
 from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, GROUPS, Frequency
 from dynafast.sim.machines.world import World

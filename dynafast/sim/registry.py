@@ -21,7 +21,7 @@ from dynafast.errors import InvariantViolation
 from dynafast.sim.bugs import wrong
 from dynafast.sim.bugs.patches import ACTIVE, Bug, applied
 from dynafast.sim.checks.history import ViolationError
-from dynafast.sim.film import Film
+from dynafast.sim.recorder import Film
 
 HAS_GATEWAY = all(map(find_spec, ("botocore", "lark", "orjson")))
 

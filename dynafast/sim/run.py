@@ -29,13 +29,13 @@ from dynafast.sim.draw import draw
 from dynafast.sim.faults import clock_faults
 from dynafast.sim.faults.operators import OperatorRequest, start_over, tidy
 from dynafast.sim.faults.registry import FAULTS, GROUPS, CannotStrike
-from dynafast.sim.film import Film
 from dynafast.sim.machines.cluster import HEALTHY, SimulatedCluster
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host, Process
 from dynafast.sim.machines.joining import Joiner
 from dynafast.sim.machines.world import MS, SECOND, World
 from dynafast.sim.options import Options
+from dynafast.sim.recorder import Film
 from dynafast.sim.registry import injected
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.hot_keys import HotKeys

@@ -25,7 +25,6 @@ from dynafast.storage.database import Database
 from dynafast.storage.directory import opening_error
 from dynafast.storage.erasure import Eraser
 from dynafast.storage.failures import store_error
-from dynafast.storage.flushing import Flusher, ThreadFlusher
 from dynafast.storage.freeing import FileFreer
 from dynafast.storage.guard import RestartGuard
 from dynafast.storage.headroom import COPIES, Headroom
@@ -36,6 +35,7 @@ from dynafast.storage.reclaiming import Reclaimer
 from dynafast.storage.reserve import PLENTY, RESERVE_MAX
 from dynafast.storage.scanning import ScanWaits, read_options, within_position
 from dynafast.storage.space import SpaceGauge
+from dynafast.storage.syncer import Flusher, ThreadFlusher
 from dynafast.storage.throttle import Backlog, Throttle
 
 if sys.platform == "linux":

@@ -18,9 +18,9 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from dynafast.errors import AccessDeniedError, BadRequestError, DynafastError
 from dynafast.http.origins import is_foreign, is_local
-from dynafast.web import changes, keys, metrics, search
+from dynafast.web import feed, keys, metrics, search
 from dynafast.web.access import Visitors
-from dynafast.web.answers import answer_error, answer_http_error, problem, streamed
+from dynafast.web.responses import answer_error, answer_http_error, problem, streamed
 
 PAGE = Path(__file__).parent / "page"
 KEYS_MAX = 32  # requests for keys at the same time; each may hold a value of 8 MiB, or a few of them
@@ -88,7 +88,7 @@ class Guard:
     async def _stream(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not self._streams.available_tokens:
             message = f"{STREAMS_MAX} streams of changes are open already"
-            await changes.refusal(Headers(scope=scope), "overloaded", message)(scope, receive, send)
+            await feed.refusal(Headers(scope=scope), "overloaded", message)(scope, receive, send)
             return
 
         async def send_in_time(message: Message) -> None:
@@ -194,7 +194,7 @@ def make_app(
         routes=[
             Route("/", _index),
             Route("/cluster", _cluster),
-            Route("/changes", changes.changes),
+            Route("/changes", feed.changes),
             Route("/key", _key),
             Route("/metrics", _metrics),
             Route("/ready", _ready),

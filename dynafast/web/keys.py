@@ -13,7 +13,7 @@ from dynafast.client.results import GetResult
 from dynafast.errors import BadContextError, BadRequestError, TooLargeError
 from dynafast.limits import VALUE_MAX
 from dynafast.web.access import Visitors
-from dynafast.web.answers import problem, streamed
+from dynafast.web.responses import problem, streamed
 
 CONTEXT = "Dynafast-Context"  # of a read, for the write that is to replace what was read
 _ETAG = re.compile(r'(?:W/)?"([0-9]{1,19})"')

@@ -15,7 +15,7 @@ ITEMS_SHOWN = 20
 
 
 async def find(view: View, key: bytes) -> dict[str, Any]:
-    """Return the result for an ordinary key, for `dynafast.web.answers.streamed`.
+    """Return the result for an ordinary key, for `dynafast.web.responses.streamed`.
 
     Its field ``atomic`` has that for the atomic key, or None, and ``items`` the first items of each kind that it has.
     """

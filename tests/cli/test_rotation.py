@@ -11,7 +11,7 @@ from dynafast.security import authority as module
 from dynafast.security.authority import AUTHORITY, SECRET, Authority
 from dynafast.security.bundle import read_bundle
 from dynafast.security.certificates import WITHDRAWN
-from dynafast.security.keys import NodeKeys
+from dynafast.security.credentials import NodeKeys
 
 
 def test_the_old_ca_is_retired_only_when_everybody_has_a_successor(

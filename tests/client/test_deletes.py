@@ -5,7 +5,7 @@ import pytest
 from dynafast.core.formats.stages import Stage as Format
 from dynafast.core.formats.switch import Upgrade
 from dynafast.errors import UnavailableError
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 from dynafast.sim.workloads.programs import Program
 
 

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from dynafast import Client
 from dynafast.cli import data
 from dynafast.errors import BadRequestError, TooLargeError, UnavailableError
-from dynafast.sim.scenarios.stage import NOTICED_S, Stage
+from dynafast.sim.scenarios.cluster import NOTICED_S, Stage
 from dynafast.sim.workloads.programs import Program
 
 

@@ -14,7 +14,7 @@ from dynafast.address import Address, parse_address
 from dynafast.http.listener import Listener
 from dynafast.keepalive import IDLE_S
 from dynafast.protocol import Op
-from dynafast.security.keys import NodeKeys
+from dynafast.security.credentials import NodeKeys
 from dynafast.security.tls import Tls, dialling_context
 from dynafast.testing import Cluster
 from tests.cluster.load import eventually

@@ -7,8 +7,8 @@ import pytest
 from dynafast.copies.exporting import export
 from dynafast.copies.pipeline import Meter
 from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.cluster import shaped
 from dynafast.sim.scenarios.complete_copies import _hinted_delete
-from dynafast.sim.scenarios.stage import shaped
 from dynafast.sim.scenarios.standby import Pair
 from dynafast.sim.workloads.programs import JobProcess
 

@@ -12,7 +12,7 @@ from dynafast.core.repair import anti_entropy
 from dynafast.errors import HintsFullError, StoreError
 from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.machines.disk import stored_as
-from dynafast.sim.scenarios.stage import Stage
+from dynafast.sim.scenarios.cluster import Stage
 from dynafast.storage.memory import MemoryStore
 from dynafast.web.metrics import GAUGES
 from dynafast.wording import garbage_text

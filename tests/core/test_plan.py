@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from dynafast.protocol import Op
-from dynafast.sim.scenarios.stage import Stage
+from dynafast.sim.scenarios.cluster import Stage
 from tests.core.harness import Cluster
 from tests.core.load import Load, at_rest
 from tests.core.members import plan, seats

@@ -4,7 +4,7 @@ import pytest
 
 from dynafast.core.connections.links import Links
 from dynafast.core.health.alarms import Alarms
-from dynafast.core.transfer import claim, seating
+from dynafast.core.transfer import claim, seating, sender
 from dynafast.protocol import Op, Status
 from tests.core.harness import Cluster
 from tests.core.members import ask
@@ -32,7 +32,7 @@ def test_workers_that_only_reach_each_other_get_no_seat_until_they_are_reached(
     monkeypatch, hidden, earlier_release, replaces
 ):
     if earlier_release == "members":
-        for module in (give, claim):
+        for module in (sender, claim):
             monkeypatch.setattr(module, "may_seat", lambda *_: True)
     else:
         monkeypatch.setattr(seating, "is_unreached", lambda *_: False)

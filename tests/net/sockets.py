@@ -17,7 +17,7 @@ from dynafast.monotonic import monotonic_ns
 from dynafast.net.choice import Kind, make_sockets
 from dynafast.net.sockets import Sockets
 from dynafast.protocol import Op
-from dynafast.storage.flushing import ThreadFlusher
+from dynafast.storage.syncer import ThreadFlusher
 from dynafast.storage.throttle import Throttle
 from tests.core.harness import Cluster, Member, framed
 

@@ -338,7 +338,7 @@ def test_the_default_name_is_of_the_machine_and_the_first_port(tmp_path: Path) -
 
 def test_no_worker_with_data_is_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = member_folder(tmp_path, w0=False, w2=False, w3=True)
-    monkeypatch.setattr("dynafast.net.crew.usable_cores", lambda: 2)
+    monkeypatch.setattr("dynafast.net.supervisor.usable_cores", lambda: 2)
     roster = open_roster(settings(folder))
     with pytest.raises(ConfigError, match=r"workers must be at least 3, .*, got 2: .*dynafast leave w-2"):
         count_workers(settings(folder), roster)

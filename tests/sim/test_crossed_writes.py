@@ -5,7 +5,7 @@ import pytest
 from dynafast._ext.clock import from_ms
 from dynafast.protocol import Op
 from dynafast.sim.faults.operators import told
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 
 
 def stamp(host, ahead_ms=0):

@@ -16,7 +16,7 @@ from dynafast.sim.faults.budget import Budget
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND, World
 from dynafast.sim.registry import play
 from dynafast.sim.scenarios.after_faults import OTHER, lose_a_write, put_with_late_receipt
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 
 HOUR = 3600 * SECOND
 

@@ -14,7 +14,7 @@ from dynafast.sim.faults.registry import FAULTS, FREQUENCIES, Frequency
 from dynafast.sim.machines.world import World
 from dynafast.sim.profiles import PROFILES
 from dynafast.sim.run import simulate
-from dynafast.sim.scenarios.stage import Stage
+from dynafast.sim.scenarios.cluster import Stage
 from tests.sim.seeds import seeds_that_draw
 
 KEY = b"key"

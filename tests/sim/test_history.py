@@ -7,7 +7,7 @@ import pytest
 from dynafast.sim.checks import judge
 from dynafast.sim.checks.history import NOTHING, ViolationError
 from dynafast.sim.checks.invariants import merged_record
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 
 
 @pytest.fixture

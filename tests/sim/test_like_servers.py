@@ -13,7 +13,7 @@ from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.draw import draw
 from dynafast.sim.explore.trial import Rig
 from dynafast.sim.machines.world import MS, World
-from dynafast.sim.scenarios.stage import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
 from dynafast.storage.interface import NEW_FORMAT
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from dynafast.client.calls import Call
 from dynafast.errors import WriteUncertainError
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 from dynafast.sim.workloads.programs import Program
 
 

@@ -14,9 +14,9 @@ from typing import Any
 
 from dynafast.errors import StoreError
 from dynafast.storage.budget import MIB, Budget
-from dynafast.storage.flushing import Flusher
 from dynafast.storage.interface import Batch, Family
 from dynafast.storage.rocks import RocksStore
+from dynafast.storage.syncer import Flusher
 
 FLUSH_S = 30.0
 

@@ -27,7 +27,7 @@ from dynafast.http.origins import is_foreign
 from dynafast.limits import VALUE_MAX
 from dynafast.security.authority import AUTHORITY
 from dynafast.testing import Cluster
-from dynafast.web.answers import streamed
+from dynafast.web.responses import streamed
 from tests.web.conftest import web_of, web_process
 
 ROOT = Path(__file__).parents[2]

@@ -8,9 +8,9 @@ from os import urandom
 from typing import Protocol, TypeVar
 
 from dynafast._ext.client.arguments import check_value
+from dynafast.client.atomic_calls import acquire, change, delete, increment, put, read, release, update
 from dynafast.client.calls import Call, CallSteps
 from dynafast.client.calls.bulk import key_batches
-from dynafast.client.changes import acquire, change, delete, increment, put, read, release, update
 from dynafast.client.maps.aio import AsyncAtomicSortedMap
 from dynafast.client.paging import async_entries
 from dynafast.client.results import AtomicValue

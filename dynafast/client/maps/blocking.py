@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar, Unpack, overload
 
 from dynafast._ext.client.arguments import as_bytes, check_value, ttl_ms
-from dynafast.client import changes
+from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
 from dynafast.client.calls.bulk import Pairs, key_batches, pair_batches
 from dynafast.client.calls.items import Items, RangeReader
@@ -271,18 +271,18 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     def get(self, item: bytes | str, *, for_update: bool = False, **options: Unpack[Timeout]) -> AtomicValue:
         """Read an item, as `Client.atomic.get` reads a key."""
         key = self._items.wire_key(item)
-        return self._run(lambda call: changes.read(call, key, for_update=for_update, **options))
+        return self._run(lambda call: atomic_calls.read(call, key, for_update=for_update, **options))
 
     def put(self, item: bytes | str, value: bytes | str, **options: Unpack[AtomicPutOptions]) -> int:
         """Write an item and return its new version. The options are those of `Client.atomic.put`."""
         key = self._items.wire_key(item)
         options["ttl"] = self._or_default(options.get("ttl"))
-        return self._run(lambda call: changes.put(call, key, value, **options), size=check_value(value))
+        return self._run(lambda call: atomic_calls.put(call, key, value, **options), size=check_value(value))
 
     def delete(self, item: bytes | str, **options: Unpack[Conditions]) -> bool:
         """Delete an item; return whether it had a value. The options are those of `Client.atomic.delete`."""
         key = self._items.wire_key(item)
-        return bool(self._run(lambda call: changes.delete(call, key, **options)))
+        return bool(self._run(lambda call: atomic_calls.delete(call, key, **options)))
 
     def increment(
         self,
@@ -296,13 +296,13 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
         """Add *by* to the number in an item and return the sum, as `Client.atomic.increment` does."""
         key = self._items.wire_key(item)
         return self._run(
-            lambda call: changes.increment(call, key, by, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
+            lambda call: atomic_calls.increment(call, key, by, ttl=self._or_default(ttl), keep_ttl=keep_ttl, **options)
         )
 
     def expire(self, item: bytes | str, ttl: float | timedelta | None, **options: Unpack[Timeout]) -> bool:
         """Let an item expire *ttl* seconds from now; None: never. Return whether it has a value."""
         key = self._items.wire_key(item)
-        return bool(self._run(lambda call: changes.change(call, key, "expire", ttl=ttl, **options)))
+        return bool(self._run(lambda call: atomic_calls.change(call, key, "expire", ttl=ttl, **options)))
 
     def update(
         self,
@@ -314,7 +314,7 @@ class AtomicSortedMap(BaseMap[AtomicValue]):
     ) -> bytes:
         """Replace the value of an item by what *function* makes of it, as `Client.atomic.update` does."""
         key = self._items.wire_key(item)
-        return self._run(lambda call: changes.update(call, key, function, ttl=self._or_default(ttl), **options))
+        return self._run(lambda call: atomic_calls.update(call, key, function, ttl=self._or_default(ttl), **options))
 
 
 def length(iterator: Iterator[object]) -> int:

@@ -10,7 +10,7 @@ from datetime import timedelta
 from enum import Enum
 from typing import Any, TypeVar
 
-from dynafast.client import changes
+from dynafast.client import atomic_calls
 from dynafast.client.calls import Call, Step, asked
 from dynafast.client.calls.misses import reached_only_fallbacks, unproven_miss
 from dynafast.client.maps.options import ReadOptions
@@ -64,14 +64,14 @@ def pop_atomic(
     call: Call, key: bytes, value_of: Callable[[Any], _T], *, timeout: float | timedelta | None = None
 ) -> Generator[Step, Any, list[_T]]:
     """Delete the very version that was read, so that only one caller gets each value."""
-    found = yield from changes.read(call, key, timeout, for_update=True)
+    found = yield from atomic_calls.read(call, key, timeout, for_update=True)
     while found.value is not None:
         value = yield from asked(value_of, found)
         try:
-            if (yield from changes.delete(call, key, if_version=found.version)):
+            if (yield from atomic_calls.delete(call, key, if_version=found.version)):
                 return [value]
         except RefusedError as error:
             if error.code != "conflict":
                 raise
-        found = yield from changes.read(call, key, for_update=True)
+        found = yield from atomic_calls.read(call, key, for_update=True)
     return []

@@ -9,7 +9,7 @@ missed the promotion may have a later write. So once a mirror's keys are read, a
 the mirror cannot replace anything that was written after the promotion, however long its request was delayed.
 
 FENCE takes the same steps, but only raises the fencing tokens of atomic keys. APPLY_PAGE takes them in compiled code,
-for a page of states whose replicas agree (``_ext/request/loading.pyx``).
+for a page of states whose replicas agree (``_ext/request/apply_page.pyx``).
 
 A key that cannot be written now is reported as such, and the client sends it again in a new request.
 """
@@ -21,8 +21,8 @@ from typing import Any, Protocol
 
 from dynafast._ext.data.atomic import Register, register_of
 from dynafast._ext.keys import split_item
+from dynafast._ext.request.apply_page import PageBatch, accept, next_register, prepare, without_values
 from dynafast._ext.request.counting import has_seats, majority, overlapping
-from dynafast._ext.request.loading import PageBatch, accept, next_register, prepare, without_values
 from dynafast._ext.request.settle import merge_records, settle
 from dynafast._ext.request.view import Peer
 from dynafast._ext.states import StatePage

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from dynafast._ext.data.record import Record
+from dynafast._ext.request.apply_page import next_marks
 from dynafast._ext.request.coordinator import Coordinator
-from dynafast._ext.request.loading import next_marks
 from dynafast._ext.request.view import Peer
 from dynafast.core.cluster.state import ClusterState
 from dynafast.core.copies import apply_state

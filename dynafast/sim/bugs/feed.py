@@ -9,7 +9,8 @@ from dynafast.client.feed.cursor import Log, Place
 from dynafast.client.feed.deliveries import Deliveries
 from dynafast.client.feed.logs import LogReaders
 from dynafast.core.copies.page_reads import PageReads, _Page
-from dynafast.core.feed import log, polls
+from dynafast.core.feed import log as feed_log
+from dynafast.core.feed import polls
 from dynafast.core.feed.polls import FeedPolls
 from dynafast.core.feed.reads import FeedReads, _Read
 from dynafast.core.repair.responses import ABSENT
@@ -101,7 +102,7 @@ BUGS = {
     "never-forgive": bug("nodes-replaced-in-turn", around(Place, "check", _keeping("losses"))),
     "leave-slow-logs": bug("short-runs", instead(Consumer, "_lingers", lambda *_: False)),
     "log-streams": bug("nodes-replaced-in-turn", instead(stream, "unlogged", nullcontext)),
-    "trust-old-log": bug("release-without-logs", instead(log, "_has_logged", lambda *_: True)),
+    "trust-old-log": bug("release-without-logs", instead(feed_log, "_has_logged", lambda *_: True)),
     "give-up-unread-log": bug("another-node-down-at-each-run", instead(Log, "rewind_if_unread", nothing)),
     "skip-unread-log": bug(
         "another-node-down-at-each-run",

@@ -7,7 +7,7 @@ from typing import Any
 from dynafast._ext.client.link import Ticket
 from dynafast._ext.client.messages import Request
 from dynafast._ext.clock import to_ms
-from dynafast.client import changes
+from dynafast.client import atomic_calls
 from dynafast.client.calls import Call
 from dynafast.client.results import GetResult, PutResult
 from dynafast.errors import DynafastError, PeerProtocolError, WriteUncertainError
@@ -175,20 +175,20 @@ class AtomicCall(LibraryCall):
         value = b"%d" % number
         match self.begin.kind:
             case "atomic-get":
-                yield from self._noted("get", changes.read(call, key))
+                yield from self._noted("get", atomic_calls.read(call, key))
             case "atomic-put":
-                yield from self._noted("set", changes.put(call, key, value), value)
+                yield from self._noted("set", atomic_calls.put(call, key, value), value)
             case "atomic-swap":
-                found = yield from self._noted("get", changes.read(call, key, for_update=not self.begin.earlier))
+                found = yield from self._noted("get", atomic_calls.read(call, key, for_update=not self.begin.earlier))
                 yield from self._noted(
-                    "set", changes.put(call, key, value, if_version=found.version), value, found.value
+                    "set", atomic_calls.put(call, key, value, if_version=found.version), value, found.value
                 )
             case "atomic-lock":
-                yield from self._noted("set", changes.put(call, key, value, if_version=0), value, None)
+                yield from self._noted("set", atomic_calls.put(call, key, value, if_version=0), value, None)
             case "atomic-delete":
-                yield from self._noted("delete", changes.delete(call, key))
+                yield from self._noted("delete", atomic_calls.delete(call, key))
             case "atomic-add":
-                yield from self._noted("add", changes.increment(call, key, number, ttl=None), value)
+                yield from self._noted("add", atomic_calls.increment(call, key, number, ttl=None), value)
 
     def _noted(self, kind: str, steps: Steps, value: bytes | None = None, *expected: bytes | None) -> Steps:
         """Take the steps of one operation, and enter it into the history unless it is refused."""

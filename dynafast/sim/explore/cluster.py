@@ -28,7 +28,7 @@ from dynafast.sim.explore.schedule import Setup
 from dynafast.sim.explore.wires import Channel, Receiver, Wire
 from dynafast.sim.machines.disk import Disk, bare, record_of
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 from dynafast.storage.interface import NEW_FORMAT
 
 TICK_NS = 300 * MS  # as for an idle node

@@ -20,10 +20,10 @@ from dynafast.core.node import BUILD_COUNT, GAP_MS, Node
 from dynafast.core.repair.trees import Checkpoints, Scrub
 from dynafast.errors import PeerProtocolError, StoreError
 from dynafast.protocol import Status
-from dynafast.shell.duties import Duties
-from dynafast.shell.flushing import FlushInterval
 from dynafast.shell.sleeping import Sleep
 from dynafast.shell.stalling import CHECK_NS, stalled
+from dynafast.shell.sync_interval import FlushInterval
+from dynafast.shell.tick_loop import Duties
 from dynafast.sim.checks.clocks import NEVER, ClockWatch, offset_of
 from dynafast.sim.checks.derived import check_derived, check_digests
 from dynafast.sim.checks.history import ViolationError

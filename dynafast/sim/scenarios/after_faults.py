@@ -13,8 +13,8 @@ from dynafast.sim.checks import invariants, judge
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage, shaped
 from dynafast.sim.scenarios.feed import FeedStage
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage, shaped
 from dynafast.sim.workloads.programs import Program
 
 OTHER = b"other"

@@ -1,7 +1,7 @@
 """Scenarios in which only two hosts are up while the members change. Ordinary keys must stay available."""
 
 from dynafast.sim.checks.availability import AvailabilityWatch
-from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.scenarios.cluster import Stage, shaped
 
 
 @shaped(nodes=4, partitions=16)

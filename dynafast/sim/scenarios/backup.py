@@ -26,7 +26,7 @@ from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.run import Simulation
-from dynafast.sim.scenarios.stage import KEY, shaped
+from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.standby import Pair
 from dynafast.sim.workloads.backup import Operator
 from dynafast.sim.workloads.programs import JobProcess

@@ -19,7 +19,7 @@ from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.joining import Joiner
 from dynafast.sim.machines.world import EPOCH_MS, MS, SECOND
-from dynafast.sim.scenarios.stage import SLOW, Stage, shaped
+from dynafast.sim.scenarios.cluster import SLOW, Stage, shaped
 
 NAME = item_key(b"ballots", b"item")  # an item, so that a range can read it too
 KEY = ATOMIC_PREFIX + NAME

@@ -10,7 +10,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.faults.operators import OperatorRequest, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.scenarios.cluster import Stage, shaped
 
 NAME = b"hits"
 KEY = ATOMIC_PREFIX + NAME

@@ -10,7 +10,7 @@ from dynafast.sim.faults.operators import ask
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.joining import Joiner
 from dynafast.sim.machines.world import SECOND
-from dynafast.sim.scenarios.stage import COLLECTED_S, KEY, SLOW, Stage, shaped
+from dynafast.sim.scenarios.cluster import COLLECTED_S, KEY, SLOW, Stage, shaped
 
 PARTITION = 4  # whose seats are placed as the scenarios with a removed node need them
 

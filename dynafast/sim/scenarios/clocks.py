@@ -10,7 +10,7 @@ from dynafast.protocol import ATOMIC_PREFIX, Op
 from dynafast.sim.faults.clock_faults import YEAR_MS, check_recovered, reset_clock
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import EPOCH_MS, MS
-from dynafast.sim.scenarios.stage import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
 from dynafast.sim.workloads.programs import Program
 
 HALF_HOUR: dict[str, Any] = {"ttl": 1_800_000}

@@ -3,7 +3,7 @@
 from typing import ClassVar
 
 from dynafast.sim.machines.disk import record_of
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 
 
 class ColdStage(Stage):

@@ -14,7 +14,7 @@ from dynafast.core.repair.hinted_handoff import HintedHandoff
 from dynafast.protocol import Op
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
-from dynafast.sim.scenarios.stage import KEY, shaped
+from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.standby import Pair, stalled
 from dynafast.sim.workloads.standby import mirror_once
 

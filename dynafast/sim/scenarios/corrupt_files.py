@@ -1,6 +1,6 @@
 """Scenarios about corrupt SST files."""
 
-from dynafast.sim.scenarios.stage import COLLECTED_S, KEY, Stage
+from dynafast.sim.scenarios.cluster import COLLECTED_S, KEY, Stage
 
 
 def corrupt_file_over_a_deleted_value(stage: Stage) -> None:

@@ -14,7 +14,7 @@ from dynafast.sim.faults.operators import enter, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.backup import Vault
-from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, expect_outcome, shaped
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, Stage, expect_outcome, shaped
 from dynafast.sim.workloads.backup import TIMEOUT_S
 
 

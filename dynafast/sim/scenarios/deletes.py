@@ -10,8 +10,8 @@ from dynafast.errors import DynafastError, UnavailableError
 from dynafast.protocol import Op
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, Stage, shaped
 from dynafast.sim.scenarios.sessions import HOUR_MS
-from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, shaped
 from dynafast.sim.workloads.programs import Begin, Program
 from dynafast.sim.workloads.redis import RedisConnection
 

@@ -4,7 +4,7 @@ from dynafast.core.transfer.space import PAUSED
 from dynafast.protocol import Op, Status
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage, shaped
 
 VALUE_SIZE = 2000
 

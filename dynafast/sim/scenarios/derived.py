@@ -16,7 +16,7 @@ from dynafast.sim.checks.derived import LEAVES
 from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import PIECE_KEYS, Host
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage
 from dynafast.storage.interface import Family
 
 LEAF_KEYS = 16

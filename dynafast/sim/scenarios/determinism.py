@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 from dynafast.core.background.runner import BackgroundRunner
 from dynafast.sim.bugs.patches import applied, around
-from dynafast.sim.scenarios.stage import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
 from dynafast.sim.workloads.programs import Program
 
 

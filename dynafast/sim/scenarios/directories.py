@@ -2,7 +2,7 @@
 
 from dynafast.sim.machines.disk import Disk
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import KEY, Stage
+from dynafast.sim.scenarios.cluster import KEY, Stage
 
 
 def restored_after_one_start(stage: Stage) -> None:

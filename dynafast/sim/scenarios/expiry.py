@@ -12,8 +12,8 @@ from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.ballots import ANSWERED, KEY, NAME, OBJECT_KEY, SILENT, _accept, _ballot, _prepare, _send
+from dynafast.sim.scenarios.cluster import SLOW, Stage, shaped
 from dynafast.sim.scenarios.handoff import NEVER_NS
-from dynafast.sim.scenarios.stage import SLOW, Stage, shaped
 
 VALUE = bytes(20_000)
 RESERVE_BYTES = len(VALUE) // 2

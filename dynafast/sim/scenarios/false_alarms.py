@@ -16,7 +16,7 @@ from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.network import Owner
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios.after_faults import put_with_late_receipt
-from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, expect_outcome, shaped
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, Stage, expect_outcome, shaped
 
 
 @shaped(nodes=3)

@@ -24,7 +24,7 @@ from dynafast.sim.draw import AMPLE
 from dynafast.sim.faults.operators import OperatorRequest, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, US
-from dynafast.sim.scenarios.stage import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
 from dynafast.sim.workloads.feed import Follower
 
 

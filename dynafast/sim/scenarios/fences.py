@@ -23,8 +23,8 @@ from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage, shaped
 from dynafast.sim.scenarios.handoff import NEVER_NS
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage, shaped
 from dynafast.storage.interface import Batch, Family
 
 RESERVE_BYTES = 1 << 20

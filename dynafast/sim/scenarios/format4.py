@@ -10,7 +10,7 @@ from dynafast.sim.checks.history import NOTHING
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.scenarios import sickness
-from dynafast.sim.scenarios.stage import KEY, Stage, expect_outcome, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, expect_outcome, shaped
 
 
 class Format4Stage(Stage):

@@ -1,9 +1,9 @@
 """Scenarios in which a node stops responding for a moment, so that the client library hedges its writes."""
 
 from dynafast._ext.client.messages import Request
-from dynafast.client import changes
+from dynafast.client import atomic_calls
 from dynafast.protocol import ATOMIC_PREFIX
-from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.scenarios.cluster import Stage, shaped
 from dynafast.sim.workloads.programs import Program
 
 LOCK = b"lock"
@@ -28,16 +28,16 @@ def hedge_that_arrives_after_the_first_response(stage: Stage) -> None:
     releaser, other = _Hedger(stage.sim, "releaser"), Program(stage.sim, "other")
     other.place = first.name
     for _ in range(2):  # the second read knows the ring
-        releaser.call(lambda call: changes.read(call, LOCK))
+        releaser.call(lambda call: atomic_calls.read(call, LOCK))
     stage.sim.network.block(first.name, releaser.place)
-    release = releaser.spawn(releaser.calling(lambda call: changes.delete(call, LOCK)))
+    release = releaser.spawn(releaser.calling(lambda call: atomic_calls.delete(call, LOCK)))
     stage.as_soon_as(lambda: releaser.has_hedged, "the delete is hedged")
     stage.sim.network.unblock(first.name, releaser.place)
     stage.wait(1)
     had_ended = release.done
-    other.call(lambda call: changes.put(call, LOCK, b"other"))
+    other.call(lambda call: atomic_calls.put(call, LOCK, b"other"))
     stage.unite()
     stage.wait(1)
-    is_held = other.call(lambda call: changes.read(call, LOCK)).value == b"other"
+    is_held = other.call(lambda call: atomic_calls.read(call, LOCK)).value == b"other"
     stage.expect(is_held or not had_ended, "a delete that has ended removes no later value")
     stage.expect(release.done and release.result is not is_held, f"the delete reports what it did: {release}")

@@ -12,7 +12,7 @@ from dynafast.sim.checks.history import Shown
 from dynafast.sim.faults.clock_faults import YEAR_MS
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import KEY, Stage, expect_outcome, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, expect_outcome, shaped
 from dynafast.sim.scenarios.standby import restoring
 from dynafast.sim.workloads.programs import Program
 

@@ -10,7 +10,7 @@ from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage
 from dynafast.storage.interface import Family
 
 NEVER_NS = 2**62

@@ -10,7 +10,7 @@ from dynafast.errors import DynafastError, WriteUncertainError
 from dynafast.protocol import Op
 from dynafast.sim.checks.history import NOTHING, ViolationError
 from dynafast.sim.options import Habits
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage
 from dynafast.sim.workloads.clients import Client
 from dynafast.sim.workloads.programs import Script, Task, waits
 

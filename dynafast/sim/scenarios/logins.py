@@ -10,7 +10,7 @@ from dynafast.sessions.records import Steps
 from dynafast.sessions.rules import Rules, Session, SessionEndedError, State
 from dynafast.sim.checks.history import ViolationError
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import Stage
+from dynafast.sim.scenarios.cluster import Stage
 from dynafast.sim.workloads.programs import Program
 
 HOUR_MS = 3_600_000

@@ -1,7 +1,7 @@
 """Scenarios with records that are large enough to be offered before they are sent."""
 
 from dynafast.core.repair.offers import OFFER_BYTES
-from dynafast.sim.scenarios.stage import KEY, SLOW, Stage
+from dynafast.sim.scenarios.cluster import KEY, SLOW, Stage
 
 
 def hint_offered_to_a_replica_that_has_not_synced_it(stage: Stage) -> None:

@@ -9,7 +9,7 @@ from dynafast.errors import DynafastError, StoreError, UnavailableError, WriteUn
 from dynafast.protocol import Op
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND
-from dynafast.sim.scenarios.stage import NOTICED_S, Stage, shaped
+from dynafast.sim.scenarios.cluster import NOTICED_S, Stage, shaped
 from dynafast.sim.workloads.programs import Begin, Program
 
 CART, SESSION = b"cart", b"session"

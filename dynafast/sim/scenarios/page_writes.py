@@ -15,7 +15,7 @@ from dynafast.sim.checks.invariants import merged_record
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.world import SECOND
 from dynafast.sim.scenarios import standby
-from dynafast.sim.scenarios.stage import KEY
+from dynafast.sim.scenarios.cluster import KEY
 from dynafast.sim.scenarios.standby import Pair, restoring, stalled
 from dynafast.sim.workloads.programs import Begin, Program
 

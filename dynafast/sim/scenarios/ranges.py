@@ -7,7 +7,7 @@ from typing import Any
 from dynafast._ext.keys import item_key
 from dynafast.protocol import Op
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import Stage
+from dynafast.sim.scenarios.cluster import Stage
 
 KEY = b"cart"
 ITEM = item_key(KEY, b"item")

@@ -15,7 +15,7 @@ from dynafast.sim.checks.history import NOTHING, Shown
 from dynafast.sim.faults.operators import told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import SECOND
-from dynafast.sim.scenarios.stage import KEY, Stage, expect_outcome, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, expect_outcome, shaped
 from dynafast.sim.workloads.programs import Program, Script, Sleep
 
 AHEAD_MS = 5000

@@ -1,7 +1,7 @@
 """Scenarios in which a removed node is told of its removal, and later starts while no member responds."""
 
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import KEY, Stage, shaped
+from dynafast.sim.scenarios.cluster import KEY, Stage, shaped
 
 
 @shaped(nodes=4)

@@ -4,7 +4,7 @@ from dynafast._ext.data.record import Record
 from dynafast.protocol import Op
 from dynafast.sim.machines.disk import record_of
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import COLLECTED_S, KEY, Stage
+from dynafast.sim.scenarios.cluster import COLLECTED_S, KEY, Stage
 
 
 def retried_on_both_sides_and_replaced_often(stage: Stage) -> None:

@@ -3,8 +3,8 @@
 from dynafast.core.transfer.receiver import Take
 from dynafast.protocol import ATOMIC_PREFIX, Op, cursor_at
 from dynafast.sim.machines.host import Host
+from dynafast.sim.scenarios.cluster import KEY, NOTICED_S, Stage, shaped
 from dynafast.sim.scenarios.handoff import NEVER_NS
-from dynafast.sim.scenarios.stage import KEY, NOTICED_S, Stage, shaped
 
 
 @shaped(nodes=1)

@@ -1,6 +1,6 @@
 """Scenarios of last write wins: overwrites, deletes and touches on both sides of a partition, and late copies."""
 
-from dynafast.sim.scenarios.stage import KEY, Stage, expect_outcome
+from dynafast.sim.scenarios.cluster import KEY, Stage, expect_outcome
 
 HOUR_MS = 3_600_000
 

@@ -5,7 +5,7 @@ from random import Random
 from dynafast.sim.faults.sickness import NARROW_RATES, narrowed, starved, unwritable
 from dynafast.sim.machines.cluster import SimulatedCluster
 from dynafast.sim.machines.host import Host
-from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.scenarios.cluster import Stage, shaped
 from dynafast.sim.workloads.overload import BatchJob, Surge
 from dynafast.sim.workloads.sickness import Cure, SickRun
 

@@ -25,8 +25,8 @@ from dynafast.sim.faults.operators import ask, told
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, US
 from dynafast.sim.run import Simulation
+from dynafast.sim.scenarios.cluster import KEY, shaped
 from dynafast.sim.scenarios.feed import FeedStage
-from dynafast.sim.scenarios.stage import KEY, shaped
 from dynafast.sim.workloads.programs import Begin, Program
 from dynafast.sim.workloads.standby import MirrorProcess, check_equal, mirror_once, promote, second_cluster
 from dynafast.standby import ClusterRole

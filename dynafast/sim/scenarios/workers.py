@@ -3,7 +3,7 @@
 from dynafast.protocol import Status
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.joining import Joiner
-from dynafast.sim.scenarios.stage import Stage, shaped
+from dynafast.sim.scenarios.cluster import Stage, shaped
 
 MACHINE = "machine"
 

@@ -14,10 +14,10 @@ from dynafast.sim.checks import excuses, invariants, judge
 from dynafast.sim.checks.history import NOTHING, KeyHistory, Kind, Shown, ViolationError
 from dynafast.sim.draw import draw
 from dynafast.sim.faults.operators import OperatorRequest, ask, enter, start_over, told
-from dynafast.sim.film import Film
 from dynafast.sim.machines.disk import stored_as
 from dynafast.sim.machines.host import Host
 from dynafast.sim.machines.world import MS, SECOND, World
+from dynafast.sim.recorder import Film
 from dynafast.sim.run import SETUP_NS, Simulation, seldom_collected
 
 _Function = TypeVar("_Function", bound=Callable[..., None])

@@ -13,7 +13,7 @@ from dynafast.client.feed import ChangePage
 from dynafast.client.feed.text import change_fields, cursor_text, parse_cursor
 from dynafast.errors import BadRequestError, DynafastError, NotReachedError, RequestError, without_tokens
 from dynafast.web.access import Visitors
-from dynafast.web.answers import problem, status_of
+from dynafast.web.responses import problem, status_of
 
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}  # nginx would hold events back
 _MEDIA_TYPE = "text/event-stream"

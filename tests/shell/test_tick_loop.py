@@ -1,8 +1,8 @@
 """What a process does for its node at each tick, and how it ends."""
 
 from dynafast.protocol import Op
-from dynafast.shell.duties import DRAIN_NS, LEAVE_NS, Duties
-from dynafast.shell.flushing import FlushInterval
+from dynafast.shell.sync_interval import FlushInterval
+from dynafast.shell.tick_loop import DRAIN_NS, LEAVE_NS, Duties
 from tests.core.harness import Cluster, Link, Member, Pipe
 
 

@@ -9,7 +9,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dynafast.address import Address
 from dynafast.net import names
-from dynafast.net.dialling import connect
+from dynafast.net.connect import connect
 from dynafast.net.names import Names
 
 

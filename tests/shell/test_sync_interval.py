@@ -1,6 +1,6 @@
 """How much a power cut may take in durability ``interval``."""
 
-from dynafast.shell.flushing import INTERVAL_BYTES, INTERVAL_NS, FlushInterval
+from dynafast.shell.sync_interval import INTERVAL_BYTES, INTERVAL_NS, FlushInterval
 
 
 def test_unsynced_writes_are_flushed_once_in_an_interval() -> None:

@@ -1,6 +1,6 @@
 """Which peers are dialled when."""
 
-from dynafast.shell.dialling import REDIAL_NS, Dialler
+from dynafast.shell.redial import REDIAL_NS, Dialler
 
 PEER, OTHER = b"peer----", b"other---"
 MS = 1_000_000

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 from dynafast.core.node import Node
-from dynafast.shell.dialling import Dialler
-from dynafast.shell.flushing import FlushInterval
+from dynafast.shell.redial import Dialler
+from dynafast.shell.sync_interval import FlushInterval
 
 DRAIN_NS = 5_000_000_000  # requests under way have this long to end when the node stops
 LEAVE_NS = 500_000_000  # after that, clients and other nodes have this long to close their connections

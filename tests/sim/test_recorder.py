@@ -1,6 +1,6 @@
 """A film shows a run, and does not change it."""
 
-from dynafast.sim.film import Film
+from dynafast.sim.recorder import Film
 from dynafast.sim.registry import play
 from dynafast.sim.run import simulate
 
